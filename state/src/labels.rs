@@ -148,13 +148,7 @@ impl LabelRule {
         }
         let (number, class) = match self.default_label().filter(|_| self.is_mature(at))? {
             DefaultLabel::Number(number) => (*number, None),
-            DefaultLabel::Class(name) => {
-                let index = position(name)?;
-                match class_values(classes) {
-                    Some(values) => (values[index], None),
-                    None => (index as f64, Some(name.clone())),
-                }
-            }
+            DefaultLabel::Class(name) => class_label(name, classes)?,
         };
         Some(EffectiveLabel {
             number,
@@ -173,6 +167,15 @@ impl LabelSource {
             Self::Default => "default",
         }
     }
+}
+
+/// The label for one of these classes: its number, and its name unless the names are numbers themselves.
+pub fn class_label(name: &str, classes: &[String]) -> Option<(f64, Option<String>)> {
+    let index = classes.iter().position(|class| class == name)?;
+    Some(match class_values(classes) {
+        Some(values) => (values[index], None),
+        None => (index as f64, Some(name.to_owned())),
+    })
 }
 
 /// The values of classes whose names are all numbers or booleans. Labels for such classes are these values, not indexes.
@@ -200,11 +203,6 @@ impl ClassIndex {
     /// The index of the class that a label stands for, if there is one.
     pub fn get(&self, label: f64) -> Option<usize> {
         self.0.iter().position(|value| *value == label)
-    }
-
-    /// The label that stands for the class at `index`.
-    pub fn label(&self, index: usize) -> Option<f64> {
-        self.0.get(index).copied()
     }
 }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
 use crate::labels::LabelSource;
+use crate::monitor::Outcome;
 use crate::registry::VersionId;
 use crate::value::{DataType, Value};
 use crate::window::DAY;
@@ -156,6 +157,13 @@ pub struct LastChanges {
 }
 
 impl ServedPrediction {
+    /// Whether an outcome under the same id is this prediction's, and not that of an earlier one which has expired.
+    pub fn has_outcome(&self, outcome: &Outcome) -> bool {
+        self.label.is_some()
+            && self.version == outcome.version
+            && self.score.to_bits() == outcome.score.to_bits()
+    }
+
     /// Its label as it was after the log entry `through`.
     pub fn label_as_of(&self, through: u64) -> Option<(&JoinedLabel, LabelSource)> {
         let history = self.replaced.iter().chain(&self.label).enumerate();

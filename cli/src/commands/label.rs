@@ -1,5 +1,6 @@
 //! `covey label`: submits ground-truth labels for predictions.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
@@ -9,6 +10,7 @@ use covey_client::Client;
 use covey_files::{Batch, ColumnSelection, ColumnTypes, RowLocation, TableFile, UndeclaredColumns};
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
+use covey_state::labels::class_values;
 use covey_state::{DataType, Value};
 
 use super::model::version_of;
@@ -26,9 +28,10 @@ pub enum Label {
     /// Submit labels from a file
     #[command(after_help = "Examples:\n  \
         covey label push flight-delay --file outcomes.csv\n  \
-        covey label push flight-delay --file outcomes.parquet --id-column flight_id --label-column late\n\n\
+        covey label push flight-delay --file outcomes.parquet --id-column flight_id --label-column late\n  \
+        covey label push fraud --file chargebacks.csv --correct\n\n\
         A label that arrives before its prediction is retained for at least one day. If a prediction\n\
-        receives multiple labels, the first is used.")]
+        receives multiple labels, the first is used, unless a later one is sent with --correct.")]
     Push {
         /// Deployment that made the predictions
         deployment: String,
@@ -41,6 +44,9 @@ pub enum Label {
         /// Column containing the labels: numbers, booleans or the model's class names
         #[arg(long, default_value = "label", value_name = "COLUMN")]
         label_column: String,
+        /// Replace earlier labels. If the file has an ID more than once, its last row counts
+        #[arg(long)]
+        correct: bool,
     },
 }
 
@@ -53,9 +59,22 @@ struct Tally {
     waiting: u64,
     /// Labels that the cluster already had.
     duplicates: u64,
+    /// Labels that replaced an earlier one.
+    corrected: u64,
     /// Rows without a label: the outcome is not known yet.
     unlabeled: u64,
     rejected: u64,
+}
+
+/// The valid labels of a deployment's model. If all fields are empty, any number is valid.
+#[derive(Debug, Default)]
+struct Classes {
+    /// The class names of the served version, in index order, unless they are numbers or booleans.
+    names: Vec<String>,
+    /// The class names that only other versions have.
+    other_names: Vec<String>,
+    /// The classes of all versions of a multiclass model whose classes are numbers.
+    numbers: Vec<f64>,
 }
 
 impl Label {
@@ -65,10 +84,11 @@ impl Label {
             file,
             id_column,
             label_column,
+            correct,
         } = self;
         let client = access.connect().await?;
         let classes = classes(&client, &deployment).await?;
-        let label_type = if classes.is_empty() {
+        let label_type = if classes.names.is_empty() {
             DataType::Float64
         } else {
             DataType::String
@@ -100,12 +120,16 @@ impl Label {
                 deployment: deployment.clone(),
                 labels,
                 request_id,
+                correct,
             };
             let reply = client.monitoring().record_labels(request).await?.into_inner();
-            tally.joined += reply.joined;
-            tally.unmatched += reply.unmatched;
-            tally.waiting += reply.waiting;
-            tally.duplicates += reply.repeated;
+            if correct && reply.corrected.is_none() {
+                return Err(CliError::rejected(
+                    "the node does not support corrections",
+                    "upgrade the cluster",
+                ));
+            }
+            tally.add(&reply);
         }
         bar.finish_and_clear();
         file.notes().iter().for_each(|text| print_notice(text));
@@ -114,12 +138,20 @@ impl Label {
 }
 
 impl Tally {
+    fn add(&mut self, reply: &v1::RecordLabelsReply) {
+        self.joined += reply.joined;
+        self.unmatched += reply.unmatched;
+        self.waiting += reply.waiting;
+        self.duplicates += reply.repeated;
+        self.corrected += reply.corrected.unwrap_or_default();
+    }
+
     /// Extracts the labels of a batch. Rows without a label are only counted; invalid rows are printed with their reason.
     fn labels(
         &mut self,
         batch: &mut Batch,
         (id_column, label_column): (&str, &str),
-        classes: &[String],
+        classes: &Classes,
     ) -> Result<Vec<v1::Label>, CliError> {
         for (name, option) in [(id_column, "id-column"), (label_column, "label-column")] {
             if batch.column(name).is_none() {
@@ -131,7 +163,7 @@ impl Tally {
             }
         }
         batch.reparse(id_column, DataType::String);
-        if classes.is_empty() {
+        if classes.names.is_empty() {
             batch.reparse(label_column, DataType::Bool);
         }
         let reasons = batch
@@ -156,9 +188,10 @@ impl Tally {
                 (None, Value::Null, Some(_)) => {
                     rejected.push((position, format!("column `{id_column}` is empty")))
                 }
-                (None, id, Some(label)) => labels.push(v1::Label {
+                (None, id, Some((label, class_name))) => labels.push(v1::Label {
                     id: id_text(id),
                     label,
+                    class_name,
                 }),
             }
         }
@@ -184,9 +217,10 @@ impl Tally {
             .with("without prediction", self.unmatched)
             .with("waiting", self.waiting)
             .with("came before", self.duplicates)
+            .with("corrected", self.corrected)
             .with("refused", self.rejected)
             .print(output);
-        if self.rejected > 0 && self.joined + self.unmatched + self.waiting + self.duplicates == 0 {
+        if self.rejected > 0 && self.joined + self.unmatched + self.duplicates + self.corrected == 0 {
             return Err(CliError::rejected(
                 "no label was accepted",
                 "fix the errors listed above",
@@ -196,37 +230,65 @@ impl Tally {
     }
 }
 
-/// The class names of a deployment's model, or an empty list if its labels are numeric.
-async fn classes(client: &Client, deployment: &str) -> Result<Vec<String>, CliError> {
+/// The valid labels of a deployment's model. Earlier versions count too, because their predictions may still await labels.
+async fn classes(client: &Client, deployment: &str) -> Result<Classes, CliError> {
     let request = v1::ListDeploymentsRequest {
         name: deployment.to_owned(),
     };
     let reply = client.serving().list_deployments(request).await?.into_inner();
     let mut replicas = reply.deployments.into_iter().flat_map(|found| found.replicas);
     let Some(replica) = replicas.find(|replica| replica.version > 0) else {
-        return Ok(Vec::new());
+        return Ok(Classes::default());
     };
     let version = version_of(client, &replica.model, Which::Number(replica.version)).await?;
-    let classes = version.spec.unwrap_or_default().classes;
-    // Boolean and numeric class names are treated as numbers.
-    let are_numbers = classes == ["false", "true"] || classes.iter().all(|name| name.parse::<f64>().is_ok());
-    Ok(if are_numbers { Vec::new() } else { classes })
+    let served = version.spec.unwrap_or_default().classes;
+    let are_numbers = class_values(&served).is_some();
+    if are_numbers && served.len() <= 2 {
+        return Ok(Classes::default());
+    }
+    let request = v1::ListVersionsRequest { model: replica.model };
+    let versions = client
+        .registry()
+        .list_versions(request)
+        .await?
+        .into_inner()
+        .versions;
+    let specs = versions.into_iter().filter_map(|version| version.spec);
+    let all: BTreeSet<String> = specs.flat_map(|spec| spec.classes).collect();
+    if are_numbers {
+        return Ok(Classes {
+            numbers: all.iter().filter_map(|name| name.parse().ok()).collect(),
+            ..Classes::default()
+        });
+    }
+    Ok(Classes {
+        other_names: all.into_iter().filter(|name| !served.contains(name)).collect(),
+        names: served,
+        numbers: Vec::new(),
+    })
 }
 
-/// A label's numeric value, or `None` if it is missing.
-fn label_value(label: &Value, classes: &[String]) -> Result<Option<f64>, String> {
+/// A label's number and class name, or `None` if it is missing. The number of a class is its index in the served version, which
+/// nodes before release 0.3 need.
+fn label_value(label: &Value, classes: &Classes) -> Result<Option<(f64, String)>, String> {
     let Value::String(name) = label else {
-        return Ok(label.as_number());
+        return match label.as_number() {
+            Some(number) if !classes.numbers.is_empty() && !classes.numbers.contains(&number) => {
+                Err(format!("{number} is not a class of the model"))
+            }
+            number => Ok(number.map(|number| (number, String::new()))),
+        };
     };
-    match classes.iter().position(|class| class == name) {
+    match classes.names.iter().position(|class| class == name) {
         #[allow(
             clippy::cast_precision_loss,
             reason = "a model has at most a thousand classes"
         )]
-        Some(position) => Ok(Some(position as f64)),
+        Some(position) => Ok(Some((position as f64, name.clone()))),
+        None if classes.other_names.contains(name) => Ok(Some((f64::NAN, name.clone()))),
         None => Err(format!(
             "`{name}` is not one of the classes {}",
-            classes.join(", ")
+            classes.names.join(", ")
         )),
     }
 }
@@ -237,14 +299,34 @@ mod tests {
 
     #[test]
     fn a_label_is_a_number_or_the_name_of_a_class() {
-        let classes = ["chargeback", "fraud"].map(str::to_owned);
+        let classes = Classes {
+            names: ["chargeback", "fraud"].map(str::to_owned).to_vec(),
+            other_names: vec!["refund".to_owned()],
+            numbers: Vec::new(),
+        };
         let text = |text: &str| Value::String(text.to_owned());
-        assert_eq!(label_value(&text("fraud"), &classes), Ok(Some(1.0)));
+        assert_eq!(
+            label_value(&text("fraud"), &classes),
+            Ok(Some((1.0, "fraud".to_owned())))
+        );
+        assert_eq!(
+            label_value(&text("refund"), &classes).unwrap().unwrap().1,
+            "refund"
+        );
         assert_eq!(label_value(&Value::Null, &classes), Ok(None));
-        assert_eq!(label_value(&Value::Bool(true), &[]), Ok(Some(1.0)));
+        assert_eq!(
+            label_value(&Value::Bool(true), &Classes::default()),
+            Ok(Some((1.0, String::new())))
+        );
         assert_eq!(
             label_value(&text("none"), &classes),
             Err("`none` is not one of the classes chargeback, fraud".to_owned())
         );
+        let numeric = Classes {
+            numbers: vec![10.0, 20.0, 30.0],
+            ..Classes::default()
+        };
+        assert!(label_value(&Value::Int64(20), &numeric).is_ok());
+        assert!(label_value(&Value::Int64(1), &numeric).is_err());
     }
 }

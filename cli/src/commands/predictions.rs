@@ -22,8 +22,8 @@ pub enum Predictions {
         covey predictions export flight-delay --file served.parquet\n  \
         covey predictions export flight-delay --from 2013-04-01 --until 2013-05-01 --file april.parquet\n\n\
         Writes one row for each prediction that has an ID, with the ID, event time, model, version,\n\
-        prediction, label, request and feature values. Predictions can be exported a few seconds after\n\
-        they are served.")]
+        prediction, label, request and feature values, and whether the label was reported, corrected or\n\
+        the default. Predictions can be exported a few seconds after they are served.")]
     Export {
         /// Name of the deployment
         deployment: String,

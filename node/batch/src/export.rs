@@ -19,6 +19,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Purpose, STRING_COPIES, VALUE_BYTES, string_bytes};
+use covey_state::labels::{EffectiveLabel, LabelRule};
 use covey_state::prediction_log::ServedColumn;
 use covey_state::{DataType, Timestamp, Value};
 use tokio::sync::mpsc;
@@ -44,6 +45,8 @@ const FIXED_COLUMNS: [(&str, DataType); 6] = [
     ("prediction", DataType::Float64),
     ("label", DataType::Float64),
 ];
+/// The last column, which says where each label came from.
+const SOURCE_COLUMN: &str = "label_source";
 
 /// A part of the file.
 type ExportChunk = Result<v1::ExportPredictionsReply, Failure>;
@@ -60,9 +63,10 @@ pub async fn export(
         from_micros,
         until_micros,
     } = request;
-    if !ctx.control.current().deployments.contains_key(&deployment) {
-        return Err(ctx.control.missing("deployment", &deployment));
-    }
+    let rule = match ctx.control.current().deployments.get(&deployment) {
+        Some(record) => LabelRule::new(record.spec.labels.as_ref(), ctx.clock.now()),
+        None => return Err(ctx.control.missing("deployment", &deployment)),
+    };
     let bounds = Bounds::fresh(Consistency::Linearizable);
     let group = ctx.groups.group_of_name(&deployment);
     let (_, point) = group::run_query(ctx, &caller, group, bounds, Query::Point).await?;
@@ -71,6 +75,7 @@ pub async fn export(
         from: from_micros.map_or(Timestamp::MIN, Timestamp::from_micros),
         until: until_micros.map_or(Timestamp::MAX, Timestamp::from_micros),
         through: point.index,
+        rule,
     };
     let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
     let ctx = ctx.clone();
@@ -164,7 +169,18 @@ impl Columns {
             (name, *data_type)
         });
         let field = |(name, data_type): (String, DataType)| Field::new(name, arrow_type(data_type), true);
-        Arc::new(Schema::new(fixed.chain(others).map(field).collect::<Vec<_>>()))
+        let all = fixed
+            .chain(others)
+            .chain([(self.source_name(), DataType::String)]);
+        Arc::new(Schema::new(all.map(field).collect::<Vec<_>>()))
+    }
+
+    /// The name of the last column. It yields to a feature with the same name, which earlier releases exported unchanged.
+    fn source_name(&self) -> String {
+        match self.0.iter().any(|(name, _)| name == SOURCE_COLUMN) {
+            true => format!("covey__{SOURCE_COLUMN}"),
+            false => SOURCE_COLUMN.to_owned(),
+        }
     }
 }
 
@@ -181,6 +197,7 @@ fn as_common(value: &Value, target: DataType) -> Value {
 struct RowGroup {
     fixed: [Vec<Value>; FIXED_COLUMNS.len()],
     others: Vec<Vec<Value>>,
+    sources: Vec<Value>,
     string_bytes: u64,
 }
 
@@ -189,6 +206,7 @@ impl RowGroup {
         Self {
             fixed: Default::default(),
             others: vec![Vec::new(); columns.0.len()],
+            sources: Vec::new(),
             string_bytes: 0,
         }
     }
@@ -198,11 +216,11 @@ impl RowGroup {
     }
 
     fn is_full(&self) -> bool {
-        let values = self.fixed[0].len() * (FIXED_COLUMNS.len() + self.others.len());
+        let values = self.fixed[0].len() * (FIXED_COLUMNS.len() + self.others.len() + 1);
         values >= GROUP_VALUES || self.string_bytes >= GROUP_STRING_BYTES
     }
 
-    fn add(&mut self, columns: &Columns, LabelledRows { rows, labels }: LabelledRows) {
+    fn add(&mut self, columns: &Columns, LabelledRows { rows, labels, .. }: LabelledRows) {
         let count = rows.len();
         let [ids, times, models, versions, predictions, outcomes] = &mut self.fixed;
         ids.extend(rows.ids.into_iter().map(Value::String));
@@ -210,11 +228,17 @@ impl RowGroup {
         models.extend(vec![Value::String(rows.version.model); count]);
         versions.extend(vec![Value::Int64(rows.version.number.cast_signed()); count]);
         predictions.extend(rows.scores.into_iter().map(Value::Float64));
-        outcomes.extend(
-            labels
-                .into_iter()
-                .map(|label| label.map_or(Value::Null, Value::Float64)),
-        );
+        for label in labels {
+            let values = |it: EffectiveLabel| {
+                (
+                    Value::Float64(it.number),
+                    Value::String(it.source.name().to_owned()),
+                )
+            };
+            let (number, source) = label.map_or((Value::Null, Value::Null), values);
+            outcomes.push(number);
+            self.sources.push(source);
+        }
         let mut found: Vec<ServedColumn> = rows.keys.into_iter().chain(rows.features).collect();
         self.string_bytes += string_bytes(found.iter().flat_map(|column| &column.values));
         for ((name, data_type), values) in columns.0.iter().zip(&mut self.others) {
@@ -237,7 +261,8 @@ impl RowGroup {
             .0
             .iter()
             .map(|(name, data_type)| (name.as_str(), *data_type));
-        let all = fixed.chain(others.zip(&self.others));
+        let sources = ((SOURCE_COLUMN, DataType::String), &self.sources);
+        let all = fixed.chain(others.zip(&self.others)).chain([sources]);
         let arrays = all.map(|((name, data_type), values)| arrow_array(name, data_type, values));
         RecordBatch::try_new(Arc::clone(schema), arrays.collect::<Result<_, _>>()?)
             .map_err(|error| Failure::internal("laying out predictions", error))
@@ -269,6 +294,7 @@ mod tests {
         LabelledRows {
             rows,
             labels: vec![None],
+            expires_at: Timestamp::MAX,
         }
     }
 
@@ -284,6 +310,7 @@ mod tests {
         let schema = columns.schema();
         assert_eq!(schema.field(6).name(), "amount");
         assert_eq!(schema.field(7).name(), "asked__id");
+        assert_eq!(schema.field(8).name(), "label_source");
         let mut group = RowGroup::new(&columns);
         all.into_iter().for_each(|found| group.add(&columns, found));
         let amounts = [Value::Float64(3.0), Value::Float64(0.5), Value::Null];

@@ -1,14 +1,16 @@
 //! Reads the prediction log of a deployment, ordered by the day of the event time, and within a day by arrival.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
+use covey_state::labels::{EffectiveLabel, LabelRule};
 use covey_state::monitor::PredictionRecord;
 use covey_state::prediction_log::ServedRows;
+use covey_state::registry::VersionId;
 use covey_state::window::DAY;
 use covey_state::{Key, Record, Timestamp};
 
@@ -30,6 +32,8 @@ pub struct PredictionLogRange {
     pub until: Timestamp,
     /// The last visible log index, for predictions as well as labels.
     pub through: u64,
+    /// The rule that decides each prediction's label.
+    pub rule: LabelRule,
 }
 
 /// The unread part of a prediction log.
@@ -38,6 +42,7 @@ pub struct Reader {
     /// The key with which the next page begins; `None` after the last page.
     next: Option<Key>,
     buffered: VecDeque<ServedRows>,
+    classes: VersionClasses,
 }
 
 /// Predictions with their labels.
@@ -46,7 +51,70 @@ pub struct LabelledRows {
     /// The predictions.
     pub rows: ServedRows,
     /// For each prediction its label, if it is known.
-    pub labels: Vec<Option<f64>>,
+    pub labels: Vec<Option<EffectiveLabel>>,
+    /// When the first of them expires.
+    pub expires_at: Timestamp,
+}
+
+/// The class names of model versions, each read once.
+#[derive(Debug, Default)]
+pub struct VersionClasses(BTreeMap<VersionId, Vec<String>>);
+
+impl VersionClasses {
+    /// The class names of a version; empty if it has none or was deleted.
+    pub async fn load(
+        &mut self,
+        ctx: &Context,
+        caller: &Caller,
+        version: &VersionId,
+    ) -> Result<&[String], Failure> {
+        if !self.0.contains_key(version) {
+            let group = ctx.groups.group_of_name(&version.model);
+            let key = Key::ModelVersion(version.model.clone(), version.number);
+            let classes = match ctx
+                .groups
+                .get(caller, group, key, Consistency::Linearizable)
+                .await?
+            {
+                Some(Record::ModelVersion(stored)) => stored.spec.classes,
+                _ => Vec::new(),
+            };
+            self.0.insert(version.clone(), classes);
+        }
+        Ok(self.loaded(version))
+    }
+
+    /// The class names of a version that was loaded before.
+    pub fn loaded(&self, version: &VersionId) -> &[String] {
+        self.0.get(version).map(Vec::as_slice).unwrap_or_default()
+    }
+}
+
+/// The records of these prediction ids, in the same order.
+pub async fn prediction_records(
+    ctx: &Context,
+    caller: &Caller,
+    deployment: &str,
+    ids: &[String],
+) -> Result<Vec<Option<PredictionRecord>>, Failure> {
+    let group = ctx.groups.group_of_name(deployment);
+    let mut found = Vec::with_capacity(ids.len());
+    for ids in ids.chunks(LABEL_BATCH_SIZE) {
+        let keys: Vec<Key> = ids
+            .iter()
+            .map(|id| Key::Prediction(deployment.to_owned(), id.clone()))
+            .collect();
+        let records = ctx
+            .groups
+            .get_many(caller, group, keys, Consistency::Linearizable)
+            .await?;
+        found.extend(
+            records
+                .into_iter()
+                .map(|record| PredictionRecord::try_from(record?).ok()),
+        );
+    }
+    Ok(found)
 }
 
 impl Reader {
@@ -57,7 +125,22 @@ impl Reader {
             next: Some(Key::Served(range.deployment.clone(), first, 0, 0)),
             range,
             buffered: VecDeque::new(),
+            classes: VersionClasses::default(),
         }
+    }
+
+    /// The class names of a version whose labels have been read.
+    pub fn classes(&self, version: &VersionId) -> &[String] {
+        self.classes.loaded(version)
+    }
+
+    /// Continues from the first day again.
+    pub fn rewind(&mut self) {
+        let classes = std::mem::take(&mut self.classes);
+        *self = Self {
+            classes,
+            ..Self::new(self.range.clone())
+        };
     }
 
     /// The next predictions, at least one; `None` at the end.
@@ -94,22 +177,25 @@ impl Reader {
         let Some(rows) = self.next(ctx, caller).await? else {
             return Ok(None);
         };
-        let (deployment, group) = (
-            &self.range.deployment,
-            ctx.groups.group_of_name(&self.range.deployment),
-        );
-        let mut labels = Vec::with_capacity(rows.len());
-        for ids in rows.ids.chunks(LABEL_BATCH_SIZE) {
-            let keys = ids
-                .iter()
-                .map(|id| Key::Prediction(deployment.clone(), id.clone()));
-            let records = ctx
-                .groups
-                .get_many(caller, group, keys.collect(), Consistency::Linearizable)
-                .await?;
-            labels.extend(records.into_iter().map(|record| self.label(record)));
+        let records = prediction_records(ctx, caller, &self.range.deployment, &rows.ids).await?;
+        let classes = self.classes.load(ctx, caller, &rows.version).await?;
+        let (mut labels, mut expires_at) = (Vec::with_capacity(rows.len()), Timestamp::MAX);
+        for record in records {
+            // Without its record, the prediction has just expired or been erased, and its label is unknown.
+            let Some(PredictionRecord::Served(prediction)) = record else {
+                labels.push(None);
+                expires_at = Timestamp::MIN;
+                continue;
+            };
+            let received = prediction.label_as_of(self.range.through);
+            labels.push(self.range.rule.effective(received, prediction.at, classes));
+            expires_at = expires_at.min(prediction.until);
         }
-        Ok(Some(LabelledRows { rows, labels }))
+        Ok(Some(LabelledRows {
+            rows,
+            labels,
+            expires_at,
+        }))
     }
 
     fn buffer_page(&mut self, page: Vec<(Key, Record)>) {
@@ -136,24 +222,10 @@ impl Reader {
             self.next = None;
         }
     }
-
-    fn label(&self, record: Option<Record>) -> Option<f64> {
-        match record {
-            Some(Record::Prediction(PredictionRecord::Served(prediction))) => {
-                let label = prediction
-                    .label
-                    .filter(|label| label.log_index <= self.range.through);
-                label.map(|label| label.label)
-            }
-            _ => None,
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use covey_state::registry::VersionId;
-
     use super::*;
 
     fn reader(from: i64, until: i64, through: u64) -> Reader {
@@ -162,6 +234,7 @@ mod tests {
             from: Timestamp::from_micros(from),
             until: Timestamp::from_micros(until),
             through,
+            rule: LabelRule::NONE,
         })
     }
 

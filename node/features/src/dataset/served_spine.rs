@@ -1,7 +1,7 @@
 //! Examples from the prediction log of a deployment, which includes the features exactly as they were served.
 //!
 //! The log is read twice: first to count the examples, then as they are requested. If the training set has a label, only
-//! predictions with a known label are examples.
+//! mature predictions with a label are examples: before maturity, the labels that arrive first would be overrepresented.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +14,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::dataset::{DatasetSpec, Spine};
+use covey_state::labels::{ClassIndex, EffectiveLabel, LabelRule};
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
 use covey_state::revision::ServiceRef;
@@ -33,7 +34,12 @@ pub(super) struct ServedSpine {
     buffered: Option<LabelledRows>,
     rows: usize,
     keys: Vec<ExampleColumn>,
+    /// The label column. It has class names if any example's label was given as one.
     label: Option<ExampleColumn>,
+    rule: LabelRule,
+    /// The predictions read so far that are not examples because they are not mature.
+    immature: usize,
+    warnings: Vec<String>,
     /// For each version in the log, the features that it computed with other definitions. They become null.
     redefined: BTreeMap<VersionId, BTreeSet<String>>,
 }
@@ -58,11 +64,13 @@ impl ServedSpine {
             ));
         };
         let group = ctx.groups.group_of_name(deployment);
+        let rule = fixed.labels.clone().unwrap_or(LabelRule::NONE);
         let range = PredictionLogRange {
             deployment: deployment.clone(),
             from: *from,
             until: *until,
             through: fixed.log_indexes.get(&group).copied().unwrap_or_default(),
+            rule: rule.clone(),
         };
         let mut keys: Vec<ExampleColumn> = Vec::new();
         for key in fixed.plan.views.iter().flat_map(|plan| &plan.keys) {
@@ -80,29 +88,67 @@ impl ServedSpine {
         let mut spine = Self {
             caller: caller.clone(),
             plan: Arc::clone(&fixed.plan),
-            reader: Reader::new(range.clone()),
+            reader: Reader::new(range),
             buffered: None,
             rows: 0,
             keys,
             label,
+            rule,
+            immature: 0,
+            warnings: Vec::new(),
             redefined: BTreeMap::new(),
         };
-        while let Some(batch) = spine.read(ctx).await? {
-            spine.rows += batch.rows.len();
-            if fixed.revision.is_some()
-                && let Entry::Vacant(entry) = spine.redefined.entry(batch.rows.version)
-            {
-                let service = ServiceRef::pinned(&spec.service, fixed.revision);
-                let features = redefined(ctx, &with_step_deadline(caller), service, entry.key()).await?;
-                entry.insert(features);
-            }
-        }
-        spine.reader = Reader::new(range);
+        let service = ServiceRef::pinned(&spec.service, fixed.revision);
+        spine.count(ctx, fixed.revision.and(Some(service))).await?;
         Ok(spine)
     }
 
-    /// A warning if logged values were discarded.
+    /// Reads the log once to count the examples and to determine the label's type and the redefined features.
+    async fn count(&mut self, ctx: &Context, service: Option<ServiceRef<'_>>) -> Result<(), Failure> {
+        while let Some(batch) = self.read(ctx).await? {
+            self.rows += batch.rows.len();
+            let has_names = batch.labels.iter().flatten().any(|label| label.class.is_some());
+            if let Some(label) = self.label.as_mut().filter(|_| has_names) {
+                label.data_type = DataType::String;
+            }
+            if let Some(service) = service
+                && let Entry::Vacant(entry) = self.redefined.entry(batch.rows.version)
+            {
+                let features =
+                    redefined(ctx, &with_step_deadline(&self.caller), service, entry.key()).await?;
+                entry.insert(features);
+            }
+        }
+        if self.rows == 0 && self.immature > 0 {
+            let reason = format!(
+                "it yields no example, because {} predictions are not mature yet: choose an earlier time range",
+                self.immature
+            );
+            return Err(Failure::invalid("spine.served", reason));
+        }
+        self.warnings = [self.redefinition_warning(), self.maturity_warning()]
+            .into_iter()
+            .flatten()
+            .collect();
+        self.reader.rewind();
+        Ok(())
+    }
+
+    /// A warning if logged values or predictions were discarded.
     pub(super) fn warning(&self) -> Option<String> {
+        (!self.warnings.is_empty()).then(|| self.warnings.join("; "))
+    }
+
+    fn maturity_warning(&self) -> Option<String> {
+        (self.immature > 0).then(|| {
+            format!(
+                "{} predictions are left out because they are not mature yet",
+                self.immature
+            )
+        })
+    }
+
+    fn redefinition_warning(&self) -> Option<String> {
         let is_redefined = |name: &&String| self.redefined.values().any(|features| features.contains(*name));
         let names: Vec<&str> = self
             .plan
@@ -132,6 +178,12 @@ impl ServedSpine {
                 return Ok(None);
             };
             if self.label.is_some() {
+                for (label, at) in batch.labels.iter_mut().zip(&batch.rows.at) {
+                    if !self.rule.is_mature(*at) {
+                        *label = None;
+                        self.immature += 1;
+                    }
+                }
                 let labelled: Vec<bool> = batch.labels.iter().map(Option::is_some).collect();
                 batch.rows.retain_by_mask(&labelled);
                 batch.labels.retain(Option::is_some);
@@ -151,6 +203,7 @@ impl ServedSpine {
         let Some(LabelledRows {
             rows: mut remaining,
             mut labels,
+            expires_at,
         }) = read
         else {
             let reason = "predictions expired while the log was being read: rebuild the training set";
@@ -161,11 +214,12 @@ impl ServedSpine {
         self.buffered = (!remaining.is_empty()).then_some(LabelledRows {
             rows: remaining,
             labels: remaining_labels,
+            expires_at,
         });
         self.examples(first, labels)
     }
 
-    fn examples(&self, rows: ServedRows, labels: Vec<Option<f64>>) -> Result<Examples, Failure> {
+    fn examples(&self, rows: ServedRows, labels: Vec<Option<EffectiveLabel>>) -> Result<Examples, Failure> {
         let mut names: Vec<String> = Vec::new();
         let mut columns: Vec<Vec<Value>> = Vec::new();
         for key in &self.keys {
@@ -174,8 +228,12 @@ impl ServedSpine {
         }
         if let Some(label) = &self.label {
             names.push(label.name.clone());
-            let label = |label: Option<f64>| label.map_or(Value::Null, Value::Float64);
-            columns.push(labels.into_iter().map(label).collect());
+            let number =
+                |label: Option<EffectiveLabel>| label.map_or(Value::Null, |it| Value::Float64(it.number));
+            columns.push(match label.data_type {
+                DataType::String => class_names(&rows, labels, self.reader.classes(&rows.version))?,
+                _ => labels.into_iter().map(number).collect(),
+            });
         }
         let features = self.plan.names.iter().zip(&self.plan.data_types);
         let is_redefined = |name| {
@@ -198,6 +256,30 @@ impl ServedSpine {
             features: Some(features),
         })
     }
+}
+
+/// The labels as class names. A numeric label is named after the class that it stands for in the version's `classes`.
+fn class_names(
+    rows: &ServedRows,
+    labels: Vec<Option<EffectiveLabel>>,
+    classes: &[String],
+) -> Result<Vec<Value>, Failure> {
+    let index = ClassIndex::new(classes);
+    let name = |(label, id): (Option<EffectiveLabel>, &String)| {
+        let Some(EffectiveLabel { number, class, .. }) = label else {
+            return Ok(Value::Null);
+        };
+        let name = class.or_else(|| classes.get(index.get(number)?).cloned());
+        name.map(Value::String).ok_or_else(|| {
+            let reason = format!(
+                "other labels are class names, but {number}, the label of `{id}`, is not a class of version {}: correct \
+                 the label, or choose another time range",
+                rows.version
+            );
+            Failure::invalid("spine.served", reason)
+        })
+    };
+    labels.into_iter().zip(&rows.ids).map(name).collect()
 }
 
 /// The values of a logged column; null where the serving version did not have the column. Inputs that came from the caller were

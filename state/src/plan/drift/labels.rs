@@ -3,25 +3,30 @@
 //! A prediction reaches the log some seconds after it was served, and later when nodes or networks are down. A label that
 //! arrives before its prediction is kept for at least a day.
 //!
-//! Invariants: a prediction gets one label, the first that arrives; the number of waiting labels is limited, and they expire. At
+//! Invariants: only a correction replaces a prediction's label; the number of waiting labels is limited, and they expire. At
 //! cluster version 1 no label waits, and a repeated label counts as unmatched.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod changed_days;
+mod join;
 
+use std::collections::BTreeMap;
+
+use self::join::{Join, early_label};
 use super::predictions::oldest_keys;
 use super::{check_window, read_summary};
 use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
+use crate::labels::{LabelBatch, SubmittedLabel};
 use crate::monitor::{DriftBook, Outcome, PredictionRecord};
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::{TEXT_BYTES_MAX, check_limit, ensure};
-use crate::prediction_log::{
-    EARLY_LABEL_BUCKET_MICROS, EarlyLabel, EarlyLabels, JoinedLabel, ServedPrediction,
-};
+use crate::plan::field::{TEXT_BYTES_MAX, check_limit, check_text, ensure};
+use crate::prediction_log::{EARLY_LABEL_BUCKET_MICROS, EarlyLabel, EarlyLabels};
 use crate::rejection::Rejection;
 use crate::version::ClusterVersion;
+
+pub(super) use self::changed_days::ChangedDays;
 
 /// Maximum number of labels per command.
 pub const LABELS_MAX: usize = 10_000;
@@ -33,131 +38,104 @@ pub const EARLY_LABELS_MAX: u64 = 1_000_000;
 /// Early labels by prediction id, each with the start of its arrival bucket.
 pub(super) type EarlyLabelMap = BTreeMap<String, (Timestamp, EarlyLabel)>;
 
-/// A command's labels, grouped by outcome.
-#[derive(Default)]
-struct ClassifiedLabels<'a> {
-    outcomes: Vec<(Key, Outcome)>,
-    /// Labels whose predictions have not arrived.
-    early: Vec<(&'a String, f64)>,
-    repeated: u64,
-}
-
-/// Joins labels to predictions, and buffers those whose prediction has not arrived.
+/// Records numeric labels without corrections, which every cluster version supports.
 pub(in crate::plan) fn record_labels(
     draft: &mut Draft<'_>,
     deployment: &str,
     window_micros: i64,
     labels: &[(String, f64)],
 ) -> PlanResult {
-    check(window_micros, labels)?;
+    let submitted = |(id, number): &(String, f64)| SubmittedLabel {
+        id: id.clone(),
+        number: *number,
+        class: None,
+        outcome_window: None,
+    };
+    let batch = LabelBatch {
+        deployment: deployment.to_owned(),
+        window_micros,
+        labels: labels.iter().map(submitted).collect(),
+        correct: false,
+    };
+    submit_labels(draft, &batch)
+}
+
+/// Joins labels to predictions, and buffers those whose prediction has not arrived.
+pub(in crate::plan) fn submit_labels(draft: &mut Draft<'_>, batch: &LabelBatch) -> PlanResult {
+    check(batch)?;
+    let deployment = batch.deployment.as_str();
     let mut summary = read_summary(draft, deployment)?;
     let before = summary;
-    let classified = classify(draft, (deployment, &summary), window_micros, labels)?;
-    let found = classified.outcomes.len() as u64;
-    let joined = put_outcomes(draft, deployment, &mut summary, classified.outcomes)?;
+    let mut join = join_all(draft, &summary, batch)?;
+    let found = join.outcomes.len() as u64;
+    let joined = put_outcomes(draft, deployment, &mut summary, join.outcomes, &mut join.changed)?;
     // If there is an outcome already, its prediction was deleted and then sent again.
-    let repeated = classified.repeated + found - joined;
+    let repeated = join.repeated + found - joined;
     let count = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+    let unless_zero = |number: u64| Some(count(number)).filter(|number| *number > 0);
     let output = if draft.version < ClusterVersion::V2 {
         CommandOutput::Labels {
             joined: count(joined),
-            unmatched: count(labels.len() as u64 - joined),
+            unmatched: count(batch.labels.len() as u64 - joined),
             waiting: None,
             repeated: None,
+            corrected: None,
         }
     } else {
-        let waiting = put_early(
-            draft,
-            deployment,
-            &mut summary,
-            (window_micros, &classified.early),
-        );
+        let waiting = put_early(draft, &mut summary, batch, &join.early);
         CommandOutput::Labels {
             joined: count(joined),
-            unmatched: count(classified.early.len() as u64),
-            waiting: Some(count(waiting)).filter(|waiting| *waiting > 0),
-            repeated: Some(count(repeated)).filter(|repeated| *repeated > 0),
+            unmatched: count(join.early.len() as u64 + join.orphaned),
+            waiting: unless_zero(waiting),
+            repeated: unless_zero(repeated),
+            corrected: unless_zero(join.corrected),
         }
     };
     if joined > 0 || summary != before {
         draft.put(Key::DriftBook(deployment.to_owned()), summary);
     }
+    join.changed.store(draft, deployment)?;
     Ok(output)
 }
 
-fn check(window_micros: i64, labels: &[(String, f64)]) -> Result<(), Rejection> {
-    check_window("window_micros", window_micros)?;
-    check_limit(labels.len(), LABELS_MAX, "labels of one command")?;
-    for (id, label) in labels {
-        ensure(label.is_finite(), "labels", || {
-            format!("the label of `{id}` is {label}")
+fn check(batch: &LabelBatch) -> Result<(), Rejection> {
+    check_window("window_micros", batch.window_micros)?;
+    check_limit(batch.labels.len(), LABELS_MAX, "labels of one command")?;
+    for label in &batch.labels {
+        ensure(label.number.is_finite(), "labels", || {
+            format!("the label of `{}` is {}", label.id, label.number)
         })?;
+        check_text("labels.class_name", label.class.as_deref().unwrap_or_default())?;
     }
     Ok(())
 }
 
-/// Looks up the prediction of each label, and marks those without a label as labelled.
-fn classify<'a>(
+/// Applies one label per id: the last one among corrections, and otherwise the first.
+fn join_all<'a>(
     draft: &mut Draft<'_>,
-    (deployment, summary): (&str, &DriftBook),
-    window_micros: i64,
-    labels: &'a [(String, f64)],
-) -> Result<ClassifiedLabels<'a>, PlanError> {
-    let key_for = |id: &String| Key::Prediction(deployment.to_owned(), id.clone());
-    let stored: Vec<Key> = labels.iter().map(|(id, _)| key_for(id)).collect();
-    let stored = draft.get_many::<PredictionRecord>(&stored)?;
-    let early = find_early(draft, (deployment, summary), labels.iter().map(|(id, _)| id))?;
-    let (now, log_index) = (draft.now, draft.position.index);
-    let (mut seen, mut classified) = (BTreeSet::new(), ClassifiedLabels::default());
-    for ((id, label), stored) in labels.iter().zip(stored) {
-        let is_first = seen.insert(id);
-        let (version, score, at, labelled) = match stored.filter(|stored| !is_expired(stored, now)) {
-            None if is_first && !early.contains_key(id) => {
-                classified.early.push((id, *label));
-                continue;
-            }
-            Some(PredictionRecord::Waiting(prediction)) if is_first => (
-                prediction.version,
-                prediction.score,
-                prediction.at,
-                PredictionRecord::Labelled,
-            ),
-            Some(PredictionRecord::Served(prediction)) if is_first && prediction.label.is_none() => {
-                let label = Some(JoinedLabel {
-                    label: *label,
-                    log_index,
-                });
-                let labelled = ServedPrediction {
-                    label,
-                    ..prediction.clone()
-                };
-                (
-                    prediction.version,
-                    prediction.score,
-                    prediction.at,
-                    PredictionRecord::Served(labelled),
-                )
-            }
-            None
-            | Some(PredictionRecord::Waiting(_) | PredictionRecord::Served(_) | PredictionRecord::Labelled) =>
-            {
-                classified.repeated += 1;
-                continue;
-            }
-        };
-        draft.put(key_for(id), labelled);
-        let (key, start) = (deployment.to_owned(), at.floor_to(window_micros));
-        let label = *label;
-        classified.outcomes.push((
-            Key::Outcome(key, start, id.clone()),
-            Outcome {
-                version,
-                score,
-                label,
-            },
-        ));
+    summary: &DriftBook,
+    batch: &'a LabelBatch,
+) -> Result<Join<'a>, PlanError> {
+    let ids = batch.labels.iter().map(|label| &label.id);
+    let key_for = |id: &String| Key::Prediction(batch.deployment.clone(), id.clone());
+    let keys: Vec<Key> = ids.clone().map(key_for).collect();
+    let stored = draft.get_many::<PredictionRecord>(&keys)?;
+    let early = find_early(draft, (batch.deployment.as_str(), summary), ids.clone())?;
+    let mut chosen = BTreeMap::new();
+    for (position, id) in ids.enumerate() {
+        if batch.correct || !chosen.contains_key(id) {
+            chosen.insert(id, position);
+        }
     }
-    Ok(classified)
+    let (mut join, now) = (Join::new(batch), draft.now);
+    for (position, (label, stored)) in batch.labels.iter().zip(stored).enumerate() {
+        match stored.filter(|stored| !is_expired(stored, now)) {
+            _ if chosen.get(&label.id) != Some(&position) => join.repeated += 1,
+            Some(stored) => join.with_prediction(draft, label, stored)?,
+            None => join.without_prediction(draft, label, early.get(&label.id)),
+        }
+    }
+    Ok(join)
 }
 
 /// Whether a prediction has expired. This log entry or one of the next deletes it.
@@ -196,24 +174,22 @@ pub(super) fn find_early<'a>(
 /// Keeps labels until their predictions arrive, and returns how many it keeps. Labels beyond the limit are dropped.
 fn put_early(
     draft: &mut Draft<'_>,
-    deployment: &str,
     summary: &mut DriftBook,
-    (window_micros, labels): (i64, &[(&String, f64)]),
+    batch: &LabelBatch,
+    labels: &[&SubmittedLabel],
 ) -> u64 {
+    let deployment = batch.deployment.as_str();
     let span = draft.now.floor_to(EARLY_LABEL_BUCKET_MICROS);
     let existing = summary.early_labels.filter(|early| early.span == span);
     let before = existing.map_or(0, |early| early.count);
     let capacity = usize::try_from(EARLY_LABELS_MAX - before).unwrap_or(usize::MAX);
     let mut count = before;
-    let can_wait = labels.iter().filter(|(id, _)| id.len() <= TEXT_BYTES_MAX);
-    for (id, label) in can_wait.take(capacity) {
+    let can_wait = labels.iter().filter(|label| label.id.len() <= TEXT_BYTES_MAX);
+    for label in can_wait.take(capacity) {
         count += 1;
         draft.put(
-            Key::EarlyLabel(deployment.to_owned(), span, (*id).clone()),
-            EarlyLabel {
-                label: *label,
-                window_micros,
-            },
+            Key::EarlyLabel(deployment.to_owned(), span, label.id.clone()),
+            early_label(batch, label),
         );
     }
     if count > before {
@@ -233,6 +209,7 @@ pub(super) fn put_outcomes(
     deployment: &str,
     summary: &mut DriftBook,
     outcomes: Vec<(Key, Outcome)>,
+    changed: &mut ChangedDays,
 ) -> Result<u64, PlanError> {
     let keys: Vec<Key> = outcomes.iter().map(|(key, _)| key.clone()).collect();
     let existing = draft.get_many::<Outcome>(&keys)?;
@@ -245,6 +222,11 @@ pub(super) fn put_outcomes(
     let from = Key::Outcome(deployment.to_owned(), Timestamp::MIN, String::new());
     let oldest = oldest_keys(draft, deployment, surplus, &from)?;
     summary.outcomes += joined - oldest.len() as u64;
+    for key in oldest.iter().chain(fresh.iter().map(|(key, _)| key)) {
+        if let Key::Outcome(_, start, _) = key {
+            changed.add_labels(*start);
+        }
+    }
     for key in oldest {
         draft.delete(key);
     }

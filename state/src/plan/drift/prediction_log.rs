@@ -6,14 +6,15 @@
 use std::collections::BTreeSet;
 
 use super::PREDICTIONS_MAX;
-use super::labels::{EarlyLabelMap, find_early, put_outcomes};
+use super::labels::{ChangedDays, EarlyLabelMap, find_early, put_outcomes};
 use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::monitor::{DriftBook, Outcome, PredictionRecord};
 use crate::plan::draft::{Draft, PlanError};
-use crate::plan::field::{TEXT_BYTES_MAX, check_limit, ensure};
-use crate::prediction_log::{EarlyLabel, JoinedLabel, ServedBatch, ServedPrediction, ServedRows};
+use crate::plan::field::{TEXT_BYTES_MAX, check_limit, check_text, ensure};
+use crate::prediction_log::{JoinedLabel, ServedBatch, ServedPrediction, ServedRows};
+use crate::quality::{QUALITY_METRICS_MAX, QualitySettings};
 use crate::rejection::Rejection;
 use crate::window::{DAY, HOUR, format_time_span};
 
@@ -32,6 +33,19 @@ pub(in crate::plan) fn check_retention(field: &str, micros: i64) -> Result<(), R
             format_time_span(RETENTION_MICROS_MAX)
         )
     })
+}
+
+/// Rejects oversized settings for the quality that is computed from the log.
+pub(super) fn check_quality(settings: &QualitySettings) -> Result<(), Rejection> {
+    check_limit(
+        settings.metrics.len(),
+        QUALITY_METRICS_MAX,
+        "quality metrics of a monitor",
+    )?;
+    for metric in &settings.metrics {
+        check_text("quality.metrics", metric)?;
+    }
+    check_text("quality.query", settings.query.as_deref().unwrap_or_default())
 }
 
 fn check(batch: &ServedBatch) -> Result<(), Rejection> {
@@ -63,6 +77,7 @@ pub(super) fn put(
     let (until, index) = (draft.now.plus_micros(batch.kept_micros), draft.position.index);
     let (mut existing, mut seen) = (existing.into_iter(), BTreeSet::new());
     let (mut days, mut outcomes) = (BTreeSet::new(), Vec::new());
+    let mut changed = ChangedDays::default();
     for (ordinal, rows) in (0..).zip(&batch.rows) {
         let fresh = rows.ids.iter().zip(&rows.scores).map(|(id, score)| {
             let is_taken = existing.next().is_some_and(|existing| existing.is_some());
@@ -73,7 +88,12 @@ pub(super) fn put(
         let mut rows = rows.clone();
         rows.retain_by_mask(&fresh);
         if let Some(day) = rows.day() {
-            outcomes.extend(put_each(draft, deployment, (&rows, until), &early));
+            let joined = put_each(draft, deployment, (&rows, until), &early);
+            changed.add_predictions(day);
+            if !joined.is_empty() {
+                changed.add_labels(day);
+            }
+            outcomes.extend(joined);
             draft.put(Key::Served(deployment.to_owned(), day, index, ordinal), rows);
             days.insert(day);
         }
@@ -84,8 +104,8 @@ pub(super) fn put(
             Expiry::Served(deployment.to_owned(), day, index),
         );
     }
-    put_outcomes(draft, deployment, summary, outcomes)?;
-    Ok(())
+    put_outcomes(draft, deployment, summary, outcomes, &mut changed)?;
+    changed.store(draft, deployment)
 }
 
 /// Stores each prediction under its id, with its early label if there is one, and returns the outcomes.
@@ -99,10 +119,19 @@ fn put_each(
     for ((id, score), at) in rows.ids.iter().zip(&rows.scores).zip(&rows.at) {
         let (version, score, at) = (rows.version.clone(), *score, *at);
         let mut joined = None;
-        if let Some((span, EarlyLabel { label, window_micros })) = early.get(id).copied() {
-            draft.delete(Key::EarlyLabel(deployment.to_owned(), span, id.clone()));
-            joined = Some(JoinedLabel { label, log_index });
-            let key = Key::Outcome(deployment.to_owned(), at.floor_to(window_micros), id.clone());
+        if let Some((span, waiting)) = early.get(id) {
+            draft.delete(Key::EarlyLabel(deployment.to_owned(), *span, id.clone()));
+            let (label, class) = (waiting.label, waiting.class.clone());
+            joined = Some(JoinedLabel {
+                label,
+                log_index,
+                class,
+            });
+            let key = Key::Outcome(
+                deployment.to_owned(),
+                at.floor_to(waiting.window_micros),
+                id.clone(),
+            );
             let version = version.clone();
             outcomes.push((
                 key,
@@ -119,6 +148,7 @@ fn put_each(
             at,
             until,
             label: joined,
+            replaced: Vec::new(),
         };
         let key = Key::Prediction(deployment.to_owned(), id.clone());
         draft.put(key, PredictionRecord::Served(prediction));

@@ -1,0 +1,209 @@
+//! Live quality: metrics per window, version and segment, computed from the prediction log and its labels.
+//!
+//! The log is read one span of about a day at a time, newest first. A span's results are cached until its predictions or labels
+//! change, a default label becomes due, or a prediction expires or is erased.
+//!
+//! Invariant: a response omits windows only if the request allows that, and then says where to continue.
+
+mod measure;
+mod rows;
+mod settings;
+mod spans;
+
+use std::sync::Arc;
+
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::Timestamp;
+use prost::Message;
+use tokio::time::Instant;
+
+use self::settings::Plan;
+use self::spans::{LogState, Span};
+
+pub use self::settings::{check_quality_settings, ineffective_quality_settings};
+
+/// The maximum encoded size of a response.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// The encoded size at which a page ends.
+const PAGE_BYTES: usize = 4 << 20;
+/// Periodic readers accept an outdated result for this many times as long as it took to compute, which limits their CPU use.
+const THROTTLE_FACTOR: u32 = 10;
+
+/// The results of one span, and the conditions under which they hold.
+struct CachedSpan {
+    /// An encoded `GetPerformanceReply`, which takes far less memory than the message.
+    windows: Vec<u8>,
+    /// The number of the last change to the log that they include; `None` if the group does not number changes yet.
+    change: Option<u64>,
+    /// The index of the last erasure that they include.
+    erased: u64,
+    /// When a default label becomes due or a prediction expires.
+    valid_until: Timestamp,
+    /// Until when periodic readers may use them regardless of changes.
+    throttled_until: Instant,
+}
+
+/// Whether a result must include every change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Freshness {
+    Exact,
+    Throttled,
+}
+
+/// The quality of the windows that have labels, oldest first. PII is not masked.
+pub async fn performance(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+    query: &v1::QualityQuery,
+) -> Result<v1::GetPerformanceReply, Failure> {
+    let plan = Arc::new(Plan::new(context, deployment, query)?);
+    let from = query.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
+    let until = query.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
+    if from >= until {
+        let reason = format!(
+            "{}us is not after the start of the range, {}us",
+            until.micros(),
+            from.micros()
+        );
+        return Err(Failure::invalid("quality.until_micros", reason));
+    }
+    // Leaves the other half of the time for the span that is being read then.
+    let page_ends = Instant::now() + caller.remaining() / 2;
+    let state = LogState::read(context, caller, deployment).await?;
+    let mut spans = state.spans(context, caller, &plan).await?;
+    spans.retain(|span| span.overlaps(from, until));
+    let (mut reply, mut bytes) = (v1::GetPerformanceReply::default(), 0);
+    while let Some(span) = spans.pop() {
+        let mut windows = span_windows(context, caller, (&plan, &state), span, Freshness::Exact).await?;
+        windows.retain(|it| it.window_end_micros > from.micros() && it.window_start_micros < until.micros());
+        bytes += windows.iter().map(Message::encoded_len).sum::<usize>();
+        if bytes > RESPONSE_BYTES_MAX {
+            let reason = format!(
+                "the response exceeds {RESPONSE_BYTES_MAX} bytes: choose a shorter time range or a longer window"
+            );
+            return Err(Failure::invalid("quality", reason));
+        }
+        reply.windows.extend(windows.into_iter().rev());
+        if query.paginate && !spans.is_empty() && (bytes >= PAGE_BYTES || Instant::now() >= page_ends) {
+            reply.next_until_micros = Some(span.start.micros());
+            break;
+        }
+    }
+    reply.windows.reverse();
+    Ok(reply)
+}
+
+/// The quality of the two newest mature windows that have labels and start at `since` or later, oldest first. The newest may have
+/// only a few labels so far. It is meant for periodic readers, and may lag behind a busy log.
+pub async fn newest_performance(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+    since: Timestamp,
+) -> Result<Vec<v1::Performance>, Failure> {
+    let plan = Arc::new(Plan::new(context, deployment, &v1::QualityQuery::default())?);
+    let state = LogState::read(context, caller, deployment).await?;
+    let mut spans = state.spans(context, caller, &plan).await?;
+    spans.retain(|span| span.end > since && plan.is_mature(span.start));
+    let (mut newest, mut starts) = (Vec::new(), Vec::new());
+    while starts.len() < 2
+        && let Some(span) = spans.pop()
+    {
+        let windows = span_windows(context, caller, (&plan, &state), span, Freshness::Throttled).await?;
+        for window in windows.into_iter().rev() {
+            let start = window.window_start_micros;
+            let is_wanted = window.mature && start >= since.micros();
+            if is_wanted && starts.len() < 2 && !starts.contains(&start) {
+                starts.push(start);
+            }
+            if starts.contains(&start) {
+                newest.push(window);
+            }
+        }
+    }
+    newest.reverse();
+    Ok(newest)
+}
+
+/// The windows of a span, oldest first, from the cache if possible.
+async fn span_windows(
+    context: &Context,
+    caller: &Caller,
+    (plan, state): (&Arc<Plan>, &LogState),
+    span: Span,
+    freshness: Freshness,
+) -> Result<Vec<v1::Performance>, Failure> {
+    let key = format!("quality/{}/{}", span.start.micros(), plan.cache_key());
+    let cached = match context.results.get::<CachedSpan>(&key) {
+        Some(cached) if cached.is_usable(plan, state, span, freshness) => cached,
+        Some(_) | None => {
+            let computed = Arc::new(compute(context, caller, (plan, state), span).await?);
+            context
+                .results
+                .insert(key, Arc::clone(&computed), computed.windows.len());
+            computed
+        }
+    };
+    let decoded = v1::GetPerformanceReply::decode(cached.windows.as_slice());
+    let mut windows = decoded
+        .map_err(|error| Failure::internal("reading cached quality", error))?
+        .windows;
+    for window in &mut windows {
+        window.mature = plan.is_mature(Timestamp::from_micros(window.window_start_micros));
+    }
+    Ok(windows)
+}
+
+async fn compute(
+    context: &Context,
+    caller: &Caller,
+    (plan, state): (&Arc<Plan>, &LogState),
+    span: Span,
+) -> Result<CachedSpan, Failure> {
+    let started = Instant::now();
+    let rows = rows::read(context, caller, plan, span).await?;
+    let (valid_until, plan) = (rows.valid_until, Arc::clone(plan));
+    let measure = move || {
+        let windows = measure::windows(&plan, &rows);
+        v1::GetPerformanceReply {
+            windows,
+            next_until_micros: None,
+        }
+        .encode_to_vec()
+    };
+    let windows = context.compute.run(measure).await;
+    let cost = started.elapsed();
+    Ok(CachedSpan {
+        windows,
+        change: state.changes.as_ref().map(|changes| changes.newest.any),
+        erased: state.erased,
+        valid_until,
+        throttled_until: Instant::now() + cost * THROTTLE_FACTOR,
+    })
+}
+
+impl CachedSpan {
+    fn is_usable(&self, plan: &Plan, state: &LogState, span: Span, freshness: Freshness) -> bool {
+        if self.erased != state.erased {
+            return false;
+        }
+        if freshness == Freshness::Throttled && Instant::now() < self.throttled_until {
+            return true;
+        }
+        let (Some(included), Some(changes)) = (self.change, &state.changes) else {
+            return false;
+        };
+        let last = changes.between(span.start, span.end);
+        let has_defaults = plan.rule.default_label().is_some() && plan.rule.is_mature(span.start);
+        // New predictions do not affect a span without labels, which is the usual state of the current day.
+        let last = match self.windows.is_empty() && !has_defaults {
+            true => last.labels,
+            false => last.any,
+        };
+        last <= included && plan.now < self.valid_until
+    }
+}

@@ -1,0 +1,283 @@
+//! Computes the metrics of a span's windows and their segments.
+
+use std::cmp::Reverse;
+
+use covey_ml::quality::{Metric, Sample};
+use covey_ml::{Output, metrics};
+use covey_proto::v1;
+use covey_state::Timestamp;
+use covey_state::labels::ClassIndex;
+use covey_state::registry::VersionId;
+
+use super::rows::{LabeledRow, MISSING, OTHER, SegmentColumn, SpanRows, WindowRows};
+use super::settings::{Plan, unavailable};
+use crate::model_task::ModelTask;
+
+/// The maximum number of segments that are reported per column and window. The smaller ones are combined.
+const SEGMENTS_MAX: usize = 100;
+
+/// Evaluates rows of one version.
+struct Evaluator<'a> {
+    plan: &'a Plan,
+    task: &'a ModelTask,
+    metrics: Vec<Metric>,
+    /// The valid labels of a classifier whose classes are known.
+    classes: Option<ClassIndex>,
+}
+
+/// The results of a span, by window and then by version.
+pub(super) fn windows(plan: &Plan, span: &SpanRows) -> Vec<v1::Performance> {
+    let measure = |((start, version), rows): (&(Timestamp, VersionId), &WindowRows)| {
+        let task = span.tasks.get(version).and_then(Option::as_deref);
+        window(plan, (*start, version), rows, task)
+    };
+    span.windows.iter().map(measure).collect()
+}
+
+fn window(
+    plan: &Plan,
+    (start, version): (Timestamp, &VersionId),
+    rows: &WindowRows,
+    task: Option<&ModelTask>,
+) -> v1::Performance {
+    let (labels, scores): (Vec<f64>, Vec<f64>) =
+        rows.labeled.iter().map(|row| (row.label, row.score)).unzip();
+    let task = task
+        .cloned()
+        .unwrap_or_else(|| ModelTask::infer(&labels, &scores));
+    let evaluator = Evaluator::new(plan, &task);
+    let columns = plan.segments.iter().zip(&rows.segments);
+    v1::Performance {
+        window_start_micros: start.micros(),
+        window_end_micros: start.plus_micros(plan.window_micros).micros(),
+        version: version.number,
+        model: version.model.clone(),
+        labels: labels.len() as u64,
+        // Undefined if there is only one class, or if a score is not a probability.
+        auc: metrics::auc(&labels, &scores).unwrap_or(f64::NAN),
+        log_loss: metrics::log_loss(&labels, &scores).unwrap_or(f64::NAN),
+        // It depends on the time, so it is set when the cache is read.
+        mature: false,
+        task: plan.task_name(&task).to_owned(),
+        quality: Some(evaluator.summary(&rows.labeled, rows.predictions)),
+        breakdowns: columns
+            .map(|(name, column)| evaluator.breakdown(name, column, &rows.labeled))
+            .collect(),
+    }
+}
+
+impl<'a> Evaluator<'a> {
+    fn new(plan: &'a Plan, task: &'a ModelTask) -> Self {
+        let has_classes = task.output == Output::Probability || !task.classes.is_empty();
+        Self {
+            plan,
+            task,
+            metrics: plan.metrics(task),
+            classes: has_classes.then(|| ClassIndex::new(&task.classes)),
+        }
+    }
+
+    fn summary(&self, rows: &[LabeledRow], predictions: u64) -> v1::QualitySummary {
+        let (mut labels, mut scores, mut queries) = (Vec::new(), Vec::new(), Vec::new());
+        for row in rows {
+            let label = match &self.classes {
+                Some(classes) => classes.get(row.label).map(|index| index as f64),
+                None => Some(row.label),
+            };
+            if let Some(label) = label {
+                labels.push(label);
+                scores.push(row.score);
+                queries.extend(row.query);
+            }
+        }
+        let sample = Sample {
+            queries: &queries,
+            classes: &self.task.classes,
+            ..Sample::new(self.task.output, &labels, &scores)
+        };
+        v1::QualitySummary {
+            predictions,
+            labels: rows.len() as u64,
+            defaulted_labels: rows.iter().filter(|row| row.is_default).count() as u64,
+            invalid_labels: (rows.len() - labels.len()) as u64,
+            metrics: self
+                .metrics
+                .iter()
+                .map(|metric| self.metric(metric, &sample))
+                .collect(),
+            calibration: self.calibration(&sample),
+        }
+    }
+
+    fn metric(&self, metric: &Metric, sample: &Sample<'_>) -> v1::QualityMetric {
+        let query = self.plan.query.as_ref();
+        let lacks_queries = metric.needs_queries() && sample.queries.len() < sample.labels.len();
+        let estimate = match (unavailable(metric, self.task, query), query) {
+            (Some(reason), _) => Err(reason),
+            (None, Some(query)) if lacks_queries => {
+                Err(format!("the query column `{query}` is not in the prediction log"))
+            }
+            (None, _) => metric.estimate(sample).map_err(|error| error.to_string()),
+        };
+        let name = metric.to_string();
+        match estimate {
+            Ok(estimate) => v1::QualityMetric {
+                name,
+                value: Some(estimate.value),
+                lower: Some(estimate.lower).filter(|bound| bound.is_finite()),
+                upper: Some(estimate.upper).filter(|bound| bound.is_finite()),
+                events: estimate.events,
+                reason: String::new(),
+            },
+            Err(reason) => v1::QualityMetric {
+                name,
+                reason,
+                ..v1::QualityMetric::default()
+            },
+        }
+    }
+
+    fn calibration(&self, sample: &Sample<'_>) -> Vec<v1::ReliabilityBin> {
+        if sample.output != Output::Probability || !self.metrics.contains(&Metric::CalibrationError) {
+            return Vec::new();
+        }
+        let bins = metrics::calibration::table(sample.labels, sample.predictions).unwrap_or_default();
+        let bins = bins.into_iter().map(|bin| v1::ReliabilityBin {
+            rows: bin.rows,
+            predicted: bin.predicted,
+            observed: bin.observed,
+        });
+        bins.collect()
+    }
+
+    fn breakdown(&self, name: &str, column: &SegmentColumn, rows: &[LabeledRow]) -> v1::QualityBreakdown {
+        let mut breakdown = v1::QualityBreakdown {
+            column: name.to_owned(),
+            absent: !column.is_logged,
+            ..v1::QualityBreakdown::default()
+        };
+        if breakdown.absent {
+            return breakdown;
+        }
+        let values = column
+            .values
+            .iter()
+            .map(|(value, segment)| (Some(value), *segment));
+        let mut reported: Vec<(Option<&String>, usize)> = values.chain([(None, MISSING)]).collect();
+        reported.sort_unstable_by_key(|(value, segment)| (Reverse(column.predictions[*segment]), *value));
+        reported.truncate(SEGMENTS_MAX);
+        // Each segment is reported under its own number or under `OTHER`.
+        let mut merged = vec![OTHER; column.predictions.len()];
+        for (_, segment) in &reported {
+            merged[*segment] = *segment;
+        }
+        let mut groups: Vec<(u64, Vec<LabeledRow>)> = vec![(0, Vec::new()); merged.len()];
+        for (segment, predictions) in merged.iter().zip(&column.predictions) {
+            groups[*segment].0 += predictions;
+        }
+        for (row, segment) in rows.iter().zip(&column.labeled) {
+            groups[merged[*segment]].1.push(*row);
+        }
+        for (value, segment) in reported.into_iter().chain([(None, OTHER)]) {
+            let (predictions, rows) = &groups[segment];
+            if !rows.is_empty() {
+                breakdown.segments.push(v1::QualitySegment {
+                    value: value.cloned(),
+                    other: segment == OTHER,
+                    quality: Some(self.summary(rows, *predictions)),
+                });
+            }
+        }
+        breakdown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::Value;
+
+    use super::*;
+    use crate::quality::settings::tests::plan;
+
+    fn rows(outcomes: &[(f64, f64)]) -> WindowRows {
+        let row = |(score, label): &(f64, f64)| LabeledRow {
+            label: *label,
+            score: *score,
+            is_default: false,
+            query: None,
+        };
+        WindowRows {
+            predictions: outcomes.len() as u64,
+            labeled: outcomes.iter().map(row).collect(),
+            segments: Vec::new(),
+        }
+    }
+
+    fn measure(outcomes: &[(f64, f64)], task: Option<&ModelTask>) -> v1::Performance {
+        let version = VersionId {
+            model: "m".to_owned(),
+            number: 2,
+        };
+        window(
+            &plan(),
+            (Timestamp::from_micros(7), &version),
+            &rows(outcomes),
+            task,
+        )
+    }
+
+    #[test]
+    fn quality_is_exact_and_nan_where_undefined() {
+        let good = measure(&[(0.1, 0.0), (0.4, 0.0), (0.35, 1.0), (0.8, 1.0)], None);
+        assert_eq!(
+            (good.auc, good.labels, good.version, good.window_start_micros),
+            (0.75, 4, 2, 7)
+        );
+        assert!((good.log_loss - 0.472_287_9).abs() < 1e-6, "{}", good.log_loss);
+        let one_class = measure(&[(0.1, 1.0), (0.2, 1.0)], None);
+        assert!(one_class.auc.is_nan());
+        let auc = &one_class.quality.unwrap().metrics[0];
+        assert!(
+            auc.name == "auc" && auc.value.is_none() && !auc.reason.is_empty(),
+            "{auc:?}"
+        );
+        assert!(measure(&[(17.0, 1.0)], None).log_loss.is_nan());
+    }
+
+    #[test]
+    fn labels_of_numeric_classes_are_compared_with_predicted_indexes() {
+        let task = ModelTask::classifier(["1", "2", "3"].map(str::to_owned).to_vec());
+        let outcomes = [(0.0, 1.0), (1.0, 2.0), (2.0, 3.0), (2.0, 2.0), (0.0, 0.0)];
+        let quality = measure(&outcomes, Some(&task)).quality.unwrap();
+        assert_eq!((quality.labels, quality.invalid_labels), (5, 1));
+        assert_eq!(quality.metrics[0].value, Some(0.75));
+    }
+
+    #[test]
+    fn segments_beyond_the_limit_are_combined_and_no_row_is_lost() {
+        let (plan, task) = (plan(), ModelTask::plain(Output::Number));
+        let mut column = SegmentColumn::new();
+        column.is_logged = true;
+        let values: Vec<Value> = (0..150)
+            .chain([149])
+            .map(Value::Int64)
+            .chain([Value::Null, Value::Null])
+            .collect();
+        for value in &values {
+            let segment = column.segment_of(Some(value), &mut 0);
+            column.add(segment, true);
+        }
+        let rows = rows(&vec![(1.0, 2.0); values.len()]);
+        let segments = Evaluator::new(&plan, &task)
+            .breakdown("shop", &column, &rows.labeled)
+            .segments;
+        let labels = |segment: &v1::QualitySegment| segment.quality.as_ref().unwrap().labels;
+        assert_eq!(segments.len(), SEGMENTS_MAX + 1);
+        assert_eq!(
+            (segments[0].value.as_deref(), segments[1].value.as_deref()),
+            (None, Some("149"))
+        );
+        assert!(segments[SEGMENTS_MAX].other && !segments[0].other);
+        assert_eq!(segments.iter().map(labels).sum::<u64>(), 153);
+    }
+}

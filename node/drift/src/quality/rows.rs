@@ -1,0 +1,302 @@
+//! Collects the labeled predictions of a span, by window and version.
+//!
+//! They come from the prediction log. Outcomes add the predictions that it lacks: those that have expired, and those from cluster
+//! version 1.
+//!
+//! Invariant: a prediction that is in the log is never counted from its outcome.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use covey_cluster::Consistency;
+use covey_features::prediction_log::{
+    LabelledRows, PAGE_BYTES, PredictionLogRange, Reader, prediction_records,
+};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_named;
+use covey_runtime::memory::{Lease, Purpose};
+use covey_state::labels::LabelSource;
+use covey_state::monitor::{Outcome, PredictionRecord};
+use covey_state::prediction_log::ServedRows;
+use covey_state::registry::VersionId;
+use covey_state::{Key, Record, Timestamp, Value};
+
+use super::settings::Plan;
+use super::spans::Span;
+use crate::model_task::{ModelTask, model_task};
+
+/// The purpose of the reserved memory, for error messages.
+const MEASURING: Purpose = Purpose {
+    what: "computing live quality",
+    hint: "choose a shorter window or fewer segments",
+};
+/// The memory per labeled prediction, including the copies that the metrics make.
+const ROW_BYTES: usize = 112;
+/// The memory per distinct segment value, apart from its text.
+const VALUE_BYTES: usize = 64;
+/// The maximum number of distinct values that are tracked per segment column and window.
+const TRACKED_VALUES_MAX: usize = 10_000;
+
+/// The segment of untracked values, and of predictions that are no longer in the log.
+pub(super) const OTHER: usize = 0;
+/// The segment of predictions without a value.
+pub(super) const MISSING: usize = 1;
+
+/// The predictions of a span.
+pub(super) struct SpanRows {
+    /// By window start and version.
+    pub(super) windows: BTreeMap<(Timestamp, VersionId), WindowRows>,
+    /// The task of each version with labels, unless it is unknown.
+    pub(super) tasks: BTreeMap<VersionId, Option<Arc<ModelTask>>>,
+    /// When the rows change without a write: a default label becomes due, or a prediction expires.
+    pub(super) valid_until: Timestamp,
+    /// Holds the memory until the metrics are computed.
+    memory: Lease,
+}
+
+/// The predictions of one version in one window.
+#[derive(Debug)]
+pub(super) struct WindowRows {
+    /// The number of predictions, with or without a label.
+    pub(super) predictions: u64,
+    pub(super) labeled: Vec<LabeledRow>,
+    /// One per segment column.
+    pub(super) segments: Vec<SegmentColumn>,
+}
+
+/// A prediction with its effective label.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LabeledRow {
+    pub(super) label: f64,
+    pub(super) score: f64,
+    pub(super) is_default: bool,
+    /// A hash of the query; `None` if the log lacks the column.
+    pub(super) query: Option<u64>,
+}
+
+/// The values of a segment column within a window, numbered.
+#[derive(Debug, Clone)]
+pub(super) struct SegmentColumn {
+    /// The segment of each tracked value.
+    pub(super) values: HashMap<String, usize>,
+    /// The number of predictions in each segment.
+    pub(super) predictions: Vec<u64>,
+    /// The segment of each labeled prediction.
+    pub(super) labeled: Vec<usize>,
+    /// Whether any prediction has the column.
+    pub(super) is_logged: bool,
+}
+
+/// Reads a span.
+pub(super) async fn read(
+    context: &Context,
+    caller: &Caller,
+    plan: &Plan,
+    span: Span,
+) -> Result<SpanRows, Failure> {
+    let mut rows = SpanRows {
+        windows: BTreeMap::new(),
+        tasks: BTreeMap::new(),
+        valid_until: Timestamp::MAX,
+        memory: context
+            .memory
+            .requests
+            .reserve(caller.holder(), MEASURING, PAGE_BYTES)?,
+    };
+    let mut reader = Reader::new(PredictionLogRange {
+        deployment: plan.deployment.clone(),
+        from: span.start,
+        until: span.end,
+        through: u64::MAX,
+        rule: plan.rule.clone(),
+    });
+    while let Some(batch) = reader.next_labelled(context, caller).await? {
+        rows.add_logged(plan, &batch)?;
+    }
+    rows.add_outcomes(context, caller, plan, span).await?;
+    rows.windows.retain(|_, window| !window.labeled.is_empty());
+    let versions: Vec<VersionId> = rows.windows.keys().map(|(_, version)| version.clone()).collect();
+    for version in versions {
+        if rows.tasks.contains_key(&version) {
+            continue;
+        }
+        let task = match model_task(context, caller, &version).await {
+            Ok(task) => task,
+            Err(failure) => {
+                tracing::warn!(%version, error = chain(&failure), "model not readable; inferring its task");
+                rows.valid_until = Timestamp::MIN;
+                None
+            }
+        };
+        rows.tasks.insert(version, task);
+    }
+    Ok(rows)
+}
+
+impl SpanRows {
+    fn add_logged(&mut self, plan: &Plan, batch: &LabelledRows) -> Result<(), Failure> {
+        let rows = &batch.rows;
+        let queries = plan.query.as_ref().and_then(|name| column(rows, name));
+        let segments: Vec<Option<&[Value]>> = plan.segments.iter().map(|name| column(rows, name)).collect();
+        let policy = plan
+            .rule
+            .policy
+            .as_ref()
+            .filter(|policy| policy.default.is_some());
+        let (mut bytes, mut key) = (0, (Timestamp::MIN, rows.version.clone()));
+        self.valid_until = self.valid_until.min(batch.expires_at);
+        for (row, (label, at)) in batch.labels.iter().zip(&rows.at).enumerate() {
+            if let Some(policy) = policy.filter(|_| label.is_none() && !plan.rule.is_mature(*at)) {
+                self.valid_until = self.valid_until.min(at.plus_micros(policy.maturity_micros));
+            }
+            key.0 = at.floor_to(plan.window_micros);
+            let window = window(&mut self.windows, &key, plan);
+            window.predictions += 1;
+            for (segments, values) in window.segments.iter_mut().zip(&segments) {
+                segments.is_logged |= values.is_some();
+                let segment = segments.segment_of(values.map(|values| &values[row]), &mut bytes);
+                segments.add(segment, label.is_some());
+            }
+            let Some(label) = label else { continue };
+            bytes += ROW_BYTES + size_of::<usize>() * segments.len();
+            window.labeled.push(LabeledRow {
+                label: label.number,
+                score: rows.scores[row],
+                is_default: label.source == LabelSource::Default,
+                query: queries.map(|values| query_hash(&values[row], &rows.ids[row])),
+            });
+        }
+        self.memory.grow(MEASURING, bytes as u64)
+    }
+
+    async fn add_outcomes(
+        &mut self,
+        context: &Context,
+        caller: &Caller,
+        plan: &Plan,
+        span: Span,
+    ) -> Result<(), Failure> {
+        let group = context.groups.group_of_name(&plan.deployment);
+        let from = Key::Outcome(plan.deployment.clone(), span.start, String::new());
+        let mut pages = context
+            .groups
+            .pages(caller, group, (from, same_named), Consistency::Linearizable);
+        while let Some(page) = pages.next().await? {
+            let (mut ids, mut outcomes, found) = (Vec::new(), Vec::new(), page.len());
+            for entry in page {
+                if let (Key::Outcome(_, start, id), Record::Outcome(outcome)) = entry
+                    && start < span.end
+                {
+                    ids.push(id);
+                    outcomes.push((start, outcome));
+                }
+            }
+            let records = prediction_records(context, caller, &plan.deployment, &ids).await?;
+            for ((start, outcome), record) in outcomes.into_iter().zip(records) {
+                match record {
+                    Some(PredictionRecord::Served(logged)) if logged.has_outcome(&outcome) => {
+                        self.valid_until = self.valid_until.min(logged.until);
+                    }
+                    _ => self.add_outcome(plan, start, outcome)?,
+                }
+            }
+            if ids.len() < found {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_outcome(&mut self, plan: &Plan, start: Timestamp, outcome: Outcome) -> Result<(), Failure> {
+        let key = (start.floor_to(plan.window_micros), outcome.version);
+        let window = window(&mut self.windows, &key, plan);
+        window.predictions += 1;
+        window.labeled.push(LabeledRow {
+            label: outcome.label,
+            score: outcome.score,
+            is_default: false,
+            query: None,
+        });
+        for segments in &mut window.segments {
+            segments.add(OTHER, true);
+        }
+        let bytes = ROW_BYTES + size_of::<usize>() * plan.segments.len();
+        self.memory.grow(MEASURING, bytes as u64)
+    }
+}
+
+impl SegmentColumn {
+    pub(super) fn new() -> Self {
+        Self {
+            values: HashMap::new(),
+            predictions: vec![0; MISSING + 1],
+            labeled: Vec::new(),
+            is_logged: false,
+        }
+    }
+
+    /// The segment of a value. A new one adds its memory to `bytes`.
+    pub(super) fn segment_of(&mut self, value: Option<&Value>, bytes: &mut usize) -> usize {
+        let Some(text) = value.and_then(text) else {
+            return MISSING;
+        };
+        if let Some(segment) = self.values.get(&*text) {
+            return *segment;
+        }
+        if self.values.len() >= TRACKED_VALUES_MAX {
+            return OTHER;
+        }
+        *bytes += VALUE_BYTES + text.len();
+        self.values.insert(text.into_owned(), self.predictions.len());
+        self.predictions.push(0);
+        self.predictions.len() - 1
+    }
+
+    pub(super) fn add(&mut self, segment: usize, is_labeled: bool) {
+        self.predictions[segment] += 1;
+        if is_labeled {
+            self.labeled.push(segment);
+        }
+    }
+}
+
+/// The rows of a window, which are created on first use.
+fn window<'a>(
+    windows: &'a mut BTreeMap<(Timestamp, VersionId), WindowRows>,
+    key: &(Timestamp, VersionId),
+    plan: &Plan,
+) -> &'a mut WindowRows {
+    windows.entry(key.clone()).or_insert_with(|| WindowRows {
+        predictions: 0,
+        labeled: Vec::new(),
+        segments: vec![SegmentColumn::new(); plan.segments.len()],
+    })
+}
+
+fn column<'a>(rows: &'a ServedRows, name: &str) -> Option<&'a [Value]> {
+    let mut columns = rows.keys.iter().chain(&rows.features);
+    columns
+        .find(|column| column.name == name)
+        .map(|column| column.values.as_slice())
+}
+
+/// A value as a string, so that versions that log a column with different types agree. `None` for null.
+fn text(value: &Value) -> Option<Cow<'_, str>> {
+    match value {
+        Value::Null => None,
+        Value::String(text) => Some(Cow::Borrowed(text)),
+        Value::Bytes(bytes) => Some(Cow::Owned(bytes.escape_ascii().to_string())),
+        other => Some(Cow::Owned(other.to_string())),
+    }
+}
+
+/// Identifies a query. As in training, a row without a value is its own query.
+fn query_hash(value: &Value, id: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    text(value).ok_or(id).hash(&mut hasher);
+    hasher.finish()
+}

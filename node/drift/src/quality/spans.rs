@@ -1,0 +1,191 @@
+//! Divides a prediction log into the spans that are read and cached as a unit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_named;
+use covey_state::prediction_log::LogChanges;
+use covey_state::window::DAY;
+use covey_state::{ClusterVersion, Key, Record, Rejection, Timestamp};
+
+use super::settings::Plan;
+
+/// The maximum number of distinct days of event time in a log.
+const DAYS_MAX: usize = 50_000;
+
+/// The windows that start on one day.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Span {
+    /// The start of the first window.
+    pub(super) start: Timestamp,
+    /// The end of the last window.
+    pub(super) end: Timestamp,
+}
+
+/// How far a log has changed. It is read before the log itself, so a cached result never claims a change that it lacks.
+pub(super) struct LogState {
+    /// `None` until the group is at cluster version 3.
+    pub(super) changes: Option<LogChanges>,
+    /// The log index of the group's last erasure.
+    pub(super) erased: u64,
+}
+
+/// The days that have had predictions or outcomes, as of a change.
+struct Days {
+    days: BTreeSet<Timestamp>,
+    change: u64,
+}
+
+impl Span {
+    /// The span whose windows contain `at`.
+    fn containing(at: Timestamp, window_micros: i64) -> Self {
+        let day = at.floor_to(window_micros).floor_to(DAY);
+        let round_up = |at: Timestamp| at.plus_micros(window_micros - 1).floor_to(window_micros);
+        Self {
+            start: round_up(day),
+            end: round_up(day.plus_micros(DAY)),
+        }
+    }
+
+    pub(super) fn overlaps(self, from: Timestamp, until: Timestamp) -> bool {
+        self.end > from && self.start < until
+    }
+}
+
+impl LogState {
+    pub(super) async fn read(context: &Context, caller: &Caller, deployment: &str) -> Result<Self, Failure> {
+        let mut keys = vec![Key::Clock];
+        // Older nodes cannot decode this key.
+        let is_supported = context.control.current().version() >= ClusterVersion::V3;
+        if is_supported {
+            keys.push(Key::LogChanges(deployment.to_owned()));
+        }
+        let group = context.groups.group_of_name(deployment);
+        let records = context
+            .groups
+            .get_many(caller, group, keys, Consistency::Linearizable)
+            .await?;
+        let (mut is_tracked, mut erased, mut changes) = (false, 0, LogChanges::default());
+        for record in records.into_iter().flatten() {
+            match record {
+                Record::Clock(clock) => {
+                    (is_tracked, erased) = (clock.version >= ClusterVersion::V3, clock.erased)
+                }
+                Record::LogChanges(stored) => changes = stored,
+                _ => {}
+            }
+        }
+        Ok(Self {
+            changes: (is_supported && is_tracked).then_some(changes),
+            erased,
+        })
+    }
+
+    /// The spans that may have predictions, oldest first.
+    pub(super) async fn spans(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        plan: &Plan,
+    ) -> Result<Vec<Span>, Failure> {
+        let days = self.days(context, caller, &plan.deployment).await?;
+        Ok(spans_of(&days.days, plan.window_micros))
+    }
+
+    async fn days(&self, context: &Context, caller: &Caller, deployment: &str) -> Result<Arc<Days>, Failure> {
+        let Some(changes) = &self.changes else {
+            let days = list_days(context, caller, deployment).await?;
+            return Ok(Arc::new(Days { days, change: 0 }));
+        };
+        let (key, change) = (format!("days/{deployment}"), changes.newest.any);
+        let days = match context.results.get::<Days>(&key) {
+            Some(cached) if cached.change >= change => return Ok(cached),
+            // Every day that has changed since is still tracked individually.
+            Some(cached) if cached.change >= changes.others.any && cached.days.len() <= DAYS_MAX => {
+                cached.days.iter().chain(changes.days.keys()).copied().collect()
+            }
+            Some(_) | None => list_days(context, caller, deployment).await?,
+        };
+        let days = Arc::new(Days { days, change });
+        context.results.insert(
+            key,
+            Arc::clone(&days),
+            2 * size_of::<Timestamp>() * days.days.len(),
+        );
+        Ok(days)
+    }
+}
+
+fn spans_of(days: &BTreeSet<Timestamp>, window_micros: i64) -> Vec<Span> {
+    let edges = days.iter().flat_map(|day| [*day, day.plus_micros(DAY - 1)]);
+    let spans: BTreeSet<Span> = edges.map(|at| Span::containing(at, window_micros)).collect();
+    spans.into_iter().collect()
+}
+
+/// Finds the days with predictions or outcomes, with one seek per day.
+async fn list_days(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+) -> Result<BTreeSet<Timestamp>, Failure> {
+    let (group, mut days) = (context.groups.group_of_name(deployment), BTreeSet::new());
+    let name = deployment.to_owned();
+    let mut pending = vec![
+        Key::Served(name.clone(), Timestamp::MIN, 0, 0),
+        Key::Outcome(name, Timestamp::MIN, String::new()),
+    ];
+    while let Some(from) = pending.pop() {
+        let consistency = Consistency::Linearizable;
+        let mut found = context
+            .groups
+            .scan(caller, group, from, same_named, 1, consistency)
+            .await?;
+        let after = |at: Timestamp| at.floor_to(DAY).plus_micros(DAY);
+        let (at, next) = match found.pop() {
+            Some((Key::Served(name, at, ..), _)) => (at, Key::Served(name, after(at), 0, 0)),
+            Some((Key::Outcome(name, at, _), _)) => (at, Key::Outcome(name, after(at), String::new())),
+            _ => continue,
+        };
+        days.insert(at.floor_to(DAY));
+        if days.len() > DAYS_MAX {
+            let (what, limit) = (
+                "days of event time in a prediction log".to_owned(),
+                DAYS_MAX as u64,
+            );
+            return Err(Failure::Rejected(Rejection::Limit { what, limit }));
+        }
+        if after(at) > at {
+            pending.push(next);
+        }
+    }
+    Ok(days)
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::window::HOUR;
+
+    use super::*;
+
+    #[test]
+    fn spans_consist_of_whole_windows_and_cover_each_day_once() {
+        let days = [-1, 0, 1, 9].map(|day| Timestamp::from_micros(day * DAY));
+        for window in [HOUR, 7 * HOUR, DAY, 36 * HOUR, 7 * DAY] {
+            let spans = spans_of(&BTreeSet::from(days), window);
+            assert!(spans.iter().all(
+                |span| span.start.floor_to(window) == span.start && span.end.floor_to(window) == span.end
+            ));
+            for at in days
+                .iter()
+                .flat_map(|day| (0..24).map(|hour| day.plus_micros(hour * HOUR)))
+            {
+                let covering = spans.iter().filter(|span| (span.start..span.end).contains(&at));
+                assert_eq!(covering.count(), 1, "{at:?} with windows of {window}us");
+            }
+        }
+    }
+}
