@@ -1,7 +1,11 @@
 //! Quality metrics and distributions against values from scikit-learn and SciPy (`golden/generate.py`).
 
+mod estimates;
+
+use covey_ml::Output;
 use covey_ml::drift::{kolmogorov, proportion, sample};
 use covey_ml::metrics::{self, calibration};
+use covey_ml::quality::{Metric, Sample};
 use serde_json::Value;
 
 fn golden(text: &str) -> Value {
@@ -43,18 +47,24 @@ fn metrics_match_scikit_learn() {
         1e-12,
     );
     assert_close(
-        metrics::accuracy(&labels, &scores).unwrap(),
+        Metric::Accuracy
+            .value(&Sample::new(Output::Probability, &labels, &scores))
+            .unwrap(),
         expected("accuracy"),
         1e-12,
     );
     let (numbers, predictions) = (vector(&golden["numbers"]), vector(&golden["guesses"]));
     assert_close(
-        metrics::rmse(&numbers, &predictions).unwrap(),
+        Metric::Rmse
+            .value(&Sample::new(Output::Number, &numbers, &predictions))
+            .unwrap(),
         expected("rmse"),
         1e-12,
     );
     assert_close(
-        metrics::mae(&numbers, &predictions).unwrap(),
+        Metric::Mae
+            .value(&Sample::new(Output::Number, &numbers, &predictions))
+            .unwrap(),
         expected("mae"),
         1e-12,
     );
@@ -65,7 +75,9 @@ fn calibration_matches_scikit_learn() {
     let golden = golden(include_str!("golden/metrics.json"));
     let (labels, spread) = (vector(&golden["labels"]), vector(&golden["spread"]));
     assert_close(
-        calibration::expected_error(&labels, &spread).unwrap(),
+        Metric::CalibrationError
+            .value(&Sample::new(Output::Probability, &labels, &spread))
+            .unwrap(),
         golden["calibration_error"].as_f64().unwrap(),
         1e-12,
     );
@@ -87,8 +99,16 @@ fn metrics_reject_invalid_input() {
         .unwrap_err()
         .to_string();
     assert!(three.contains("row 2 holds 2: a label must be 0 or 1"), "{three}");
-    assert!(metrics::rmse(&[1.0], &[]).is_err());
-    assert!(metrics::mae(&[1.0], &[f64::NAN]).is_err());
+    assert!(
+        Metric::Rmse
+            .value(&Sample::new(Output::Number, &[1.0], &[]))
+            .is_err()
+    );
+    assert!(
+        Metric::Mae
+            .value(&Sample::new(Output::Number, &[1.0], &[f64::NAN]))
+            .is_err()
+    );
 }
 
 #[test]

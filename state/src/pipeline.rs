@@ -8,23 +8,24 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::comparison::Comparison;
 use crate::custom_job::Program;
 use crate::id::Timestamp;
 use crate::schedule::Schedule;
 
-/// The metrics a gate can compare, each with whether lower is better.
-pub const GATE_METRICS: [(&str, bool); 11] = [
-    ("auc", false),
-    ("log_loss", true),
-    ("brier", true),
-    ("accuracy", false),
-    ("average_precision", false),
-    ("recall_at_0.1_percent", false),
-    ("recall_at_1_percent", false),
-    ("recall_at_5_percent", false),
-    ("rmse", true),
-    ("mae", true),
-    ("r2", false),
+/// The metrics that a gate can compare below cluster version 3.
+pub const LEGACY_GATE_METRICS: [&str; 11] = [
+    "auc",
+    "log_loss",
+    "brier",
+    "accuracy",
+    "average_precision",
+    "recall_at_0.1_percent",
+    "recall_at_1_percent",
+    "recall_at_5_percent",
+    "rmse",
+    "mae",
+    "r2",
 ];
 
 /// A pipeline as declared.
@@ -60,7 +61,7 @@ pub struct Pipeline {
     /// The most recent part of the set, held out for the gate, in microseconds of event time.
     #[n(9)]
     pub holdout_micros: i64,
-    /// The metric of the gate, one of [`GATE_METRICS`].
+    /// The name of the gate's metric, which nodes parse.
     #[n(10)]
     pub gate_metric: String,
     /// The improvement required of the candidate; a negative value tolerates a regression.
@@ -82,6 +83,45 @@ pub struct Pipeline {
     #[n(15)]
     #[serde(skip)]
     pub run: Option<Box<Program>>,
+    /// How long labels take to become final, in microseconds of event time. Runs do not use newer rows.
+    #[n(16)]
+    #[serde(skip)]
+    pub label_maturity_micros: Option<i64>,
+}
+
+impl Pipeline {
+    /// Whether it uses a field or metric of cluster version 3.
+    pub(crate) fn needs_v3(&self) -> bool {
+        self.label_maturity_micros.is_some() || !LEGACY_GATE_METRICS.contains(&self.gate_metric.as_str())
+    }
+}
+
+/// How a candidate compared with the champion on the holdout set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct GateResult {
+    /// The champion's version.
+    #[n(0)]
+    pub champion: u64,
+    /// The comparison.
+    #[n(1)]
+    pub comparison: Comparison,
+}
+
+/// Ends a run that is at its gate.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct FinishGate {
+    /// The pipeline's name.
+    #[n(0)]
+    pub name: String,
+    /// The run.
+    #[n(1)]
+    pub number: u64,
+    /// [`Stage::Promoted`] if the candidate passed, otherwise [`Stage::Kept`].
+    #[n(2)]
+    pub stage: Stage,
+    /// The result to record.
+    #[n(3)]
+    pub result: GateResult,
 }
 
 /// The stage of a run.
@@ -126,7 +166,7 @@ pub enum Stage {
     /// The champion was retained.
     #[n(4)]
     Kept {
-        /// The version that failed the gate.
+        /// The version that did not pass the gate.
         #[n(0)]
         candidate: u64,
         /// The gate metric of candidate and champion.
@@ -183,4 +223,8 @@ pub struct PipelineRun {
     /// When its stage last changed.
     #[n(6)]
     pub updated_at: Timestamp,
+    /// The gate's result; `None` before it, without a champion, and below cluster version 3.
+    #[n(7)]
+    #[serde(skip)]
+    pub gate: Option<GateResult>,
 }

@@ -4,15 +4,20 @@
 //! - at every log position, exactly one version serves each entity;
 //! - a rollout advances through its steps, one entry each, and ends once, by promotion or rollback;
 //! - only [`evaluate`] interprets evidence, and the state machine calls it regardless of who proposed the entry;
+//! - since cluster version 3, only a manual action moves a rollout past a quality limit that has not passed;
 //! - evidence applies only to the rollout and step in which it was gathered;
 //! - a rolled-back version is not retried until the target changes or a user requests it;
 //! - every transition is recorded in the history, with its evidence.
 
 mod evaluation;
+pub mod legacy;
+
+use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::comparison::Comparison;
 use crate::id::Timestamp;
 use crate::value::Value;
 
@@ -24,6 +29,8 @@ pub const PPM_SCALE: u32 = 1_000_000;
 pub const STEPS_MAX: usize = 20;
 /// Maximum number of columns used to route a row to a version.
 pub const ROUTING_COLUMNS_MAX: usize = 16;
+/// Maximum number of metrics in `limits.quality`.
+pub const QUALITY_LIMITS_MAX: usize = 8;
 /// Transitions retained per deployment; the oldest are dropped first.
 pub const TRANSITION_HISTORY_MAX: usize = 50;
 
@@ -46,7 +53,7 @@ impl Step {
 }
 
 /// The regressions tolerated in a candidate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Limits {
     /// Minimum number of requests sent to both versions before a step can end.
     #[n(0)]
@@ -63,9 +70,28 @@ pub struct Limits {
     /// Its maximum drop in AUC, in millionths, once labels have arrived.
     #[n(4)]
     pub auc_loss: Option<u32>,
-    /// Minimum number of labels per version for the AUC check.
+    /// Minimum number of labels before a quality limit passes or fails.
     #[n(5)]
     pub labels_min: u64,
+    /// Its maximum loss in each named metric, in millionths.
+    #[n(6)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
+    pub quality: BTreeMap<String, u64>,
+}
+
+impl Limits {
+    /// All quality limits, including `auc_loss`: each metric's name and its tolerated loss in millionths.
+    pub fn tolerances(&self) -> impl Iterator<Item = (&str, u64)> {
+        let auc = self.auc_loss.map(|loss| ("auc", u64::from(loss)));
+        let named = self.quality.iter().map(|(metric, loss)| (metric.as_str(), *loss));
+        auc.into_iter().chain(named)
+    }
+
+    /// Whether any limit needs labels.
+    pub fn needs_labels(&self) -> bool {
+        self.tolerances().next().is_some()
+    }
 }
 
 /// A deployment's rollout strategy.
@@ -106,9 +132,14 @@ pub struct Evidence {
     /// The candidate's total latency, in microseconds.
     #[n(6)]
     pub micros: u64,
-    /// Label-based quality; `None` until there are enough labels.
+    /// The AUC of both versions, if it is compared. Only cluster version 2 decides by it.
     #[n(7)]
     pub quality: Option<Quality>,
+    /// The result for each quality limit, over all steps so far.
+    #[n(8)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub comparisons: Vec<Comparison>,
 }
 
 /// The prediction quality of both versions.
@@ -143,9 +174,17 @@ pub struct ActiveRollout {
     /// Whether automatic transitions are paused.
     #[n(4)]
     pub is_paused: bool,
+    /// When the rollout began; `None` if that was before cluster version 3.
+    #[n(5)]
+    pub started_at: Option<Timestamp>,
 }
 
 impl ActiveRollout {
+    /// Orders the rollouts of a deployment name. Unlike their numbers, it does not restart when the deployment is recreated.
+    pub fn id(&self) -> Timestamp {
+        self.started_at.unwrap_or(Timestamp::MIN)
+    }
+
     /// Its step; `None` while nodes load the version.
     pub fn step(&self) -> Option<&Step> {
         self.plan.steps.get(self.step? as usize)
@@ -285,6 +324,16 @@ pub enum RolloutChange {
         #[n(3)]
         reason: String,
     },
+}
+
+impl RolloutChange {
+    /// Whether it carries comparisons, which need cluster version 3.
+    pub(crate) fn has_comparisons(&self) -> bool {
+        match self {
+            Self::Judge { evidence, .. } | Self::Steer { evidence, .. } => !evidence.comparisons.is_empty(),
+            Self::Aim { .. } | Self::Revert { .. } => false,
+        }
+    }
 }
 
 /// A manual rollout action.

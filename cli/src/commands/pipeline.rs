@@ -180,6 +180,7 @@ fn run_listing(runs: &[v1::PipelineRun], output: Output) -> Listing {
         "champion",
         "candidate metric",
         "champion metric",
+        "gate",
         "started",
         "reason",
     ]);
@@ -196,15 +197,16 @@ fn run_listing(runs: &[v1::PipelineRun], output: Output) -> Listing {
             version(run.champion),
             metric_json(run.candidate_metric, output),
             metric_json(run.champion_metric, output),
+            run.comparison.as_ref().map(|it| it.outcome.clone()).into(),
             timestamp_json(run.started_at_micros),
-            run.reason.clone().into(),
+            reason(run).into(),
         ]);
     }
     listing
 }
 
 fn card(run: &v1::PipelineRun, output: Output) -> Card {
-    Card::default()
+    let card = Card::default()
         .with("pipeline", run.pipeline.clone())
         .with("run", run.number)
         .with("stage", run.stage.clone())
@@ -214,7 +216,23 @@ fn card(run: &v1::PipelineRun, output: Output) -> Card {
         .with("champion", version(run.champion))
         .with("candidate metric", metric_json(run.candidate_metric, output))
         .with("champion metric", metric_json(run.champion_metric, output))
-        .with("reason", run.reason.clone())
+        .with("reason", reason(run))
         .with("started", timestamp_json(run.started_at_micros))
-        .with("updated", timestamp_json(run.updated_at_micros))
+        .with("updated", timestamp_json(run.updated_at_micros));
+    let Some(comparison) = &run.comparison else {
+        return card;
+    };
+    let bound = |bound: Option<f64>| bound.map(|bound| metric_json(bound, output));
+    card.with("gate", comparison.outcome.clone())
+        .with("holdout labels", comparison.labels)
+        .with("improvement lower", bound(comparison.lower))
+        .with("improvement upper", bound(comparison.upper))
+}
+
+/// Why a run failed, or why its gate decided as it did.
+fn reason(run: &v1::PipelineRun) -> String {
+    run.comparison
+        .as_ref()
+        .map_or(&run.reason, |comparison| &comparison.reason)
+        .clone()
 }

@@ -26,7 +26,7 @@ pub enum Rollout {
     /// Resume a paused rollout
     #[command(after_help = "Examples:\n  covey rollout resume fraud")]
     Resume(RolloutDecisionArgs),
-    /// Advance to the next step. After the last step, the new version serves all traffic
+    /// Advance to the next step, even if a quality limit has not passed. After the last step, the new version serves all traffic
     #[command(after_help = "Examples:\n  covey rollout promote fraud\n  covey rollout promote fraud --full")]
     Promote {
         #[command(flatten)]
@@ -143,6 +143,10 @@ async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
         Output::Table => {
             card.print(output);
             print_line("");
+            if let Some(evidence) = status.evidence.as_ref().filter(|it| !it.comparisons.is_empty()) {
+                comparisons(&evidence.comparisons, output).print(output);
+                print_line("");
+            }
             transitions.print(output);
         }
         Output::Json => card.with("history", transitions.json()).print(output),
@@ -204,11 +208,46 @@ fn card(deployment: &str, status: &v1::RolloutStatus, output: Output) -> Card {
         .with("failed", failed)
         .with("difference", difference)
         .with("latency us", latency);
-    match evidence.labels {
+    let card = match evidence.labels {
         0 => card,
         labels => card
             .with("labels", labels)
             .with("auc", metric_json(evidence.auc, output))
             .with("auc before", metric_json(evidence.auc_before, output)),
+    };
+    match output {
+        Output::Json if !evidence.comparisons.is_empty() => {
+            card.with("comparisons", comparisons(&evidence.comparisons, output).json())
+        }
+        Output::Json | Output::Table => card,
     }
+}
+
+/// One row for each comparison of a candidate with its baseline.
+fn comparisons(comparisons: &[v1::QualityComparison], output: Output) -> Listing {
+    let mut listing = Listing::new(&[
+        "metric",
+        "outcome",
+        "labels",
+        "candidate",
+        "baseline",
+        "improvement lower",
+        "improvement upper",
+        "labels needed",
+    ]);
+    let number =
+        |number: Option<f64>| number.map_or(serde_json::Value::Null, |number| metric_json(number, output));
+    for comparison in comparisons {
+        listing.row([
+            comparison.metric.clone().into(),
+            comparison.outcome.clone().into(),
+            comparison.labels.into(),
+            number(comparison.candidate),
+            number(comparison.baseline),
+            number(comparison.lower),
+            number(comparison.upper),
+            comparison.labels_needed.into(),
+        ]);
+    }
+    listing
 }

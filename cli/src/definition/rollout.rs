@@ -1,5 +1,8 @@
 //! The YAML definition of a deployment's rollout.
 
+use std::collections::BTreeMap;
+
+use covey_ml::quality::Metric;
 use covey_proto::v1;
 use covey_proto::v1::rollout::{Limits, Step};
 use covey_state::TimeSpan;
@@ -35,6 +38,8 @@ struct LimitsDefinition {
     difference: Option<f64>,
     auc_loss: Option<f64>,
     labels_min: Option<u64>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    quality: BTreeMap<String, f64>,
 }
 
 impl TryFrom<RolloutDefinition> for v1::Rollout {
@@ -46,6 +51,10 @@ impl TryFrom<RolloutDefinition> for v1::Rollout {
             hold_micros: step.r#for.map(TimeSpan::micros),
         });
         let limits = rollout.limits;
+        for name in limits.quality.keys() {
+            name.parse::<Metric>()
+                .map_err(|error| format!("rollout.limits.quality: {error}"))?;
+        }
         let limits = Limits {
             requests_min: limits.requests_min.unwrap_or(0),
             errors: limits.errors,
@@ -53,6 +62,7 @@ impl TryFrom<RolloutDefinition> for v1::Rollout {
             difference: limits.difference,
             auc_loss: limits.auc_loss,
             labels_min: limits.labels_min.unwrap_or(0),
+            quality: limits.quality,
         };
         normalize(Self {
             steps: steps.collect(),
@@ -104,6 +114,10 @@ mod tests {
         for (text, expected) in [
             ("rollout: {steps: [{share: 5}]}\n", "rollout.steps[0].share"),
             ("rollout: {steps: [{share: 0, hold: 5m}]}\n", "hold"),
+            (
+                "rollout: {steps: [{share: 0}], limits: {quality: {acu: 1}}}\n",
+                "`acu`",
+            ),
             ("rollout: {limits: {errors: 0}}\n", "steps"),
         ] {
             let error = parse_rollout(text).unwrap_err();

@@ -17,9 +17,11 @@ pub(super) fn bounds(metric: &Metric, influence: &Influence) -> (f64, f64) {
         | Metric::ClassPrecision(_)
         | Metric::ClassRecall(_)
         | Metric::Accuracy => wilson(influence.value, influence.events as f64),
-        Metric::Auc
-        | Metric::AveragePrecision
-        | Metric::RecallAtTop(_)
+        // An unseen positive can have any rank, so on average it moves these half as far as it could.
+        Metric::Auc | Metric::AveragePrecision => {
+            skewed(influence, (influence.value / 2.0, (1.0 - influence.value) / 2.0))
+        }
+        Metric::RecallAtTop(_)
         | Metric::MacroF1
         | Metric::Ndcg(_)
         | Metric::Brier

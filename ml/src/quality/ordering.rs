@@ -22,51 +22,61 @@ struct Tie<'a> {
     positives: f64,
 }
 
-/// The influence values are DeLong's placement values.
+/// The influence values are DeLong's placement values. Only the rarer class is sorted.
 pub(super) fn auc(sample: &Sample<'_>) -> Result<Influence> {
-    let ranking = Ranking::new(sample)?;
-    let events = ranking
-        .positives
-        .min(sample.labels.len() as u64 - ranking.positives);
-    if events == 0 {
+    let (rows, positives) = (sample.labels.len(), count_positives(sample)? as usize);
+    let rare_label = f64::from(u8::from(2 * positives <= rows));
+    let rare_rows = sample.rows().filter(|(label, _)| *label == rare_label);
+    let mut rare: Vec<f64> = rare_rows.map(|(_, score)| score).collect();
+    if rare.is_empty() {
         return Err(Error::TooFew {
             what: "classes among the labels",
             actual: 1,
             needed: 2,
         });
     }
-    let positives = ranking.positives as f64;
-    let negatives = sample.labels.len() as f64 - positives;
-    let mut terms = vec![0.0; sample.labels.len()];
-    let (mut positives_above, mut negatives_below, mut ordered_pairs) = (0.0, negatives, 0.0);
-    for tie in ranking.ties() {
-        let tied_negatives = tie.size - tie.positives;
-        negatives_below -= tied_negatives;
-        let outranked = negatives_below + tied_negatives / 2.0;
-        for row in tie.rows {
-            terms[*row] = match ranking.is_positive(*row) {
-                true => outranked / negatives,
-                false => (positives_above + tie.positives / 2.0) / positives,
+    rare.sort_unstable_by(f64::total_cmp);
+    // Rows are counted in halves, because a tie counts half. First, each common row counts the rare rows above it.
+    let (mut terms, mut below) = (vec![0.0; rows], vec![0_u64; rare.len() + 1]);
+    for (term, (label, score)) in terms.iter_mut().zip(sample.rows()) {
+        if label != rare_label {
+            let start = rare.partition_point(|rare| *rare < score);
+            let end = match rare.get(start) == Some(&score) {
+                true => rare.partition_point(|rare| *rare <= score),
+                false => start,
             };
+            below[start] += 1;
+            below[end] += 1;
+            *term = (2 * rare.len() - start - end) as f64;
         }
-        ordered_pairs += tie.positives * outranked;
-        positives_above += tie.positives;
     }
-    let value = ordered_pairs / (positives * negatives);
-    for (row, term) in terms.iter_mut().enumerate() {
-        *term = (*term - value)
-            / if ranking.is_positive(row) {
-                positives
-            } else {
-                negatives
-            };
+    // Then each rare row counts the common rows below it.
+    let mut total = 0;
+    for count in &mut below {
+        total += *count;
+        *count = total;
     }
-    Ok(Influence::of_rate(value, terms, events))
+    let (rare_count, common_count) = (rare.len() as f64, (rows - rare.len()) as f64);
+    let pairs = 2.0 * rare_count * common_count;
+    let ordered: f64 = below[..rare.len()].iter().map(|count| *count as f64).sum();
+    let (value, sign) = match rare_label == 1.0 {
+        true => (ordered / pairs, 1.0),
+        false => ((pairs - ordered) / pairs, -1.0),
+    };
+    let (rare_mean, common_mean) = (ordered / rare_count, ordered / common_count);
+    for (term, (label, score)) in terms.iter_mut().zip(sample.rows()) {
+        let deviation = match label == rare_label {
+            true => below[rare.partition_point(|rare| *rare < score)] as f64 - rare_mean,
+            false => *term - common_mean,
+        };
+        *term = sign * deviation / pairs;
+    }
+    Ok(Influence::of_rate(value, terms, rare.len() as u64))
 }
 
 /// A row affects the precision at its own score and at every lower one.
 pub(super) fn average_precision(sample: &Sample<'_>) -> Result<Influence> {
-    let ranking = Ranking::with_positives(sample)?;
+    let ranking = Ranking::new(sample)?;
     let positives = ranking.positives as f64;
     let mut terms = vec![0.0; sample.labels.len()];
     let (mut rows_above, mut positives_above) = (sample.labels.len() as f64, positives);
@@ -91,7 +101,7 @@ pub(super) fn average_precision(sample: &Sample<'_>) -> Result<Influence> {
 
 /// Rows tied at the cutoff count proportionally. A row above the cutoff also displaces a row at the cutoff.
 pub(super) fn recall_at_top(sample: &Sample<'_>, rate: f64) -> Result<Influence> {
-    let ranking = Ranking::with_positives(sample)?;
+    let ranking = Ranking::new(sample)?;
     let (positives, cutoff) = (ranking.positives as f64, rate * sample.labels.len() as f64);
     let reach = (2.0 * cutoff.sqrt()).max(NEIGHBORS_MIN);
     let mut terms = vec![0.0; sample.labels.len()];
@@ -115,10 +125,18 @@ pub(super) fn recall_at_top(sample: &Sample<'_>, rate: f64) -> Result<Influence>
     Ok(Influence::of_rate(value, terms, ranking.positives))
 }
 
+fn count_positives(sample: &Sample<'_>) -> Result<u64> {
+    if sample.labels.iter().any(|label| *label != 0.0 && *label != 1.0) {
+        return Err(not_binary());
+    }
+    Ok(sample.labels.iter().filter(|label| **label == 1.0).count() as u64)
+}
+
 impl<'a> Ranking<'a> {
     fn new(sample: &'a Sample<'a>) -> Result<Self> {
-        if sample.labels.iter().any(|label| *label != 0.0 && *label != 1.0) {
-            return Err(not_binary());
+        let positives = count_positives(sample)?;
+        if positives == 0 {
+            return Err(none_found("rows with the label 1"));
         }
         let scores = sample.predictions;
         let mut order: Vec<usize> = (0..scores.len()).collect();
@@ -126,20 +144,8 @@ impl<'a> Ranking<'a> {
         Ok(Self {
             sample,
             order,
-            positives: sample.labels.iter().filter(|label| **label == 1.0).count() as u64,
+            positives,
         })
-    }
-
-    fn with_positives(sample: &'a Sample<'a>) -> Result<Self> {
-        let ranking = Self::new(sample)?;
-        match ranking.positives {
-            0 => Err(none_found("rows with the label 1")),
-            _ => Ok(ranking),
-        }
-    }
-
-    fn is_positive(&self, row: usize) -> bool {
-        self.sample.labels[row] == 1.0
     }
 
     fn ties(&self) -> impl DoubleEndedIterator<Item = Tie<'_>> {

@@ -8,9 +8,14 @@
 //! - a request ends with the version that it began with;
 //! - the candidate's shadow predictions are compared, but never returned or counted as served.
 
+mod assessment;
 mod comparison;
 mod driver;
 mod evidence;
+mod labeled;
+mod limits;
+mod pairs;
+mod quality;
 mod split;
 
 use std::sync::Arc;
@@ -26,8 +31,9 @@ use covey_runtime::rows::TableRows;
 use covey_state::registry::VersionId;
 use covey_state::rollout::{ManualAction, RolloutChange};
 use covey_state::{Command, GroupId, Value};
-use futures::future::try_join;
+use futures::future::join;
 
+use self::comparison::{ServedPart, ShadowComparison};
 use super::ensemble::gather_scores;
 use super::fetch_reports;
 use super::query::{PredictQuery, Prediction};
@@ -37,7 +43,17 @@ use super::route::validate_and_score;
 
 pub(super) use driver::{Driver, check_rollout};
 pub(super) use evidence::status;
+pub(super) use limits::check_limits;
+pub use limits::{ineffective_limits, limit_warnings};
+pub(super) use pairs::PairFlusher;
 pub(super) use split::{TrafficSplit, update_split};
+
+/// The state that all rollouts on a node share.
+#[derive(Default)]
+pub(crate) struct SharedState {
+    pairs: pairs::PairBuffer,
+    assessments: assessment::Assessments,
+}
 
 /// One of the two versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,31 +96,51 @@ pub(super) async fn predict(
         split,
     };
     let (stable, candidate) = split.assign_rows(query);
-    if candidate.is_empty() {
-        return request.predict_and_compare(Side::Stable, query).await;
+    let comparison = split.try_compare(query, candidate.len());
+    let comparing = comparison.as_ref();
+    let (result, served) = if candidate.is_empty() || stable.is_empty() {
+        let side = if candidate.is_empty() {
+            Side::Stable
+        } else {
+            Side::Candidate
+        };
+        let (result, served) = request.serve(side, query, comparing).await;
+        (result, [served, None])
+    } else {
+        let (stable_query, candidate_query) = (query.select(&stable), query.select(&candidate));
+        let ((old, served_old), (new, served_new)) = join(
+            request.serve(Side::Stable, &stable_query, comparing),
+            request.serve(Side::Candidate, &candidate_query, comparing),
+        )
+        .await;
+        let merged = match (old, new) {
+            (Ok(old), Ok(new)) => Ok(merge_predictions(
+                query.rows.len(),
+                [(stable, old), (candidate, new)],
+            )),
+            (Err(failure), _) | (_, Err(failure)) => Err(failure),
+        };
+        (merged, [served_old, served_new])
+    };
+    if let Some(comparison) = comparison {
+        comparison.finish(request, served.into_iter().flatten().collect());
     }
-    if stable.is_empty() {
-        return request.predict_and_compare(Side::Candidate, query).await;
-    }
-    let (stable_query, candidate_query) = (query.select(&stable), query.select(&candidate));
-    let results = try_join(
-        request.predict_and_compare(Side::Stable, &stable_query),
-        request.predict_and_compare(Side::Candidate, &candidate_query),
-    );
-    let (stable_result, candidate_result) = results.await?;
-    Ok(merge_predictions(
-        query.rows.len(),
-        [(stable, stable_result), (candidate, candidate_result)],
-    ))
+    result
 }
 
 impl RolloutRequest<'_> {
-    /// Predicts with one version, and compares it with the other if a comparison is due.
-    async fn predict_and_compare(self, side: Side, query: &PredictQuery) -> Result<Prediction, Failure> {
-        match self.split.try_compare(side, query) {
-            Some(comparison) => comparison.predict(self, query).await,
-            None => self.predict_with(side, query).await,
+    /// Predicts with one version. If the comparison covers that version's rows, also returns what the other needs to score them.
+    async fn serve(
+        self,
+        side: Side,
+        query: &PredictQuery,
+        comparison: Option<&ShadowComparison>,
+    ) -> (Result<Prediction, Failure>, Option<ServedPart>) {
+        if !comparison.is_some_and(|comparison| comparison.covers(side)) {
+            return (self.predict_with(side, query).await, None);
         }
+        let (result, served) = ServedPart::predict(self, side, query).await;
+        (result, Some(served))
     }
 
     /// Predicts with one version, without a comparison.
@@ -194,10 +230,11 @@ pub async fn apply_action(
     let record = catalog.deployments.get(name);
     let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
     let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
+    let evidence = evidence::gather(context, record, &reports).await?;
     let change = RolloutChange::Steer {
         order,
         reason,
-        evidence: evidence::gather(context, caller, record, &reports).await?,
+        evidence: evidence::storable(evidence, catalog.version()),
     };
     let command = Command::Rollout(name.to_owned(), change);
     let applied = context

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::rollout::{Limits, Step};
+use covey_proto::v1::steer_rollout_request::Order;
 use tokio::process::Command;
 
 use crate::serving::cluster::{Cluster, until};
@@ -214,8 +215,8 @@ async fn a_version_that_exceeds_the_latency_limit_rolls_back() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_version_with_worse_auc_on_labels_rolls_back() {
+/// A cluster whose canary cannot see the wind and waits only for labels, and that version's number.
+async fn with_blind_canary() -> (Cluster, u64) {
     let limits = Some(Limits {
         requests_min: 20,
         auc_loss: Some(0.1),
@@ -251,15 +252,47 @@ async fn a_version_with_worse_auc_on_labels_rolls_back() {
             .filter(|status| status.waits_for.contains("labels"))
     })
     .await;
+    (cluster, blind)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_with_worse_auc_on_labels_rolls_back_under_a_new_leader() {
+    let (mut cluster, blind) = with_blind_canary().await;
+    steer(&cluster, 0, Order::Pause).await.unwrap();
     alerts::serve(&cluster, &trips(4..5, 0.0), |trip| trip.late).await;
+    until("all rows of the request to be compared", async || {
+        let evidence = rollout_status(&cluster, 0).await?.evidence?;
+        (evidence.labels == 200).then_some(())
+    })
+    .await;
+    let leader = control_leader(&cluster).await;
+    cluster.kill(leader).await;
+    let survivor = (leader + 1) % 3;
+    until("the rollout to resume", async || {
+        steer(&cluster, survivor, Order::Resume).await
+    })
+    .await;
     let status = until("the blind version to roll back", async || {
-        rollout_status(&cluster, 0)
+        rollout_status(&cluster, survivor)
             .await
             .filter(|status| status.refused == blind)
     })
     .await;
     let last = status.history.last().unwrap();
-    assert!(status.stable == 1 && last.reason.contains("ROC"), "{status:?}");
+    assert!(
+        status.stable == 1 && last.reason.contains("`auc` fails"),
+        "{status:?}"
+    );
+}
+
+/// Applies a manual action; `None` if it fails.
+async fn steer(cluster: &Cluster, node: usize, order: Order) -> Option<()> {
+    let request = v1::SteerRolloutRequest {
+        name: "live".to_owned(),
+        order: order.into(),
+        reason: "test".to_owned(),
+    };
+    cluster.serving(node).steer_rollout(request).await.ok().map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -308,12 +341,7 @@ async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
     let reason = rollback_reason(&cluster, 1, &served).await;
     assert!(reason.contains("needs the column `gusts`"), "{reason}");
     // A retry overrides the takeover check, so the version reaches the shadow step.
-    let retry = v1::SteerRolloutRequest {
-        name: "live".to_owned(),
-        order: v1::steer_rollout_request::Order::Retry.into(),
-        reason: "test".to_owned(),
-    };
-    cluster.serving(0).steer_rollout(retry).await.unwrap();
+    steer(&cluster, 0, Order::Retry).await.unwrap();
     let reason = rollback_reason(&cluster, 2, &served).await;
     assert!(reason.contains("fail"), "{reason}");
     assert!(served.borrow().values().all(|versions| *versions == [1]));

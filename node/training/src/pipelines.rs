@@ -11,6 +11,7 @@ mod run;
 mod schedule;
 
 use covey_cluster::Consistency;
+use covey_ml::quality::Metric;
 use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync::{self, wait_for_propagation};
 use covey_runtime::context::Context;
@@ -32,6 +33,9 @@ pub async fn spawn(context: &Context) -> Result<(), Failure> {
 
 /// Creates or changes a pipeline.
 pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -> Result<Pipeline, Failure> {
+    if let Err(error) = pipeline.gate_metric.parse::<Metric>() {
+        return Err(Failure::invalid("gate_metric", error.to_string()));
+    }
     if let Some(schedule) = &mut pipeline.schedule {
         schedule::check(schedule)?;
         let catalog = context.control.current();

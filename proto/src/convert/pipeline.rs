@@ -33,6 +33,8 @@ impl TryFrom<v1::Pipeline> for Pipeline {
                 time_zone: or_utc(schedule.time_zone),
                 since: Timestamp::default(),
             }),
+            label_maturity_micros: (pipeline.label_maturity_micros != 0)
+                .then_some(pipeline.label_maturity_micros),
         })
     }
 }
@@ -74,6 +76,7 @@ impl From<Pipeline> for v1::Pipeline {
             text_parameters: pipeline.text_parameters,
             schedule: pipeline.schedule.map(v1::pipeline::Schedule::from),
             run: pipeline.run.map(|program| (*program).into()),
+            label_maturity_micros: pipeline.label_maturity_micros.unwrap_or(0),
         }
     }
 }
@@ -87,6 +90,8 @@ impl From<PipelineRun> for v1::PipelineRun {
             as_of_micros: run.as_of.micros(),
             started_at_micros: run.started_at.micros(),
             updated_at_micros: run.updated_at.micros(),
+            champion: run.gate.as_ref().map_or(0, |gate| gate.champion),
+            comparison: run.gate.map(|gate| gate.comparison.into()),
             ..Self::default()
         };
         let stage = |name: &str| name.to_owned();
@@ -167,6 +172,7 @@ mod tests {
                 since: Timestamp::default(),
             }),
             run: None,
+            label_maturity_micros: lookback_micros,
         }
     }
 
@@ -199,6 +205,7 @@ mod tests {
             stage,
             started_at: at,
             updated_at: at,
+            gate: None,
         };
         let wire = v1::PipelineRun::from(run);
         assert_eq!(

@@ -47,6 +47,9 @@ def wait_for_pipeline(
 ) -> Plan[Record]:
     """Waits until a run's `stage` is `promoted` or `kept`, and returns it. Raises `StateError` if it fails.
 
+    After a comparison with the champion, the run's `comparison` has the gate's `outcome` (`pass`, `fail` or
+    `insufficient`), its `reason`, and the `lower` and `upper` confidence bounds of the improvement.
+
     After a promotion, it also waits for the deployments that follow the alias, like `Client.set_alias`.
 
     Args:

@@ -21,7 +21,7 @@ def rollout(deployment: str, action: Action | None = None, *, reason: str = "") 
     """Returns the status of a deployment's rollout, after applying an optional action.
 
     The status has the `stable` and `candidate` versions, `stage`, `step`, `share`, `waits_for`, `evidence`
-    and `history`.
+    and `history`. The evidence's `comparisons` have the `outcome` of each quality limit.
 
     Args:
         deployment: The deployment name.

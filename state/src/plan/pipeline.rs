@@ -4,18 +4,19 @@
 
 use std::ops::ControlFlow;
 
+use crate::comparison::Outcome;
 use crate::custom_job::Network;
 use crate::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::output::CommandOutput;
-use crate::pipeline::{GATE_METRICS, Pipeline, PipelineRun, Stage};
+use crate::pipeline::{FinishGate, GateResult, LEGACY_GATE_METRICS, Pipeline, PipelineRun, Stage};
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
     check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, invalid, wrong_state,
 };
 use crate::plan::registry::{check_numbers, check_strings};
-use crate::plan::{job, topology};
+use crate::plan::{comparison, job, topology};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::schedule::Cron;
@@ -23,13 +24,15 @@ use crate::version::ClusterVersion;
 
 /// Maximum consecutive failed runs skipped when finding the run that starts the cooldown.
 const SKIPPED_FAILURES_MAX: usize = 100;
+/// The rank of [`Stage::Gate`].
+const GATE_RANK: u8 = 2;
 /// Maximum number of excluded features per pipeline.
 const EXCLUDED_MAX: usize = 10_000;
 
 /// Declares or changes a pipeline.
 pub(super) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> PlanResult {
     topology::cluster(draft)?;
-    check(pipeline)?;
+    check(pipeline, draft.version)?;
     let key = Key::Pipeline(pipeline.name.clone());
     if draft.get::<Pipeline>(&key)?.as_ref() != Some(pipeline) {
         draft.put(key, pipeline.clone());
@@ -67,7 +70,7 @@ pub(super) fn start(
     trigger: &str,
     as_of: Timestamp,
 ) -> PlanResult {
-    check(pipeline)?;
+    check(pipeline, draft.version)?;
     check_text("trigger", trigger)?;
     let name = &pipeline.name;
     let last = newest_run(draft, name)?;
@@ -86,6 +89,7 @@ pub(super) fn start(
         stage: Stage::Dataset,
         started_at: draft.now,
         updated_at: draft.now,
+        gate: None,
     };
     draft.put(Key::PipelineRun(name.clone(), number), run);
     draft.put(Key::OpenRun(name.clone(), number), Record::Marker);
@@ -93,11 +97,34 @@ pub(super) fn start(
 }
 
 /// Advances a run, if it is still at the expected stage.
-pub(super) fn advance(
+pub(super) fn advance(draft: &mut Draft<'_>, run: (&str, u64), from: u8, stage: &Stage) -> PlanResult {
+    enter(draft, run, from, (stage, None))
+}
+
+/// Ends a run with the result of its gate.
+pub(super) fn finish_gate(draft: &mut Draft<'_>, command: &FinishGate) -> PlanResult {
+    let (stage, outcome) = (&command.stage, command.result.comparison.outcome);
+    comparison::check("result.comparison", &command.result.comparison)?;
+    let is_consistent = match outcome {
+        Outcome::Pass => matches!(stage, Stage::Promoted { .. }),
+        Outcome::Fail | Outcome::Insufficient => matches!(stage, Stage::Kept { .. }),
+    };
+    ensure(is_consistent, "stage", || {
+        format!(
+            "{} does not follow from the outcome `{}`",
+            stage_name(stage),
+            outcome.name()
+        )
+    })?;
+    let run = (command.name.as_str(), command.number);
+    enter(draft, run, GATE_RANK, (stage, Some(&command.result)))
+}
+
+fn enter(
     draft: &mut Draft<'_>,
     (name, number): (&str, u64),
     from: u8,
-    stage: &Stage,
+    (stage, gate): (&Stage, Option<&GateResult>),
 ) -> PlanResult {
     let key = Key::PipelineRun(name.to_owned(), number);
     let full_name = format!("{name}/{number}");
@@ -124,6 +151,7 @@ pub(super) fn advance(
     })?;
     check_stage(stage)?;
     run.stage = stage.clone();
+    run.gate = gate.cloned();
     run.updated_at = draft.now;
     if run.stage.is_final() {
         draft.delete(Key::OpenRun(name.to_owned(), number));
@@ -218,7 +246,7 @@ fn stage_name(stage: &Stage) -> &'static str {
     }
 }
 
-fn check(pipeline: &Pipeline) -> Result<(), Rejection> {
+fn check(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), Rejection> {
     check_name("name", &pipeline.name)?;
     check_name("model", &pipeline.model)?;
     check_name("alias", &pipeline.alias)?;
@@ -261,10 +289,16 @@ fn check(pipeline: &Pipeline) -> Result<(), Rejection> {
         Cron::parse(&schedule.cron).map_err(|reason| invalid("schedule.cron", reason))?;
         check_token("schedule.time_zone", &schedule.time_zone)?;
     }
-    let metric = &pipeline.gate_metric;
-    let is_known = GATE_METRICS.iter().any(|(name, _)| name == metric);
-    ensure(is_known, "gate_metric", || {
-        let names = GATE_METRICS.map(|(name, _)| name).join(", ");
-        format!("`{metric}` is none of {names}")
+    let maturity = pipeline.label_maturity_micros.unwrap_or_default();
+    ensure(maturity >= 0, "label_maturity_micros", || {
+        format!("{maturity} is below zero")
+    })?;
+    let metric = pipeline.gate_metric.as_str();
+    if version >= ClusterVersion::V3 {
+        ensure(!metric.is_empty(), "gate_metric", || "it is missing".to_owned())?;
+        return check_text("gate_metric", metric);
+    }
+    ensure(LEGACY_GATE_METRICS.contains(&metric), "gate_metric", || {
+        format!("`{metric}` is none of {}", LEGACY_GATE_METRICS.join(", "))
     })
 }

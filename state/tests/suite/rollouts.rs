@@ -1,11 +1,14 @@
 //! The rollout lifecycle, driven by evidence, manual actions and target changes.
 
+use std::collections::BTreeMap;
+
+use covey_state::comparison::{Comparison, Outcome};
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::rollout::{
     Evidence, Limits, ManualAction, PPM_SCALE, Progress, Rollout, RolloutChange, STEPS_MAX, Stage, Step,
 };
 use covey_state::window::SECOND;
-use covey_state::{Command, Key, Record};
+use covey_state::{ClusterVersion, Command, Key, Record};
 
 use crate::suite::samples;
 use crate::suite::world::TestGroup;
@@ -22,6 +25,7 @@ pub(crate) fn plan() -> Rollout {
             difference: None,
             auc_loss: None,
             labels_min: 200,
+            quality: BTreeMap::new(),
         },
         by: Vec::new(),
     }
@@ -270,4 +274,92 @@ fn invalid_rollout_error_names_the_field() {
         });
     });
     assert!(world.rejection(unlogged).contains("set `log_predictions`"));
+}
+
+/// A rollout at this cluster version, in a shadow step that limits AUC and has no minimum duration.
+fn shadow_with_auc_limit(version: ClusterVersion) -> TestGroup {
+    let mut plan = plan();
+    (plan.steps[0].hold_micros, plan.limits.auc_loss) = (Some(0), Some(20_000));
+    let declaration = put_with_rollout(|deployment| {
+        (deployment.rollout, deployment.log_predictions) = (Some(plan), true);
+    });
+    let commands = [
+        samples::init(),
+        declaration,
+        set_target(1),
+        set_target(2),
+        report_evidence(1, None, 0),
+    ];
+    TestGroup::at_version(version, commands)
+}
+
+fn last_reason(world: &TestGroup) -> String {
+    progress(world).history.pop().expect("it has begun").reason
+}
+
+#[test]
+fn the_outcome_of_a_quality_limit_decides_the_step() {
+    for (outcome, stage) in [
+        (Outcome::Pass, Stage::Step(1)),
+        (Outcome::Insufficient, Stage::Step(0)),
+        (Outcome::Fail, Stage::RolledBack),
+    ] {
+        let mut world = shadow_with_auc_limit(ClusterVersion::V3);
+        let evidence = Evidence {
+            asked: 10,
+            comparisons: vec![Comparison {
+                outcome,
+                ..Comparison::unavailable("auc", 200, "")
+            }],
+            ..Evidence::default()
+        };
+        let (number, step) = (1, Some(0));
+        world
+            .execute(change(RolloutChange::Judge {
+                number,
+                step,
+                evidence,
+            }))
+            .expect("it is the current step");
+        assert_eq!(progress(&world).history.last().map(|last| last.to), Some(stage));
+    }
+}
+
+#[test]
+fn a_log_of_cluster_version_2_replays_with_its_decisions_and_wording() {
+    let mut world = shadow_with_auc_limit(ClusterVersion::V2);
+    world
+        .execute(report_evidence(1, Some(0), 0))
+        .expect("it is the current step");
+    assert_eq!(last_reason(&world), "nothing speaks against it");
+    let replayed = progress(&world);
+    assert_eq!(replayed.history[0].reason, "it is wanted now");
+    assert_eq!(replayed.current.map(|current| current.started_at), Some(None));
+    world
+        .execute(manual_action(ManualAction::Promote))
+        .expect("it is the last step");
+    assert_eq!(last_reason(&world), "as I say");
+}
+
+#[test]
+fn a_manual_promotion_records_that_it_overrode_the_evidence() {
+    let mut world = shadow_with_auc_limit(ClusterVersion::V3);
+    world
+        .execute(manual_action(ManualAction::Promote))
+        .expect("the rollout is active");
+    assert_eq!(
+        last_reason(&world),
+        "as I say; overrides the evidence on `auc` (insufficient)"
+    );
+}
+
+#[test]
+fn a_retry_starts_the_rollout_under_its_user() {
+    let mut world = started_rollout();
+    for action in [ManualAction::Abort, ManualAction::Retry] {
+        world.execute(manual_action(action)).expect("it is allowed");
+    }
+    let last = progress(&world).history.pop().expect("it has begun");
+    assert_eq!((last.number, last.version, last.to), (2, 2, Stage::Loading));
+    assert_eq!((last.by.as_str(), last.reason.as_str()), ("ada", "as I say"));
 }

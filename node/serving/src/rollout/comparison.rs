@@ -15,9 +15,12 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::ClusterVersion;
+use covey_state::comparison::ScorePair;
 use covey_state::rollout::PPM_SCALE;
 use tokio::time::Instant;
 
+use super::pairs::Pairs;
 use super::split::TrafficSplit;
 use super::{RolloutRequest, Side};
 use crate::adapt::adapt_query;
@@ -33,8 +36,18 @@ const SHADOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// A pending comparison of both versions on one request. Dropping it releases its slot.
 pub(super) struct ShadowComparison {
     split: Arc<TrafficSplit>,
-    /// The version that serves the request.
+    /// Whether the scores are stored, to be joined with labels.
+    stores_pairs: bool,
+}
+
+/// The rows of a request that one version has served, for the other version to score.
+pub(super) struct ServedPart {
     side: Side,
+    query: PredictQuery,
+    features: Option<TableRows>,
+    outcome: Outcome,
+    /// The time that the other version gets.
+    timeout: Duration,
 }
 
 /// One version's result for a request.
@@ -54,75 +67,113 @@ pub(super) struct ComparisonCounts {
     micros: AtomicU64,
 }
 
-impl ShadowComparison {
-    pub(super) const fn new(split: Arc<TrafficSplit>, side: Side) -> Self {
-        Self { split, side }
-    }
-
-    /// Serves a request. The other version runs afterwards in the background, so the caller does not wait for it.
+impl ServedPart {
+    /// Serves rows with one version, and keeps their features.
     pub(super) async fn predict(
-        self,
         request: RolloutRequest<'_>,
+        side: Side,
         query: &PredictQuery,
-    ) -> Result<Prediction, Failure> {
+    ) -> (Result<Prediction, Failure>, Self) {
         let (started, timeout) = (Instant::now(), request.caller.remaining().min(SHADOW_TIMEOUT));
-        let result = request.predict_with(self.side, &query.with_features()).await;
-        let first = Outcome {
+        let result = request.predict_with(side, &query.with_features()).await;
+        let outcome = Outcome {
             predictions: result
                 .as_ref()
                 .ok()
                 .map(|result| result.scores.predictions.clone()),
             elapsed: started.elapsed(),
         };
-        let features = result.as_ref().ok().and_then(|result| result.features.clone());
-        let (context, local, shadow_query) =
-            (request.context.clone(), Arc::clone(request.local), query.clone());
-        tokio::spawn(async move {
-            let shadow_input = (&shadow_query, features);
-            self.compare(&context, &local, (first, timeout), shadow_input)
-                .await;
-        });
-        result.map(|result| Prediction {
+        let part = Self {
+            side,
+            query: query.clone(),
+            features: result.as_ref().ok().and_then(|result| result.features.clone()),
+            outcome,
+            timeout,
+        };
+        let result = result.map(|result| Prediction {
             features: result.features.filter(|_| query.return_features),
             ..result
-        })
+        });
+        (result, part)
+    }
+}
+
+impl ShadowComparison {
+    pub(super) const fn new(split: Arc<TrafficSplit>, stores_pairs: bool) -> Self {
+        Self { split, stores_pairs }
     }
 
-    /// Runs the other version and records both outcomes.
+    /// Whether the rows that this version serves are also scored by the other.
+    pub(super) fn covers(&self, side: Side) -> bool {
+        self.stores_pairs || self.split.is_counted(side)
+    }
+
+    /// Runs the other version on each part in the background, so that the caller does not wait for it.
+    pub(super) fn finish(self, request: RolloutRequest<'_>, parts: Vec<ServedPart>) {
+        let (context, local) = (request.context.clone(), Arc::clone(request.local));
+        tokio::spawn(async move {
+            let (now, request) = (context.clock.now(), rand::random::<u64>());
+            let mut pairs = Pairs::new();
+            for part in parts {
+                let (times, ids) = (part.query.event_times(now), part.query.ids.clone());
+                let scores = self.compare(&context, &local, part).await.unwrap_or_default();
+                for (row, (id, (stable, candidate))) in ids.into_iter().zip(scores).enumerate() {
+                    let pair = ScorePair {
+                        at: times[row.min(times.len() - 1)],
+                        stable,
+                        candidate,
+                        request,
+                    };
+                    pairs.push((id, pair));
+                }
+            }
+            let is_supported = context.control.current().version() >= ClusterVersion::V3;
+            if self.stores_pairs && is_supported && local.logs_predictions() {
+                self.split.store(pairs);
+            }
+        });
+    }
+
+    /// Runs the other version and counts the outcome. Returns each row's stable and candidate predictions if both succeeded.
     async fn compare(
-        self,
+        &self,
         context: &Context,
         local: &ServedDeployment,
-        (first, timeout): (Outcome, Duration),
-        (query, features): (&PredictQuery, Option<TableRows>),
-    ) {
-        let entry = self.split.entry_for(self.side.other(), local);
+        part: ServedPart,
+    ) -> Option<Vec<(f64, f64)>> {
+        let ServedPart {
+            side,
+            query,
+            features,
+            outcome: first,
+            timeout,
+        } = part;
+        let entry = self.split.entry_for(side.other(), local);
         // Skip the comparison if the queue is full.
-        let Some(slot) = QueueSlot::acquire_shadow(context, entry) else {
-            return;
-        };
+        let slot = QueueSlot::acquire_shadow(context, entry)?;
         let caller = Caller::internal("rollout").with_deadline(Instant::now() + timeout);
         let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
         // Equal names mean equal values only within one service revision.
         let (own, served) = (
             loaded.version.spec.pinned_service(),
-            self.split.entry_for(self.side, local).1.loaded(),
+            self.split.entry_for(side, local).1.loaded(),
         );
         let features = features.filter(|_| served.is_some_and(|it| it.version.spec.pinned_service() == own));
-        let second = score_shadow(context, &caller, (query, features), slot).await;
+        let second = score_shadow(context, &caller, (&query, features), slot).await;
         let second = Outcome {
             predictions: second.ok().map(|response| response.scores.predictions),
             elapsed: started.elapsed(),
         };
-        let (candidate, stable) = match self.side {
+        let (candidate, stable) = match side {
             Side::Candidate => (first, second),
             Side::Stable => (second, first),
         };
-        if let Some(baseline) = stable.predictions {
-            self.split
-                .counts
-                .record(&candidate, &baseline, has_continuous_output(&loaded.model));
+        let baseline = stable.predictions?;
+        if self.split.is_counted(side) {
+            let is_continuous = has_continuous_output(&loaded.model);
+            self.split.counts.record(&candidate, &baseline, is_continuous);
         }
+        Some(baseline.into_iter().zip(candidate.predictions?).collect())
     }
 }
 

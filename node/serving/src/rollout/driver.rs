@@ -1,6 +1,6 @@
 //! Proposes new rollout targets and evidence to the log. Runs on every node, but acts only on the control group's leader.
 //!
-//! Invariant: it keeps no state between checks, so a new leader continues where this one stopped.
+//! Invariant: it needs no state between checks, so a new leader continues where this one stopped.
 
 use std::time::Duration;
 
@@ -9,12 +9,14 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::deployment::{DeploymentRecord, Target};
-use covey_state::rollout::{Progress, RolloutChange, Verdict, evaluate};
-use covey_state::{Command, GroupId, Rejection};
+use covey_state::rollout::{
+    ActiveRollout, Evidence, ManualAction, Progress, RolloutChange, Verdict, evaluate, legacy,
+};
+use covey_state::{ClusterVersion, Command, GroupId, Rejection, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
 
-use super::evidence::gather;
+use super::evidence::{gather, storable};
 use crate::fetch_reports;
 
 /// How often the rollouts are checked.
@@ -112,23 +114,120 @@ async fn next_change(
         return Ok(None);
     };
     let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
-    let evidence = gather(context, caller, record, &reports).await?;
-    Ok(match evaluate(current, &evidence, context.clock.now()) {
+    let evidence = gather(context, record, &reports).await?;
+    let (version, now) = (context.control.current().version(), context.clock.now());
+    let Some((change, reason)) = decide((progress.number, current), evidence, version, now) else {
+        return Ok(None);
+    };
+    let (version, step) = (current.version, current.step);
+    tracing::info!(
+        deployment = spec.name,
+        version,
+        ?step,
+        reason,
+        "rollout step decided"
+    );
+    Ok(Some(change))
+}
+
+/// The change that carries out the verdict, with its reason. Every cluster version gets the same verdict.
+fn decide(
+    (number, current): (u64, &ActiveRollout),
+    evidence: Evidence,
+    version: ClusterVersion,
+    now: Timestamp,
+) -> Option<(RolloutChange, String)> {
+    let verdict = evaluate(current, &evidence, now);
+    let evidence = storable(evidence, version);
+    // The state machine of cluster version 2 ignores quality in shadow and blue/green steps.
+    let is_ignored = version < ClusterVersion::V3
+        && !matches!(legacy::evaluate(current, &evidence, now), Verdict::RollBack(_));
+    match verdict {
         Verdict::Wait(_) => None,
-        Verdict::Advance(reason) | Verdict::RollBack(reason) => {
-            let (version, step) = (current.version, current.step);
-            tracing::info!(
-                deployment = spec.name,
-                version,
-                ?step,
-                reason,
-                "rollout step decided"
-            );
-            Some(RolloutChange::Judge {
-                number: progress.number,
-                step,
+        Verdict::RollBack(reason) if is_ignored => {
+            let abort = RolloutChange::Steer {
+                order: ManualAction::Abort,
+                reason: reason.clone(),
                 evidence,
-            })
+            };
+            Some((abort, reason))
         }
-    })
+        Verdict::Advance(reason) | Verdict::RollBack(reason) => {
+            let step = current.step;
+            Some((
+                RolloutChange::Judge {
+                    number,
+                    step,
+                    evidence,
+                },
+                reason,
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_proto::v1;
+    use covey_state::comparison::{Comparison, Outcome};
+    use covey_state::rollout::{Quality, Rollout};
+
+    use super::*;
+
+    /// The change at cluster version 2 for a candidate whose AUC is 0.1 lower, with this outcome.
+    fn change(share: f64, outcome: Outcome) -> Option<RolloutChange> {
+        let plan = v1::Rollout {
+            steps: vec![v1::rollout::Step {
+                share,
+                hold_micros: Some(0),
+            }],
+            limits: Some(v1::rollout::Limits {
+                auc_loss: Some(0.02),
+                ..v1::rollout::Limits::default()
+            }),
+            by: Vec::new(),
+        };
+        let now = Timestamp::from_micros(0);
+        let current = ActiveRollout {
+            version: 2,
+            plan: Rollout::try_from(plan).unwrap(),
+            step: Some(0),
+            since: now,
+            is_paused: false,
+            started_at: None,
+        };
+        let evidence = Evidence {
+            asked: 100,
+            quality: Some(Quality {
+                labels: 200,
+                auc: 800_000,
+                auc_before: 900_000,
+            }),
+            comparisons: vec![Comparison {
+                outcome,
+                ..Comparison::unavailable("auc", 200, "")
+            }],
+            ..Evidence::default()
+        };
+        decide((1, &current), evidence, ClusterVersion::V2, now).map(|(change, _)| change)
+    }
+
+    #[test]
+    fn an_old_cluster_acts_only_on_a_proven_limit() {
+        for share in [0.0, 0.5, 1.0] {
+            assert_eq!(change(share, Outcome::Insufficient), None);
+        }
+        let canary = change(0.5, Outcome::Fail);
+        assert!(
+            matches!(canary, Some(RolloutChange::Judge { evidence, .. }) if evidence.comparisons.is_empty())
+        );
+        let blue_green = change(1.0, Outcome::Fail);
+        assert!(matches!(
+            blue_green,
+            Some(RolloutChange::Steer {
+                order: ManualAction::Abort,
+                ..
+            })
+        ));
+    }
 }

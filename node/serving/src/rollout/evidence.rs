@@ -3,11 +3,13 @@
 use covey_proto::node::v1 as node_v1;
 use covey_proto::node::v1::deployment_replicas::Tried;
 use covey_proto::v1;
-use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_state::ClusterVersion;
+use covey_state::comparison::Comparison;
 use covey_state::deployment::DeploymentRecord;
-use covey_state::rollout::{ActiveRollout, Evidence, PPM_SCALE, Quality, Verdict, evaluate};
+use covey_state::rollout::{Evidence, PPM_SCALE, Quality, Verdict, evaluate};
+use covey_state::tracking::MetricValue;
 
 use crate::Reports;
 
@@ -17,7 +19,6 @@ const FAULT_BYTES_MAX: usize = 1_000;
 /// A deployment's rollout status; `None` if it has no rollouts.
 pub(crate) async fn status(
     context: &Context,
-    caller: &Caller,
     record: &DeploymentRecord,
     reports: &Reports,
 ) -> Option<v1::RolloutStatus> {
@@ -27,7 +28,7 @@ pub(crate) async fn status(
     let Some(current) = current else {
         return Some(base);
     };
-    Some(match gather(context, caller, record, reports).await {
+    Some(match gather(context, record, reports).await {
         Ok(evidence) => v1::RolloutStatus {
             waits_for: match evaluate(&current, &evidence, context.clock.now()) {
                 Verdict::Wait(reason) => reason,
@@ -46,7 +47,6 @@ pub(crate) async fn status(
 /// Gathers the evidence for the candidate; empty without one.
 pub(super) async fn gather(
     context: &Context,
-    caller: &Caller,
     record: &DeploymentRecord,
     reports: &Reports,
 ) -> Result<Evidence, Failure> {
@@ -55,19 +55,24 @@ pub(super) async fn gather(
         return Ok(Evidence::default());
     };
     let counted = sum_counts(record, (progress.number, current.step), reports);
-    let is_labelled = |current: &ActiveRollout| {
-        let is_split = current.step().is_some_and(covey_state::rollout::Step::is_split);
-        is_split && current.plan.limits.auc_loss.is_some()
-    };
-    if !is_labelled(current) {
+    if !current.plan.limits.needs_labels() {
         return Ok(counted);
     }
-    let windows = covey_drift::performance(context, caller, &record.spec.name).await?;
-    let versions = (current.version, progress.stable);
+    let replica_table = crate::replica_table(context).await?;
+    let comparisons = replica_table.rollouts().assessments.latest(context, record).await;
     Ok(Evidence {
-        quality: quality(&windows, &record.spec.model, versions),
+        quality: auc_summary(&comparisons),
+        comparisons,
         ..counted
     })
+}
+
+/// The evidence without the fields that this cluster version cannot store.
+pub(super) fn storable(mut evidence: Evidence, version: ClusterVersion) -> Evidence {
+    if version < ClusterVersion::V3 {
+        evidence.comparisons.clear();
+    }
+    evidence
 }
 
 /// Sums the counts for this step over all nodes with replicas.
@@ -110,37 +115,14 @@ fn sum_counts(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Repor
     total
 }
 
-/// The quality of two model versions over the windows in which both have labels of both classes, weighted by the candidate's
-/// label count.
-#[allow(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    clippy::cast_precision_loss,
-    reason = "AUCs are between 0 and 1, and label counts fit in a float exactly"
-)]
-fn quality(windows: &[v1::Performance], model: &str, (new, stable): (u64, u64)) -> Option<Quality> {
-    let windows_of = |version: u64| {
-        let matching = windows
-            .iter()
-            .filter(move |window| window.model == model && window.version == version);
-        matching.filter(|window| !window.auc.is_nan())
-    };
-    let pairs = windows_of(new).filter_map(|new| {
-        let same = |stable: &&v1::Performance| stable.window_start_micros == new.window_start_micros;
-        Some((new, windows_of(stable).find(same)?))
-    });
-    let (mut labels, mut stable_labels, mut sum, mut stable_sum) = (0, 0, 0.0, 0.0);
-    for (new, stable) in pairs {
-        labels += new.labels;
-        stable_labels += stable.labels;
-        sum += new.auc * new.labels as f64;
-        stable_sum += stable.auc * new.labels as f64;
-    }
-    let mean = |sum: f64| (sum / labels as f64 * f64::from(PPM_SCALE)).round() as u32;
-    (labels > 0).then(|| Quality {
-        labels: labels.min(stable_labels),
-        auc: mean(sum),
-        auc_before: mean(stable_sum),
+/// The AUC comparison in the form that released clients and cluster version 2 read.
+fn auc_summary(comparisons: &[Comparison]) -> Option<Quality> {
+    let comparison = comparisons.iter().find(|comparison| comparison.metric == "auc")?;
+    let millionths = |auc: MetricValue| (auc.get() * f64::from(PPM_SCALE)).round() as u32;
+    comparison.estimates.map(|estimates| Quality {
+        labels: comparison.rows,
+        auc: millionths(estimates.candidate),
+        auc_before: millionths(estimates.baseline),
     })
 }
 
@@ -198,31 +180,5 @@ mod tests {
         let all = sum_counts(&record(&[2, 3]), (1, Some(1)), &reports);
         assert_eq!((all.asked, all.is_loaded), (15, true));
         assert!(!sum_counts(&record(&[]), (1, Some(1)), &reports).is_loaded);
-    }
-
-    #[test]
-    fn versions_are_compared_where_both_have_labels() {
-        let window = |start, version, labels, auc| v1::Performance {
-            window_start_micros: start,
-            version,
-            labels,
-            auc,
-            model: "m".to_owned(),
-            ..v1::Performance::default()
-        };
-        let windows = [
-            window(0, 1, 900, 0.99),
-            window(1, 1, 50, 0.8),
-            window(1, 2, 10, 0.7),
-            window(2, 1, 50, 0.6),
-            window(2, 2, 30, 0.5),
-            window(3, 2, 70, f64::NAN),
-        ];
-        let found = quality(&windows, "m", (2, 1)).unwrap();
-        assert_eq!(
-            (found.labels, found.auc, found.auc_before),
-            (40, 550_000, 650_000)
-        );
-        assert_eq!(quality(&windows, "other", (2, 1)), None);
     }
 }

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::Side;
 use super::comparison::{ComparisonCounts, ShadowComparison};
+use super::pairs::{PairBuffer, Pairs, RolloutKey};
 use crate::ensemble::{OutputSchema, deployment_of, member_entry};
 use crate::loaded::LoadedVersion;
 use crate::query::PredictQuery;
@@ -45,6 +46,10 @@ pub(crate) struct TrafficSplit {
     started_at: Instant,
     /// When the next comparison is due, in microseconds since the start.
     next_comparison: AtomicU64,
+    /// The same for comparisons that only collect score pairs, which must not crowd out those that count.
+    next_pairing: AtomicU64,
+    /// Where score pairs go; `None` while the candidate loads, and without quality limits.
+    pair_sink: Option<(PairBuffer, RolloutKey)>,
     pub(super) comparisons: AtomicU32,
 }
 
@@ -114,6 +119,10 @@ impl TrafficSplit {
             true => join_keys(catalog, primary),
             false => current.plan.by.clone(),
         };
+        let pair_sink = (current.step.is_some() && current.plan.limits.needs_labels()).then(|| {
+            let rollout = (record.spec.name.clone(), current.id());
+            (replica_table.rollouts().pairs.clone(), rollout)
+        });
         Some(Arc::new(Self {
             member,
             entry,
@@ -125,6 +134,8 @@ impl TrafficSplit {
             counts: ComparisonCounts::default(),
             started_at: Instant::now(),
             next_comparison: AtomicU64::new(0),
+            next_pairing: AtomicU64::new(0),
+            pair_sink,
             comparisons: AtomicU32::new(0),
         }))
     }
@@ -175,16 +186,32 @@ impl TrafficSplit {
         }
     }
 
-    /// Starts a comparison if this request qualifies and the rate limit allows. Requests that the candidate serves qualify, and
-    /// in a shadow step all requests do.
+    /// Whether the rows that this version serves count towards the limits on errors, latency and difference. Those of the
+    /// candidate do, and in a shadow step all do.
+    pub(super) fn is_counted(&self, side: Side) -> bool {
+        side == Side::Candidate || (self.share == 0 && self.step_id.1.is_some())
+    }
+
+    /// Buffers score pairs for replication.
+    pub(super) fn store(&self, pairs: Pairs) {
+        if let Some((buffer, rollout)) = &self.pair_sink {
+            buffer.add(rollout, pairs);
+        }
+    }
+
+    /// Starts a comparison if the rate limit allows, and the request has rows that count or that a quality limit can use.
     pub(super) fn try_compare(
         self: &Arc<Self>,
-        side: Side,
         query: &PredictQuery,
+        candidate_rows: usize,
     ) -> Option<ShadowComparison> {
-        let is_shadow = self.share == 0 && self.step_id.1.is_some();
-        let qualifies = (side == Side::Candidate || is_shadow) && query.version().is_none();
-        if !qualifies || self.candidate.loaded().is_none() || !self.is_due() {
+        let stores_pairs = self.pair_sink.is_some() && !query.ids.is_empty();
+        let next = match candidate_rows > 0 || self.is_counted(Side::Stable) {
+            true => &self.next_comparison,
+            false if stores_pairs => &self.next_pairing,
+            false => return None,
+        };
+        if query.version().is_some() || self.candidate.loaded().is_none() || !self.is_due(next) {
             return None;
         }
         let increment = |count: u32| (count < COMPARISONS_MAX).then_some(count + 1);
@@ -193,20 +220,14 @@ impl TrafficSplit {
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, increment);
         acquired
             .ok()
-            .map(|_| ShadowComparison::new(Arc::clone(self), side))
+            .map(|_| ShadowComparison::new(Arc::clone(self), stores_pairs))
     }
 
-    fn is_due(&self) -> bool {
+    fn is_due(&self, due: &AtomicU64) -> bool {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let (now, next) = (
-            micros(self.started_at.elapsed()),
-            self.next_comparison.load(Ordering::Relaxed),
-        );
+        let (now, next) = (micros(self.started_at.elapsed()), due.load(Ordering::Relaxed));
         let after = now.saturating_add(micros(COMPARISON_INTERVAL));
-        let claim = || {
-            self.next_comparison
-                .compare_exchange(next, after, Ordering::Relaxed, Ordering::Relaxed)
-        };
+        let claim = || due.compare_exchange(next, after, Ordering::Relaxed, Ordering::Relaxed);
         now >= next && claim().is_ok()
     }
 

@@ -1,61 +1,93 @@
-//! The gate: decides whether a candidate is sufficiently better than the champion. Pure.
+//! The gate: decides whether a candidate is shown to be sufficiently better than the champion. Pure.
 
-use std::collections::BTreeMap;
+use covey_ml::Error;
+use covey_ml::comparison::{Criterion, Looks};
+use covey_ml::quality::{Metric, Sample};
+use covey_registry::comparison::record;
+use covey_state::comparison::{Comparison, Outcome};
+use covey_state::pipeline::Pipeline;
 
-use covey_state::pipeline::{GATE_METRICS, Pipeline};
+use crate::scored_rows::ScoredRows;
 
-/// The decision, with the metrics of both models. Without a champion, its metric is 0.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Outcome {
-    pub(super) promote: bool,
+/// The gate's decision.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Decision {
+    /// The metrics of candidate and champion. Without a champion, its metric is 0.
     pub(super) evidence: (f64, f64),
+    /// `None` without a champion.
+    pub(super) comparison: Option<Comparison>,
 }
 
-/// Compares the metrics of candidate and champion on the same rows. Without a champion the candidate wins. If the rows do not
-/// allow a decision, the error gives the reason.
+impl Decision {
+    /// Whether the candidate gets the alias.
+    pub(super) fn promotes(&self) -> bool {
+        self.comparison
+            .as_ref()
+            .is_none_or(|comparison| comparison.outcome == Outcome::Pass)
+    }
+}
+
+/// Compares candidate and champion on the same rows. Without a champion the candidate wins. If the metric cannot be computed, the
+/// error gives the reason.
 pub(super) fn decide(
     pipeline: &Pipeline,
-    candidate: &BTreeMap<String, f64>,
-    champion: Option<&BTreeMap<String, f64>>,
-) -> Result<Outcome, String> {
-    let metric = pipeline.gate_metric.as_str();
-    let measured = |metrics: &BTreeMap<String, f64>| {
-        let value = metrics.get(metric).copied();
-        value.ok_or_else(|| undefined_metric_reason(metric, metrics))
-    };
-    let candidate = measured(candidate)?;
+    candidate: &ScoredRows,
+    champion: Option<&ScoredRows>,
+) -> Result<Decision, String> {
+    let name = pipeline.gate_metric.as_str();
+    let metric = name.parse::<Metric>().map_err(|error| error.to_string())?;
+    let undefined = |error: Error| undefined_metric_reason(name, &candidate.labels, &error);
     let Some(champion) = champion else {
-        return Ok(Outcome {
-            promote: true,
-            evidence: (candidate, 0.0),
+        return Ok(Decision {
+            evidence: (metric.value(&candidate.sample()).map_err(undefined)?, 0.0),
+            comparison: None,
         });
     };
-    let champion = measured(champion)?;
-    let lower_is_better = GATE_METRICS.iter().any(|(name, less)| *name == metric && *less);
-    let improvement = if lower_is_better {
-        champion - candidate
-    } else {
-        candidate - champion
+    // An imported version has no query column, and both must be measured on the same queries.
+    let queries = match candidate.queries.is_empty() {
+        true => champion.queries.as_slice(),
+        false => candidate.queries.as_slice(),
     };
-    Ok(Outcome {
-        promote: improvement >= pipeline.gate_margin,
-        evidence: (candidate, champion),
+    let (new, old) = (
+        Sample {
+            queries,
+            ..candidate.sample()
+        },
+        Sample {
+            queries,
+            ..champion.sample()
+        },
+    );
+    let criterion = Criterion {
+        metric,
+        tolerance: -pipeline.gate_margin,
+        looks: Looks::Once,
+    };
+    let result = criterion.paired(&new, &old).map_err(undefined)?;
+    Ok(Decision {
+        evidence: (result.candidate, result.baseline),
+        comparison: Some(record(name, &criterion, &result)),
     })
 }
 
-fn undefined_metric_reason(metric: &str, metrics: &BTreeMap<String, f64>) -> String {
-    let get = |name: &str| metrics.get(name).copied();
-    match (get("positive_share"), get("rows")) {
-        (Some(share), Some(rows)) if share == 0.0 || share == 1.0 => format!(
-            "the hold-out set has one class only: all its {rows} rows have the label {share}, and `{metric}` needs both; the \
-             alias is unchanged, and a run as of a later time can start immediately"
+fn undefined_metric_reason(metric: &str, labels: &[f64], error: &Error) -> String {
+    let is_single_class = |class: &f64| !labels.is_empty() && labels.iter().all(|label| label == class);
+    match ([0.0, 1.0].into_iter().find(is_single_class), error) {
+        (Some(class), Error::TooFew { .. }) => format!(
+            "the hold-out set has one class only: all its {} rows have the label {class}, and `{metric}` needs both; the \
+             alias is unchanged, and a run as of a later time can start immediately",
+            labels.len()
         ),
-        _ => format!("`{metric}` is undefined for this model on the hold-out set"),
+        _ => format!("`{metric}` is undefined for this model on the hold-out set: {error}"),
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::collections::BTreeMap;
+
+    use covey_ml::Output;
+
     use super::*;
 
     /// A pipeline with this gate.
@@ -77,66 +109,88 @@ pub(super) mod tests {
             text_parameters: BTreeMap::new(),
             schedule: None,
             run: None,
+            label_maturity_micros: None,
         }
     }
 
-    fn metrics(auc: f64, log_loss: f64) -> BTreeMap<String, f64> {
-        [("auc".to_owned(), auc), ("log_loss".to_owned(), log_loss)].into()
+    /// Alternating labels, in queries of two rows. The predictions are right, except for every `wrong`-th query.
+    fn scored(output: Output, rows: u64, wrong: u64) -> ScoredRows {
+        let predict = |row: u64| match (row % 2 == 1) != (row / 2).is_multiple_of(wrong) {
+            true => 0.9,
+            false => 0.1,
+        };
+        ScoredRows {
+            output,
+            labels: (0..rows).map(|row| (row % 2) as f64).collect(),
+            predictions: (0..rows).map(predict).collect(),
+            probabilities: Vec::new(),
+            queries: (0..rows).map(|row| row / 2).collect(),
+            classes: Vec::new(),
+        }
     }
 
-    fn promotes(metric: &str, margin: f64, candidate: (f64, f64), champion: (f64, f64)) -> bool {
-        let [candidate, champion] = [candidate, champion].map(|(auc, loss)| metrics(auc, loss));
-        decide(&pipeline(metric, margin), &candidate, Some(&champion))
-            .unwrap()
-            .promote
+    fn outcome(metric: &str, margin: f64, candidate: &ScoredRows, champion: &ScoredRows) -> Outcome {
+        let decision = decide(&pipeline(metric, margin), candidate, Some(champion)).unwrap();
+        let outcome = decision.comparison.as_ref().unwrap().outcome;
+        assert_eq!(decision.promotes(), outcome == Outcome::Pass);
+        outcome
     }
 
     #[test]
-    fn higher_auc_and_lower_loss_are_better() {
-        assert!(promotes("auc", 0.01, (0.75, 0.9), (0.72, 0.1)));
-        assert!(!promotes("auc", 0.05, (0.75, 0.1), (0.72, 0.9)));
-        assert!(promotes("log_loss", 0.01, (0.1, 0.40), (0.9, 0.45)));
-        assert!(!promotes("log_loss", 0.0, (0.9, 0.46), (0.1, 0.45)));
-    }
-
-    #[test]
-    fn a_regression_is_better_with_smaller_errors() {
-        let errors = |rmse: f64| [("rmse".to_owned(), rmse), ("r2".to_owned(), -rmse)].into();
-        for metric in ["rmse", "r2"] {
-            let promotes = |candidate, champion| {
-                let outcome = decide(
-                    &pipeline(metric, 0.1),
-                    &errors(candidate),
-                    Some(&errors(champion)),
-                );
-                outcome.unwrap().promote
-            };
-            assert!(promotes(3.0, 4.0) && !promotes(4.0, 3.0), "{metric}");
+    fn a_clearly_better_model_passes_and_a_clearly_worse_one_fails() {
+        let binary = ["auc", "log_loss", "macro_f1", "recall_at_0.8"].map(|name| (Output::Probability, name));
+        let numeric = ["rmse", "r2", "pinball_at_0.9", "ndcg"].map(|name| (Output::Number, name));
+        for (output, metric) in binary.into_iter().chain(numeric) {
+            let (good, bad) = (scored(output, 2_000, 20), scored(output, 2_000, 4));
+            assert_eq!(outcome(metric, 0.01, &good, &bad), Outcome::Pass, "{metric}");
+            assert_eq!(outcome(metric, 0.0, &bad, &good), Outcome::Fail, "{metric}");
         }
     }
 
     #[test]
-    fn a_negative_margin_tolerates_a_loss() {
-        assert!(promotes("auc", -0.05, (0.70, 0.0), (0.72, 0.0)));
+    fn the_margin_is_the_required_improvement() {
+        // Their AUCs are 0.95 and 0.75.
+        let [good, bad] = [20, 4].map(|wrong| scored(Output::Probability, 2_000, wrong));
+        assert_eq!(outcome("auc", 0.3, &good, &bad), Outcome::Fail);
+        assert_eq!(outcome("auc", -0.3, &bad, &good), Outcome::Pass);
+    }
+
+    #[test]
+    fn a_copy_or_a_small_holdout_set_is_insufficient_evidence() {
+        let [good, bad] = [20, 4].map(|wrong| scored(Output::Probability, 24, wrong));
+        assert_eq!(outcome("auc", 0.0, &good, &bad), Outcome::Insufficient);
+        let copy = scored(Output::Probability, 2_000, 20);
+        assert_eq!(outcome("auc", 0.0, &copy, &copy), Outcome::Insufficient);
+    }
+
+    #[test]
+    fn a_champion_without_a_query_column_is_ranked_on_the_queries_of_the_candidate() {
+        let imported = ScoredRows {
+            queries: Vec::new(),
+            ..scored(Output::Number, 2_000, 4)
+        };
+        assert_eq!(
+            outcome("ndcg", 0.0, &scored(Output::Number, 2_000, 20), &imported),
+            Outcome::Pass
+        );
+        let reason = decide(&pipeline("ndcg", 0.0), &imported, None).unwrap_err();
+        assert!(reason.contains("no query column"), "{reason}");
     }
 
     #[test]
     fn the_first_candidate_wins_and_an_undefined_metric_is_an_error() {
-        let first = decide(&pipeline("auc", 0.5), &metrics(0.6, 0.6), None).unwrap();
-        assert_eq!(
-            first,
-            Outcome {
-                promote: true,
-                evidence: (0.6, 0.0)
-            }
-        );
-        assert!(decide(&pipeline("auc", 0.5), &BTreeMap::new(), None).is_err());
+        let rows = scored(Output::Probability, 8, 4);
+        let first = decide(&pipeline("auc", 0.5), &rows, None).unwrap();
+        assert_eq!((first.promotes(), first.evidence), (true, (0.75, 0.0)));
+        assert!(decide(&pipeline("rmse", 0.5), &rows, None).is_err());
     }
 
     #[test]
     fn single_class_holdout_is_reported() {
-        let one_class = [("positive_share", 0.0), ("rows", 84.0), ("log_loss", 0.1)];
-        let one_class = one_class.map(|(name, value)| (name.to_owned(), value)).into();
+        let one_class = ScoredRows {
+            labels: vec![0.0; 84],
+            ..scored(Output::Probability, 84, 4)
+        };
         let reason = decide(&pipeline("auc", 0.0), &one_class, None).unwrap_err();
         assert!(
             reason.contains("one class only: all its 84 rows have the label 0,"),

@@ -7,54 +7,61 @@ use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::pipeline::Pipeline;
+use covey_state::window::format_time_span;
 
-/// The datasets of a run.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct RunDatasets {
-    /// The candidate's training set, which is a new version of the pipeline's dataset.
-    pub(super) training: DatasetSpec,
-    /// The set on which candidate and champion are compared; it belongs to a separate dataset.
-    pub(super) holdout: DatasetSpec,
-}
-
-/// The datasets of a run as of `as_of`, with the same specification as the newest version of the pipeline's dataset.
-pub(super) fn split(
+/// The candidate's training set for a run as of `as_of`, with the same specification as the newest version of the pipeline's
+/// dataset. `deployment_maturity` is the label maturity of the deployment whose prediction log it reads, or 0.
+pub(super) fn training(
     pipeline: &Pipeline,
     newest: &DatasetSpec,
     as_of: Timestamp,
-) -> Result<RunDatasets, Failure> {
-    let from = match &newest.spine {
-        Spine::View { from, .. } | Spine::Served { from, .. } => *from,
+    deployment_maturity: i64,
+) -> Result<DatasetSpec, Failure> {
+    let maturity = deployment_maturity.max(pipeline.label_maturity_micros.unwrap_or(0));
+    let (end, (first, _)) = (as_of.plus_micros(-maturity), range(newest)?);
+    let from = pipeline
+        .lookback_micros
+        .map_or(first, |lookback| end.plus_micros(-lookback));
+    let cutoff = end.plus_micros(-pipeline.holdout_micros);
+    if from >= cutoff {
+        let mut reason = format!("{}us leaves no data to train on", pipeline.holdout_micros);
+        if maturity > 0 {
+            reason = format!(
+                "{reason} before the label maturity of {}",
+                format_time_span(maturity)
+            );
+        }
+        return Err(Failure::invalid("holdout_micros", reason));
+    }
+    Ok(with_range(newest, newest.name.clone(), (from, cutoff)))
+}
+
+/// The set on which candidate and champion are compared. It follows the training set, and belongs to a separate dataset.
+pub(super) fn holdout(pipeline: &Pipeline, training: &DatasetSpec) -> Result<DatasetSpec, Failure> {
+    let (_, cutoff) = range(training)?;
+    let period = (cutoff, cutoff.plus_micros(pipeline.holdout_micros));
+    Ok(with_range(training, format!("{}-holdout", training.name), period))
+}
+
+fn range(spec: &DatasetSpec) -> Result<(Timestamp, Timestamp), Failure> {
+    match &spec.spine {
+        Spine::View { from, until, .. } | Spine::Served { from, until, .. } => Ok((*from, *until)),
         Spine::File { .. } => {
             let reason = format!(
                 "`{}` was built from a file; a pipeline needs one that is built from a view or from a deployment's prediction log",
-                newest.name
+                spec.name
             );
-            return Err(Failure::invalid("dataset", reason));
+            Err(Failure::invalid("dataset", reason))
         }
-    };
-    let cutoff = as_of.plus_micros(-pipeline.holdout_micros);
-    let from = pipeline
-        .lookback_micros
-        .map_or(from, |lookback| as_of.plus_micros(-lookback));
-    if from >= cutoff {
-        let reason = format!("{}us leaves no data to train on", pipeline.holdout_micros);
-        return Err(Failure::invalid("holdout_micros", reason));
     }
-    let set = |name: String, first, end| {
-        let mut spec = DatasetSpec {
-            name,
-            ..newest.clone()
-        };
-        if let Spine::View { from, until, .. } | Spine::Served { from, until, .. } = &mut spec.spine {
-            (*from, *until) = (first, end);
-        }
-        spec
-    };
-    Ok(RunDatasets {
-        training: set(newest.name.clone(), from, cutoff),
-        holdout: set(format!("{}-holdout", newest.name), cutoff, as_of),
-    })
+}
+
+fn with_range(spec: &DatasetSpec, name: String, range: (Timestamp, Timestamp)) -> DatasetSpec {
+    let mut spec = DatasetSpec { name, ..spec.clone() };
+    if let Spine::View { from, until, .. } | Spine::Served { from, until, .. } = &mut spec.spine {
+        (*from, *until) = range;
+    }
+    spec
 }
 
 #[cfg(test)]
@@ -79,45 +86,52 @@ mod tests {
         }
     }
 
-    fn range(spec: &DatasetSpec) -> (i64, i64) {
-        match &spec.spine {
-            Spine::View { from, until, .. } | Spine::Served { from, until, .. } => {
-                (from.micros(), until.micros())
-            }
-            Spine::File { .. } => panic!("pipelines do not use file spines"),
-        }
+    /// The ranges of the training and holdout sets of a run as of 1,000.
+    fn ranges(
+        lookback_micros: Option<i64>,
+        maturity: Option<i64>,
+        inherited: i64,
+    ) -> Option<[(i64, i64); 2]> {
+        let pipeline = Pipeline {
+            lookback_micros,
+            label_maturity_micros: maturity,
+            ..pipeline("auc", 0.0)
+        };
+        let first = training(
+            &pipeline,
+            &newest(7, 400),
+            Timestamp::from_micros(1_000),
+            inherited,
+        )
+        .ok()?;
+        let second = holdout(&pipeline, &first).unwrap();
+        assert_eq!(
+            (first.name.as_str(), second.name.as_str()),
+            ("flights", "flights-holdout")
+        );
+        let ranges = [first, second].map(|spec| range(&spec).unwrap());
+        Some(ranges.map(|(from, until)| (from.micros(), until.micros())))
     }
 
     #[test]
     fn training_and_holdout_sets_are_adjacent() {
-        let sets_of = |lookback_micros| {
-            let pipeline = Pipeline {
-                lookback_micros,
-                ..pipeline("auc", 0.0)
-            };
-            split(&pipeline, &newest(7, 400), Timestamp::from_micros(1_000)).unwrap()
-        };
-        let everything = sets_of(None);
-        assert_eq!(
-            (range(&everything.training), range(&everything.holdout)),
-            ((7, 900), (900, 1_000))
-        );
-        assert_eq!(range(&sets_of(Some(500)).training), (500, 900));
-        assert_eq!(
-            (
-                everything.training.name.as_str(),
-                everything.holdout.name.as_str()
-            ),
-            ("flights", "flights-holdout")
-        );
+        assert_eq!(ranges(None, None, 0), Some([(7, 900), (900, 1_000)]));
+        assert_eq!(ranges(Some(500), None, 0), Some([(500, 900), (900, 1_000)]));
+    }
+
+    #[test]
+    fn the_longer_label_maturity_moves_both_sets_back() {
+        for (maturity, inherited) in [(Some(200), 0), (None, 200), (Some(50), 200), (Some(200), 50)] {
+            assert_eq!(
+                ranges(Some(500), maturity, inherited),
+                Some([(300, 700), (700, 800)])
+            );
+        }
     }
 
     #[test]
     fn holdout_that_leaves_no_training_data_is_rejected() {
-        let pipeline = Pipeline {
-            lookback_micros: Some(100),
-            ..pipeline("auc", 0.0)
-        };
-        assert!(split(&pipeline, &newest(0, 400), Timestamp::from_micros(1_000)).is_err());
+        assert_eq!(ranges(Some(100), None, 0), None);
+        assert_eq!(ranges(None, Some(900), 0), None);
     }
 }

@@ -7,16 +7,17 @@ use covey_registry::registry::{self, AliasChange};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::dataset::{DatasetManifest, Spine};
+use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::job::{Job, JobSpec, JobState};
-use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
+use covey_state::pipeline::{FinishGate, GateResult, Pipeline, PipelineRun, Stage};
 use covey_state::registry::ModelVersion;
-use covey_state::{Command, Rejection};
+use covey_state::{ClusterVersion, Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
 
 use super::{deterministic_caller, gate, leakage, ranges};
 use crate::custom_jobs;
+use crate::evaluate::score_rows;
 
 /// How often the state of a running training job is checked.
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -40,6 +41,8 @@ pub(super) struct RunnerState {
 enum Step {
     /// The run enters this stage.
     Enter(Stage),
+    /// The run ends in this stage, after a comparison with the champion.
+    Finish(Stage, GateResult),
     /// The stage is not finished yet.
     Wait,
 }
@@ -98,11 +101,12 @@ impl RunnerState {
         if run.stage.is_final() || !groups.leads(groups.group_of_name(&self.pipeline)) {
             return Ok(false);
         }
-        let stage = match self.step(&run).await {
+        let (stage, result) = match self.step(&run).await {
             Ok(Step::Wait) => return Ok(true),
-            Ok(Step::Enter(stage)) => stage,
+            Ok(Step::Enter(stage)) => (stage, None),
+            Ok(Step::Finish(stage, result)) => (stage, Some(result)),
             Err(failure) if failure.is_transient() => return Err(failure),
-            Err(failure) => failed_stage(&chain(&failure)),
+            Err(failure) => (failed_stage(&chain(&failure)), None),
         };
         tracing::info!(
             pipeline = self.pipeline,
@@ -110,13 +114,13 @@ impl RunnerState {
             ?stage,
             "pipeline run advanced"
         );
-        self.enter(&run, stage).await
+        self.enter(&run, stage, result).await
     }
 
     async fn step(&self, run: &PipelineRun) -> Result<Step, Failure> {
         match &run.stage {
             Stage::Dataset => self.build(run).await,
-            Stage::Training { job, .. } => self.train(run, job).await,
+            Stage::Training { dataset_version, job } => self.train(run, *dataset_version, job).await,
             Stage::Gate {
                 dataset_version,
                 candidate,
@@ -129,10 +133,9 @@ impl RunnerState {
     async fn build(&self, run: &PipelineRun) -> Result<Step, Failure> {
         let pipeline = &run.pipeline;
         let caller = self.caller(run, "training set");
-        let sets = self.sets(run, &caller).await?;
+        let spec = self.training_set(run, &caller).await?;
         let (dataset, warnings) =
-            covey_features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {})
-                .await?;
+            covey_features::dataset::build(&self.context, &caller, spec, &|_| false, |_, _| {}).await?;
         // No client waits for a pipeline run, so its warnings go only to the log.
         for warning in warnings {
             tracing::warn!(pipeline = pipeline.name, "{warning}");
@@ -151,7 +154,7 @@ impl RunnerState {
     }
 
     /// Waits for the training job, and builds the hold-out set.
-    async fn train(&self, run: &PipelineRun, job: &str) -> Result<Step, Failure> {
+    async fn train(&self, run: &PipelineRun, dataset_version: u64, job: &str) -> Result<Step, Failure> {
         let Job { state, epoch, .. } = crate::job(&self.context, &Caller::internal("pipeline"), job).await?;
         let candidate = match state {
             JobState::Pending | JobState::Running => return Ok(Step::Wait),
@@ -172,10 +175,11 @@ impl RunnerState {
             JobState::Cancelled => return Ok(failed_step(&format!("job `{job}` was cancelled"))),
         };
         let caller = self.caller(run, "hold-out set");
-        let sets = self.sets(run, &caller).await?;
+        let (name, version) = (&run.pipeline.dataset, Some(dataset_version));
+        let training = covey_features::dataset::manifest(&self.context, &caller, name, version).await?;
+        let spec = ranges::holdout(&run.pipeline, &training.spec)?;
         let (holdout, warnings) =
-            covey_features::dataset::build(&self.context, &caller, sets.holdout, &|_| false, |_, _| {})
-                .await?;
+            covey_features::dataset::build(&self.context, &caller, spec, &|_| false, |_, _| {}).await?;
         if let (Spine::Served { .. }, [warning, ..]) = (&holdout.spec.spine, warnings.as_slice()) {
             return Ok(failed_step(&format!(
                 "the versions cannot be compared on the prediction log: {warning}"
@@ -187,7 +191,7 @@ impl RunnerState {
         }))
     }
 
-    /// Evaluates candidate and champion on the hold-out set, and moves the alias if the candidate wins.
+    /// Evaluates candidate and champion on the hold-out set, and moves the alias if the candidate passes.
     async fn gate(&self, run: &PipelineRun, holdout: u64, candidate: u64) -> Result<Step, Failure> {
         let pipeline = &run.pipeline;
         let caller = self.caller(run, "promotion");
@@ -211,25 +215,40 @@ impl RunnerState {
                 &holdout,
             )));
         }
-        let measure = async |version: &ModelVersion| {
+        let score = async |version: &ModelVersion| {
             let holdout =
                 covey_features::dataset::for_model(&self.context, &caller, &holdout, &version.spec).await?;
-            crate::evaluate(&self.context, version, &holdout, rows.clone()).await
+            score_rows(&self.context, version, &holdout, rows.clone()).await
         };
-        let candidate_metrics = measure(&version(candidate).await?).await?;
-        let champion_metrics = match &champion_version {
-            Some(champion) => Some(measure(champion).await?),
+        let (new, _new_memory) = score(&version(candidate).await?).await?;
+        let (old, _old_memory) = match &champion_version {
+            Some(champion) => Some(score(champion).await?),
             None => None,
+        }
+        .unzip();
+        let declared = pipeline.clone();
+        let decide = move || gate::decide(&declared, &new, old.as_ref());
+        match self.context.compute.run(decide).await {
+            Ok(decision) => self.conclude(run, &caller, (candidate, champion), decision).await,
+            Err(reason) => Ok(failed_step(&reason)),
+        }
+    }
+
+    /// Carries out the gate's decision.
+    async fn conclude(
+        &self,
+        run: &PipelineRun,
+        caller: &Caller,
+        (candidate, champion): (u64, Option<u64>),
+        decision: gate::Decision,
+    ) -> Result<Step, Failure> {
+        let (pipeline, promotes, evidence) = (&run.pipeline, decision.promotes(), decision.evidence);
+        let finish = |stage| match champion.zip(decision.comparison) {
+            Some((champion, comparison)) => Step::Finish(stage, GateResult { champion, comparison }),
+            None => Step::Enter(stage),
         };
-        let outcome = match gate::decide(pipeline, &candidate_metrics, champion_metrics.as_ref()) {
-            Ok(outcome) => outcome,
-            Err(reason) => return Ok(failed_step(&reason)),
-        };
-        if !outcome.promote {
-            return Ok(Step::Enter(Stage::Kept {
-                candidate,
-                evidence: outcome.evidence,
-            }));
+        if !promotes {
+            return Ok(finish(Stage::Kept { candidate, evidence }));
         }
         let change = AliasChange {
             model: pipeline.model.clone(),
@@ -241,11 +260,11 @@ impl RunnerState {
                 run.number, pipeline.name, run.trigger
             ),
         };
-        registry::set_alias_with_id(&self.context, &caller, caller.request_part(0), change).await?;
-        Ok(Step::Enter(Stage::Promoted {
+        registry::set_alias_with_id(&self.context, caller, caller.request_part(0), change).await?;
+        Ok(finish(Stage::Promoted {
             candidate,
             champion,
-            evidence: outcome.evidence,
+            evidence,
         }))
     }
 
@@ -269,22 +288,43 @@ impl RunnerState {
         })
     }
 
-    /// The datasets of the run, with the same specification as the newest version of the pipeline's dataset.
-    async fn sets(&self, run: &PipelineRun, caller: &Caller) -> Result<ranges::RunDatasets, Failure> {
+    /// The candidate's training set, with the same specification as the newest version of the pipeline's dataset.
+    async fn training_set(&self, run: &PipelineRun, caller: &Caller) -> Result<DatasetSpec, Failure> {
         let newest =
             covey_features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
-        ranges::split(&run.pipeline, &newest.spec, run.as_of)
+        let catalog = self.context.control.current();
+        let deployment = match &newest.spec.spine {
+            Spine::Served { deployment, .. } => catalog.deployments.get(deployment),
+            Spine::View { .. } | Spine::File { .. } => None,
+        };
+        let policy = deployment.and_then(|deployment| deployment.spec.labels.as_ref());
+        let maturity = policy.map_or(0, |policy| policy.maturity_micros);
+        ranges::training(&run.pipeline, &newest.spec, run.as_of, maturity)
     }
 
-    async fn enter(&self, run: &PipelineRun, stage: Stage) -> Result<bool, Failure> {
+    async fn enter(
+        &self,
+        run: &PipelineRun,
+        stage: Stage,
+        result: Option<GateResult>,
+    ) -> Result<bool, Failure> {
         let continues = !stage.is_final();
         let (name, number, from) = (self.pipeline.clone(), self.number, run.stage.rank());
         let groups = &self.context.groups;
-        let command = Command::AdvancePipeline {
-            name,
-            number,
-            from,
-            stage,
+        let is_storable = self.context.control.current().version() >= ClusterVersion::V3;
+        let command = match result.filter(|_| is_storable) {
+            Some(result) => Command::FinishGate(FinishGate {
+                name,
+                number,
+                stage,
+                result,
+            }),
+            None => Command::AdvancePipeline {
+                name,
+                number,
+                from,
+                stage,
+            },
         };
         let caller = Caller::internal("pipeline");
         match groups

@@ -1,5 +1,7 @@
 //! Rollouts. Traffic shares and differences are floats on the wire and integer millionths in the domain.
 
+use std::collections::BTreeMap;
+
 use covey_state::rollout::{
     Evidence, Limits, ManualAction, PPM_SCALE, Progress, Rollout, RolloutTransition, Stage, Step,
 };
@@ -78,6 +80,7 @@ impl TryFrom<wire::Limits> for Limits {
             difference: difference.transpose()?,
             auc_loss: auc_loss.transpose()?,
             labels_min: or_default(limits.labels_min, LABELS_MIN_DEFAULT),
+            quality: tolerances(limits.quality)?,
         })
     }
 }
@@ -91,6 +94,11 @@ impl From<Limits> for wire::Limits {
             difference: limits.difference.map(decimal),
             auc_loss: limits.auc_loss.map(|loss| decimal(loss.into())),
             labels_min: limits.labels_min,
+            quality: limits
+                .quality
+                .into_iter()
+                .map(|(metric, loss)| (metric, decimal(loss)))
+                .collect(),
         }
     }
 }
@@ -169,6 +177,7 @@ impl From<Evidence> for status::Evidence {
             auc: auc(quality.map(|quality| quality.auc)),
             auc_before: auc(quality.map(|quality| quality.auc_before)),
             fault: evidence.fault,
+            comparisons: convert_all(evidence.comparisons),
         }
     }
 }
@@ -214,6 +223,20 @@ pub(super) fn millionths(field: &str, number: f64) -> Result<u64, InvalidField> 
     }
 }
 
+/// Converts the tolerated loss of each metric to millionths.
+fn tolerances(losses: BTreeMap<String, f64>) -> Result<BTreeMap<String, u64>, InvalidField> {
+    let convert = |(metric, loss): (String, f64)| {
+        let field = format!("quality.{metric}");
+        let parts = millionths(&field, loss)?;
+        if (parts == 0 && loss > 0.0) || parts == u64::MAX {
+            let reason = format!("{loss} is neither 0 nor a number from 0.000001 to 1e13");
+            return Err(InvalidField::new(field.as_str(), reason));
+        }
+        Ok((metric, parts))
+    };
+    losses.into_iter().map(convert).collect()
+}
+
 /// Converts a fraction from 0 to 1 to millionths.
 fn fraction_millionths(field: &str, number: f64) -> Result<u32, InvalidField> {
     let part = u32::try_from(millionths(field, number)?).ok();
@@ -243,6 +266,20 @@ mod tests {
         let wire = v1::Rollout::from(rollout.clone());
         assert_eq!(wire.steps, sample_rollout().steps, "shares round-trip exactly");
         assert_eq!(Rollout::try_from(wire), Ok(rollout));
+    }
+
+    #[test]
+    fn quality_limits_round_trip_and_are_never_rounded_to_zero() {
+        let convert = |loss: f64| {
+            Limits::try_from(wire::Limits {
+                quality: [("mae".to_owned(), loss)].into(),
+                ..wire::Limits::default()
+            })
+        };
+        assert_eq!(wire::Limits::from(convert(2.5).unwrap()).quality["mae"], 2.5);
+        for loss in [-1.0, 1e-9, 1e20, f64::NAN] {
+            assert_eq!(convert(loss).unwrap_err().field, "quality.mae");
+        }
     }
 
     #[test]

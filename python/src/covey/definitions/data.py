@@ -185,6 +185,7 @@ class Pipeline(Normalized):
     seed: int = 0
     exclude: Sequence[str] = ()
     schedule: Schedule | None = None
+    label_maturity: Duration | None = None
 
     def wire(self) -> monitoring.Pipeline:
         """Converts this definition to its protobuf message."""
@@ -204,4 +205,5 @@ class Pipeline(Normalized):
             gate_margin=self.gate.margin,
             cooldown_micros=duration_micros("cooldown", self.cooldown),
             schedule=self.schedule.wire() if self.schedule else None,
+            label_maturity_micros=duration_micros("label_maturity", self.label_maturity or "0s"),
         )

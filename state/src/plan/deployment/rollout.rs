@@ -1,15 +1,18 @@
 //! Handles rollout transitions. See [`crate::rollout`] for the invariants.
 
+use crate::comparison::Comparison;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::output::CommandOutput;
+use crate::plan::comparison;
 use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::{check_limit, check_text, conflict, ensure, wrong_state};
 use crate::rejection::Rejection;
 use crate::rollout::{
-    ActiveRollout, Evidence, ManualAction, PPM_SCALE, Progress, ROUTING_COLUMNS_MAX, Rollout, RolloutChange,
-    RolloutTransition, STEPS_MAX, Stage, TRANSITION_HISTORY_MAX, Verdict, evaluate,
+    ActiveRollout, Evidence, Limits, ManualAction, PPM_SCALE, Progress, QUALITY_LIMITS_MAX,
+    ROUTING_COLUMNS_MAX, Rollout, RolloutChange, RolloutTransition, STEPS_MAX, Stage, TRANSITION_HISTORY_MAX,
+    Verdict, evaluate, legacy,
 };
 use crate::version::ClusterVersion;
 
@@ -34,6 +37,7 @@ pub(in crate::plan) fn update_rollout(
         progress: previous.clone(),
         at: draft.now,
         by: draft.by,
+        is_legacy: draft.version < ClusterVersion::V3,
     };
     match change {
         RolloutChange::Aim { model, .. } | RolloutChange::Revert { model, .. }
@@ -66,7 +70,7 @@ pub(in crate::plan) fn update_rollout(
             order,
             reason,
             evidence,
-        } => update.apply_action(name, *order, (reason, evidence))?,
+        } => update.apply_action((name, plan), *order, (reason, evidence))?,
     }
     let number = update.progress.number;
     if draft.version >= ClusterVersion::V3
@@ -158,7 +162,41 @@ pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> 
         limits.auc_loss.is_none() || spec.log_predictions,
         "rollout.limits.auc_loss",
         || "labels are joined to logged predictions only: set `log_predictions`".to_owned(),
-    )
+    )?;
+    check_quality(spec, limits)
+}
+
+/// Validates `limits.quality`, except for the metric names, which nodes parse.
+fn check_quality(spec: &Deployment, limits: &Limits) -> Result<(), Rejection> {
+    const FIELD: &str = "rollout.limits.quality";
+    check_limit(
+        limits.quality.len(),
+        QUALITY_LIMITS_MAX,
+        "quality limits of a rollout",
+    )?;
+    for metric in limits.quality.keys() {
+        check_text(FIELD, metric)?;
+    }
+    ensure(
+        limits.auc_loss.is_none() || !limits.quality.contains_key("auc"),
+        FIELD,
+        || "`auc` is also limited by `auc_loss`; remove one of them".to_owned(),
+    )?;
+    ensure(limits.quality.is_empty() || spec.log_predictions, FIELD, || {
+        "labels are joined to logged predictions only: set `log_predictions`".to_owned()
+    })
+}
+
+fn check_evidence(evidence: &Evidence) -> Result<(), Rejection> {
+    check_text("evidence.fault", &evidence.fault)?;
+    // `auc_loss` has a comparison too.
+    check_limit(
+        evidence.comparisons.len(),
+        QUALITY_LIMITS_MAX + 1,
+        "comparisons of a rollout",
+    )?;
+    let mut comparisons = evidence.comparisons.iter();
+    comparisons.try_for_each(|it| comparison::check("evidence.comparisons", it))
 }
 
 /// An in-progress update to a deployment's rollout state.
@@ -166,6 +204,8 @@ struct RolloutUpdate<'a> {
     progress: Progress,
     at: Timestamp,
     by: &'a str,
+    /// Whether the entry is below cluster version 3, whose decisions and wording are frozen.
+    is_legacy: bool,
 }
 
 impl RolloutUpdate<'_> {
@@ -179,13 +219,24 @@ impl RolloutUpdate<'_> {
             return;
         }
         if self.progress.current.is_some() {
-            let reason = format!("version {version} is wanted now");
+            let reason = match self.is_legacy {
+                true => format!("version {version} is wanted now"),
+                false => format!("the target changed to version {version}"),
+            };
             self.end(Stage::RolledBack, &reason, &Evidence::default());
         }
         self.progress.rolled_back = None;
         if self.progress.stable == version {
             return;
         }
+        let reason = match self.is_legacy {
+            true => "it is wanted now",
+            false => "the target changed to this version",
+        };
+        self.start(plan, version, reason);
+    }
+
+    fn start(&mut self, plan: Rollout, version: u64, reason: &str) {
         self.progress.number += 1;
         self.progress.current = Some(ActiveRollout {
             version,
@@ -193,8 +244,9 @@ impl RolloutUpdate<'_> {
             step: None,
             since: self.at,
             is_paused: false,
+            started_at: (!self.is_legacy).then_some(self.at),
         });
-        self.record(Stage::Loading, "it is wanted now", &Evidence::default());
+        self.record(Stage::Loading, reason, &Evidence::default());
     }
 
     /// Acts on the evidence, if it is for the current step.
@@ -204,7 +256,7 @@ impl RolloutUpdate<'_> {
         (number, step): (u64, Option<u32>),
         evidence: &Evidence,
     ) -> Result<(), Rejection> {
-        check_text("evidence.fault", &evidence.fault)?;
+        check_evidence(evidence)?;
         let current = self.current(name)?;
         if (self.progress.number, current.step) != (number, step) {
             let describe = |number, step: Option<u32>| {
@@ -219,7 +271,11 @@ impl RolloutUpdate<'_> {
                 found,
             ));
         }
-        match evaluate(current, evidence, self.at) {
+        let verdict = match self.is_legacy {
+            true => legacy::evaluate(current, evidence, self.at),
+            false => evaluate(current, evidence, self.at),
+        };
+        match verdict {
             Verdict::Wait(_) => {}
             Verdict::Advance(reason) => self.advance(&reason, evidence),
             Verdict::RollBack(reason) => self.end(Stage::RolledBack, &reason, evidence),
@@ -268,18 +324,27 @@ impl RolloutUpdate<'_> {
     /// Applies a manual action.
     fn apply_action(
         &mut self,
-        name: &str,
+        (name, plan): (&str, Option<Rollout>),
         order: ManualAction,
         (reason, evidence): (&str, &Evidence),
     ) -> Result<(), Rejection> {
         check_text("reason", reason)?;
-        check_text("evidence.fault", &evidence.fault)?;
+        check_evidence(evidence)?;
         if order == ManualAction::Retry {
             let hint = "only a version that was rolled back is tried again";
             let no_version = || wrong_state("deployment", name, "without such a version", hint);
-            return self.progress.rolled_back.take().map(drop).ok_or_else(no_version);
+            let version = self.progress.rolled_back.take().ok_or_else(no_version)?;
+            // Below cluster version 3, the driver starts the rollout with its next check.
+            if let Some(plan) = plan.filter(|_| !self.is_legacy) {
+                self.start(plan, version, reason);
+            }
+            return Ok(());
         }
-        let is_loading = self.current(name)?.step.is_none();
+        let current = self.current(name)?;
+        let (is_loading, promotion) = (
+            current.step.is_none(),
+            self.promotion_reason(current, reason, evidence),
+        );
         match order {
             ManualAction::Pause | ManualAction::Resume => {
                 self.pause(order == ManualAction::Pause, (reason, evidence))
@@ -288,12 +353,22 @@ impl RolloutUpdate<'_> {
                 let hint = "wait until its first step, or promote it fully";
                 return Err(wrong_state("rollout of deployment", name, "loading", hint));
             }
-            ManualAction::Promote => self.advance(reason, evidence),
-            ManualAction::PromoteFully => self.end(Stage::Promoted, reason, evidence),
+            ManualAction::Promote => self.advance(&promotion, evidence),
+            ManualAction::PromoteFully => self.end(Stage::Promoted, &promotion, evidence),
             ManualAction::Abort => self.end(Stage::RolledBack, reason, evidence),
             ManualAction::Retry => {}
         }
         Ok(())
+    }
+
+    /// The reason for a manual promotion, with the quality limits that it overrides.
+    fn promotion_reason(&self, current: &ActiveRollout, reason: &str, evidence: &Evidence) -> String {
+        let describe = |it: &Comparison| format!("`{}` ({})", it.metric, it.outcome.name());
+        let unmet: Vec<String> = current.plan.limits.unmet(evidence).iter().map(describe).collect();
+        match self.is_legacy || unmet.is_empty() {
+            true => reason.to_owned(),
+            false => format!("{reason}; overrides the evidence on {}", unmet.join(", ")),
+        }
     }
 
     fn current(&self, name: &str) -> Result<&ActiveRollout, Rejection> {

@@ -1,0 +1,26 @@
+//! Turns the result of comparing two model versions into the record that rollouts and pipelines store.
+
+use covey_ml::comparison::{self, Criterion};
+use covey_state::comparison::{Comparison, Estimates, Outcome};
+use covey_state::tracking::MetricValue;
+
+/// The record of a comparison. `metric` is the metric's name as declared.
+pub fn record(metric: &str, criterion: &Criterion, result: &comparison::Comparison) -> Comparison {
+    Comparison {
+        metric: metric.to_owned(),
+        outcome: match result.outcome {
+            comparison::Outcome::Pass => Outcome::Pass,
+            comparison::Outcome::Fail => Outcome::Fail,
+            comparison::Outcome::Insufficient => Outcome::Insufficient,
+        },
+        reason: criterion.describe(result),
+        rows: result.rows,
+        estimates: Some(Estimates {
+            candidate: MetricValue::new(result.candidate),
+            baseline: MetricValue::new(result.baseline),
+            lower: MetricValue::new(result.lower),
+            upper: MetricValue::new(result.upper),
+        }),
+        rows_needed: result.rows_needed,
+    }
+}

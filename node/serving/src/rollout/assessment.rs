@@ -1,0 +1,130 @@
+//! Caches each rollout's quality comparisons on this node, and refreshes them in the background.
+//!
+//! Invariants: a rollout has at most one refresh in progress; the pause after a refresh grows with the rows that it read, so
+//! its share of CPU time is bounded; the cache holds nothing that a new leader cannot recompute.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::chain;
+use covey_state::Timestamp;
+use covey_state::comparison::Comparison;
+use covey_state::deployment::DeploymentRecord;
+use covey_state::rollout::ActiveRollout;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::quality::{self, RolloutSubject};
+
+/// The minimum pause after a refresh, and the additional pause per row that it read.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_PER_ROW: Duration = Duration::from_micros(100);
+/// The timeout for a refresh.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a caller waits for a refresh before it uses the previous result.
+const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A deployment's name, and the number and id of its rollout.
+type CacheKey = (String, u64, Timestamp);
+
+/// The latest comparisons of each rollout.
+#[derive(Default)]
+pub(crate) struct Assessments {
+    entries: Mutex<BTreeMap<CacheKey, Entry>>,
+}
+
+#[derive(Clone)]
+struct Entry {
+    latest: watch::Sender<Option<Assessment>>,
+    /// Held by the refresh in progress.
+    refreshing: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct Assessment {
+    comparisons: Vec<Comparison>,
+    fresh_until: Instant,
+}
+
+impl Assessments {
+    /// The latest comparisons of a deployment's rollout; empty until the first refresh has finished.
+    pub(super) async fn latest(&self, context: &Context, record: &DeploymentRecord) -> Vec<Comparison> {
+        let Some((key, stable, current)) = active(record) else {
+            return Vec::new();
+        };
+        let entry = self.lock().entry(key).or_insert_with(Entry::new).clone();
+        let mut latest = entry.latest.subscribe();
+        let fresh_until = latest.borrow().as_ref().map(|latest| latest.fresh_until);
+        let mut should_wait = fresh_until.is_none();
+        if fresh_until.is_none_or(|until| until <= Instant::now())
+            && let Ok(permit) = Arc::clone(&entry.refreshing).try_lock_owned()
+        {
+            let subject = RolloutSubject {
+                spec: record.spec.clone(),
+                stable,
+                current: current.clone(),
+            };
+            let context = context.clone();
+            tokio::spawn(async move {
+                let assessment = refresh(&context, subject).await;
+                entry.latest.send_replace(Some(assessment));
+                drop(permit);
+            });
+            should_wait = true;
+        }
+        if should_wait {
+            // After a timeout, the previous result applies.
+            let _ = tokio::time::timeout(WAIT_TIMEOUT, latest.changed()).await;
+        }
+        let comparisons = latest.borrow().as_ref().map(|latest| latest.comparisons.clone());
+        comparisons.unwrap_or_default()
+    }
+
+    /// Drops the results of rollouts that have ended.
+    pub(super) fn forget_ended(&self, catalog: &ControlState) {
+        let current_key = |name: &String| Some(active(catalog.deployments.get(name)?)?.0);
+        self.lock()
+            .retain(|key, _| current_key(&key.0).as_ref() == Some(key));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<CacheKey, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entry {
+    fn new() -> Self {
+        Self {
+            latest: watch::channel(None).0,
+            refreshing: Arc::default(),
+        }
+    }
+}
+
+/// The key, stable version and state of the rollout in progress.
+fn active(record: &DeploymentRecord) -> Option<(CacheKey, u64, &ActiveRollout)> {
+    let progress = record.progress.as_ref()?;
+    let current = progress.current.as_ref()?;
+    let key = (record.spec.name.clone(), progress.number, current.id());
+    Some((key, progress.stable, current))
+}
+
+/// A failure counts as insufficient evidence, so that it blocks neither manual actions nor the other limits.
+async fn refresh(context: &Context, subject: RolloutSubject) -> Assessment {
+    let caller = Caller::internal("rollout").with_deadline(Instant::now() + REFRESH_TIMEOUT);
+    let (comparisons, rows) = match quality::assess(context, &caller, &subject).await {
+        Ok(assessed) => assessed,
+        Err(failure) => (
+            quality::unavailable(&subject.current.plan.limits, &chain(&failure)),
+            0,
+        ),
+    };
+    let pause = PAUSE_MIN + PAUSE_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
+    Assessment {
+        comparisons,
+        fresh_until: Instant::now() + pause,
+    }
+}

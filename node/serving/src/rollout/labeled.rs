@@ -1,0 +1,187 @@
+//! Reads the labeled predictions on which a rollout's versions are compared.
+
+use std::collections::BTreeMap;
+
+use covey_cluster::Consistency;
+use covey_ml::Output;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_named;
+use covey_state::comparison::{PAIRS_MAX, ScorePair};
+use covey_state::labels::ClassIndex;
+use covey_state::{Key, Record, Timestamp};
+
+use super::quality::RolloutSubject;
+
+/// Records per read.
+const PAGE_RECORDS: usize = 5_000;
+
+/// One version's predictions with their labels.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Scored {
+    pub(super) labels: Vec<f64>,
+    pub(super) predictions: Vec<f64>,
+    /// The request of each row; empty if it is unknown.
+    pub(super) requests: Vec<u64>,
+}
+
+/// The labeled predictions of both versions.
+#[derive(Debug, Default)]
+pub(super) struct Labeled {
+    pub(super) candidate: Scored,
+    pub(super) stable: Scored,
+    /// Whether both versions have the same rows, in the same order.
+    pub(super) is_paired: bool,
+    /// The number of predictions that were read, with or without a label.
+    pub(super) read: u64,
+}
+
+/// Converts labels to the form that the metrics use: class indexes for a classifier.
+pub(super) struct LabelEncoding(Option<ClassIndex>);
+
+impl LabelEncoding {
+    pub(super) fn new(output: Output, classes: &[String]) -> Self {
+        let is_classifier = matches!(output, Output::Probability | Output::Class);
+        Self(is_classifier.then(|| ClassIndex::new(classes)))
+    }
+
+    /// `None` if the label is not one of the classes.
+    fn encode(&self, label: f64) -> Option<f64> {
+        match &self.0 {
+            Some(classes) => classes.get(label).map(|index| index as f64),
+            None => Some(label),
+        }
+    }
+}
+
+impl Scored {
+    fn push(&mut self, label: f64, prediction: f64, request: Option<u64>) {
+        self.labels.push(label);
+        self.predictions.push(prediction);
+        self.requests.extend(request);
+    }
+
+    fn append(&mut self, more: Self) {
+        self.labels.extend(more.labels);
+        self.predictions.extend(more.predictions);
+    }
+
+    /// The rows of requests with several labeled rows. A single row is always ranked correctly, so it is no evidence for NDCG.
+    pub(super) fn rankings(&self) -> Self {
+        let mut sizes: BTreeMap<u64, u32> = BTreeMap::new();
+        for request in &self.requests {
+            *sizes.entry(*request).or_default() += 1;
+        }
+        let mut rankings = Self::default();
+        for (row, request) in self.requests.iter().enumerate() {
+            if sizes[request] > 1 {
+                rankings.push(self.labels[row], self.predictions[row], Some(*request));
+            }
+        }
+        rankings
+    }
+}
+
+/// Joins the score pairs of this rollout with their mature labels.
+pub(super) async fn paired(
+    context: &Context,
+    caller: &Caller,
+    subject: &RolloutSubject,
+    encoding: &LabelEncoding,
+) -> Result<Labeled, Failure> {
+    let name = &subject.spec.name;
+    let mut labeled = Labeled {
+        is_paired: true,
+        ..Labeled::default()
+    };
+    let (group, key) = (context.groups.group_of_name(name), Key::PairSet(name.clone()));
+    let set = context
+        .groups
+        .get(caller, group, key, Consistency::Linearizable)
+        .await?;
+    if !matches!(set, Some(Record::PairSet(set)) if set.rollout == subject.current.id()) {
+        return Ok(labeled);
+    }
+    let mut from = Some(Key::ScorePair(name.clone(), String::new()));
+    while let Some(first) = from.take() {
+        let (mut predictions, mut pairs) = (Vec::<(String, Timestamp)>::new(), Vec::<ScorePair>::new());
+        for (key, record) in page(context, caller, name, first).await? {
+            if let (Key::ScorePair(_, id), Record::ScorePair(pair)) = (key, record) {
+                predictions.push((id, pair.at));
+                pairs.push(pair);
+            }
+        }
+        let labels = covey_drift::mature_labels(context, caller, name, &predictions).await?;
+        for (pair, label) in pairs.iter().zip(labels) {
+            if let Some(label) = label.and_then(|label| encoding.encode(label.number)) {
+                labeled.candidate.push(label, pair.candidate, Some(pair.request));
+                labeled.stable.push(label, pair.stable, Some(pair.request));
+            }
+        }
+        labeled.read += pairs.len() as u64;
+        if pairs.len() == PAGE_RECORDS && labeled.read < PAIRS_MAX {
+            from = predictions
+                .pop()
+                .map(|(id, _)| Key::ScorePair(name.clone(), id + "\0"));
+        }
+    }
+    Ok(labeled)
+}
+
+/// The labeled predictions that each version served, in the windows in which both did. Clusters below version 3 store no pairs.
+pub(super) async fn served(
+    context: &Context,
+    caller: &Caller,
+    subject: &RolloutSubject,
+    encoding: &LabelEncoding,
+) -> Result<Labeled, Failure> {
+    let (name, versions) = (&subject.spec.name, [subject.current.version, subject.stable]);
+    let (mut labeled, mut windows) = (Labeled::default(), BTreeMap::<Timestamp, [Scored; 2]>::new());
+    let mut from = Some(Key::Outcome(name.clone(), Timestamp::MIN, String::new()));
+    while let Some(first) = from.take() {
+        let records = page(context, caller, name, first).await?;
+        let is_full = records.len() == PAGE_RECORDS;
+        for (key, record) in records {
+            let (Key::Outcome(owner, start, id), Record::Outcome(outcome)) = (key, record) else {
+                continue;
+            };
+            labeled.read += 1;
+            from = is_full.then(|| Key::Outcome(owner, start, id + "\0"));
+            if outcome.version.model == subject.spec.model
+                && let Some(side) = versions
+                    .iter()
+                    .position(|number| *number == outcome.version.number)
+                && let Some(label) = encoding.encode(outcome.label)
+            {
+                windows.entry(start).or_default()[side].push(label, outcome.score, None);
+            }
+        }
+    }
+    for [candidate, stable] in windows.into_values() {
+        if !candidate.labels.is_empty() && !stable.labels.is_empty() {
+            labeled.candidate.append(candidate);
+            labeled.stable.append(stable);
+        }
+    }
+    Ok(labeled)
+}
+
+async fn page(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+    from: Key,
+) -> Result<Vec<(Key, Record)>, Failure> {
+    let (groups, fresh) = (&context.groups, Consistency::Linearizable);
+    groups
+        .scan(
+            caller,
+            groups.group_of_name(name),
+            from,
+            same_named,
+            PAGE_RECORDS,
+            fresh,
+        )
+        .await
+}
