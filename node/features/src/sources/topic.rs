@@ -1,258 +1,298 @@
-//! Reads the messages of a Kafka topic, each of which is one row as a JSON object, exactly once.
+//! Reads this node's partitions of a Kafka topic, and stores each message exactly once.
 //!
-//! A batch's offsets are written to the log before its rows, and its first offset is its push sequence number. A reader that
-//! resumes after a failure therefore rebuilds the same batch, and each group knows from the entry that stored the rows whether it
-//! has its part. Where that is inconclusive, the batch is compared with the stored rows.
+//! Each partition has a fetcher, which runs across polls, and a writer. A reader that resumes after a failure rebuilds the batch
+//! that the checkpoint announces, and each group knows from the entry that stored the rows whether it has its part. Where that is
+//! inconclusive, the batch is compared with the stored rows.
 
+mod checkpoint;
+mod fetcher;
+mod settings;
+mod subscription;
+mod writer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use covey_files::{Batch, DuplicateCounter, EVENT_TIME, FilteredBatch, IngestFilter, RowLocation};
+use covey_files::Batch;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_sources::{Message, Partition, Topic, TopicName};
-use covey_state::producer::SOURCE_PREFIX;
-use covey_state::source::{IngestPosition, Mark, Offsets};
-use covey_state::{Rejection, Value};
+use covey_sources::TopicName;
+use covey_sources::kafka::ChangeClock;
+use covey_state::catalog::InstalledView;
+use covey_state::dead_letter::RawMessage;
+use covey_state::source::{
+    Counts, IngestPosition, LagUnit, Mark, MarkChange, MarkIssue, Source, StartPosition,
+};
 use futures::future::try_join_all;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
-use uuid::Uuid;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
+use self::checkpoint::{Begin, Checkpoint};
+use self::fetcher::FetchContext;
+use self::settings::Decoding;
+use self::subscription::Subscription;
+use self::writer::{ComparedRows, PartitionWriter, Poll, is_own};
 use super::session::IngestSession;
-use super::{IngestError, root_cause};
-use crate::push::PushId;
+use super::{IngestError, READER};
 
-/// The pause when no partition had anything new.
-const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const BATCH_MESSAGES_MAX: usize = 5_000;
-/// Partitions whose batches are in memory at the same time.
-const CONCURRENT_PARTITIONS_MAX: usize = 16;
-/// Duplicate numbering resets after this many compared rows, to bound its memory.
-const NUMBERED_ROWS_MAX: usize = 1_000_000;
+/// The name under which messages are charged to the memory budget. It differs from that of their writes, which release them.
+const MEMORY_OWNER: &str = "kafka";
+/// The mark whose issue says that offsets cannot be published.
+const GROUP_MARK: &str = "_consumer_group";
+/// The number of partitions for which a consumer is created first.
+const INITIAL_CAPACITY: usize = 4;
+/// How often a poll reports its status, and checks that the view is unchanged.
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The rows that a round has compared with the stored ones. Equal messages are distinct events, even across batches.
+/// What a reader keeps between polls.
 #[derive(Default)]
-struct DedupState {
-    copies: DuplicateCounter,
-    rows: usize,
+pub(super) struct ReaderState {
+    subscription: Option<Subscription>,
+    /// The context of the fetchers, with the session fingerprint for which it was created.
+    fetching: Option<(String, Arc<FetchContext>)>,
+    /// The topic's ID when the writers were created.
+    topic_id: Option<u128>,
+    writers: BTreeMap<i32, PartitionWriter>,
+    compared: Mutex<ComparedRows>,
 }
 
-/// A partition with the messages that are being written.
-struct PartitionReader {
-    number: i32,
-    partition: Partition,
-    offsets: Offsets,
-    messages: Vec<Message>,
+/// The partitions that this node reads, each with its checkpoint.
+type OwnPartitions = BTreeMap<i32, Checkpoint>;
+
+/// Checks that this node may use the source's schema registry and connection.
+pub(super) fn check(context: &Context, source: &Source) -> Result<(), Failure> {
+    settings::broker_credentials(context, source)?;
+    settings::registry(context, source).map(drop)
 }
 
-/// Reads until `until`, after which partitions are rediscovered, or longer while rows are being compared.
+/// Reads until `until`. An error of one partition is stored in its mark, and the others continue.
 pub(super) async fn read(
-    session: &mut IngestSession<'_>,
+    session: &IngestSession,
     name: &TopicName,
+    state: &mut ReaderState,
     until: Instant,
 ) -> Result<(), IngestError> {
-    let topic = Topic::connect(name).await?;
-    let mut readers = Vec::new();
-    for number in topic.partitions().await? {
-        readers.push(PartitionReader::open(session, &topic, number).await?);
+    if let Err(error) = state.poll(session, name, until).await {
+        state.stop_writers();
+        return Err(error);
     }
-    if session.is_inherited() {
-        // Checkpoint all partitions at once, so that none counts as new later.
-        readers.iter().for_each(|reader| reader.checkpoint(session));
-        session.report().await?;
-    }
-    let mut dedup = Mutex::new(DedupState::default());
-    loop {
-        let (mut is_idle, before) = (true, dedup.get_mut().rows);
-        for chunk in readers.chunks_mut(CONCURRENT_PARTITIONS_MAX) {
-            is_idle &= !step(session, chunk, &dedup).await?;
-        }
-        if !session.record.trouble.is_empty() {
-            session.report_status("").await?;
-        }
-        if Instant::now() >= until && dedup.get_mut().rows == before {
-            return Ok(());
-        }
-        if is_idle {
-            // sleep: polling a broker without a pause would only add load.
-            sleep(IDLE_POLL_INTERVAL).await;
-        }
-    }
+    // Before cluster version 3, marks have no errors.
+    let first = state.writers.values().find_map(|writer| writer.error.clone());
+    first
+        .filter(|_| !session.has_details())
+        .map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// Writes one batch of each partition that has one, and returns whether any did.
-async fn step(
-    session: &mut IngestSession<'_>,
-    readers: &mut [PartitionReader],
-    dedup: &Mutex<DedupState>,
-) -> Result<bool, IngestError> {
-    try_join_all(readers.iter_mut().map(PartitionReader::fetch)).await?;
-    let mut open: Vec<&mut PartitionReader> =
-        readers.iter_mut().filter(|it| it.has_pending_batch()).collect();
-    open.iter().for_each(|reader| reader.checkpoint(session));
-    session.report().await?;
-    let writes = open.iter().map(|reader| reader.write(session, dedup));
-    let written = try_join_all(writes).await?;
-    for (reader, (rows, rejected, unreadable)) in open.iter_mut().zip(written) {
-        (reader.offsets.next, reader.offsets.messages) = (reader.offsets.until, 0);
-        reader.messages = Vec::new();
-        reader.checkpoint(session);
-        let progress = &mut session.pending;
-        (progress.rows, progress.refused) = (progress.rows + rows, progress.refused + rejected);
-        if let Some(offset) = unreadable {
-            progress.unreadable = format!("offset {offset} of partition {}", reader.number);
-        }
+/// Decodes dead-lettered messages again. Each change gets its own time as its created time, so later changes still win.
+pub(super) async fn decode(
+    context: &Context,
+    (source, view): (&Source, &InstalledView),
+    partition: i32,
+    messages: &[RawMessage],
+) -> Result<Batch, IngestError> {
+    let marks = super::marks_of(context, &Caller::internal(READER), &source.name).await?;
+    let checkpoint = marks.get(&partition.to_string()).and_then(Checkpoint::from_mark);
+    let clock = ChangeClock {
+        last: None,
+        is_running: checkpoint.is_some_and(|checkpoint| checkpoint.clock.is_running),
+    };
+    let decoding = Arc::new(Decoding::new(context, source, view)?);
+    let mut order: Vec<usize> = (0..messages.len()).collect();
+    order.sort_by_key(|index| messages[*index].offset);
+    let ascending = order.iter().map(|index| messages[*index].clone()).collect();
+    let mut batch = decoding.decode(partition, ascending, clock).await?.rows.batch;
+    let bad_locations = batch.bad_rows.iter_mut().map(|row| &mut row.location);
+    for location in batch.locations.iter_mut().chain(bad_locations) {
+        location.row = order[location.row as usize] as u64;
     }
-    Ok(!open.is_empty())
+    Ok(batch)
 }
 
-/// Writes the rows of a batch that are not stored yet. Batches are serialized, because the second of two equal rows counts as
-/// missing only once the first is stored.
-async fn write_missing(
-    session: &IngestSession<'_>,
-    dedup: &Mutex<DedupState>,
-    batch: Batch,
-) -> Result<(u64, u64), Failure> {
-    let mut dedup = dedup.lock().await;
-    if dedup.rows >= NUMBERED_ROWS_MAX {
-        *dedup = DedupState::default();
-    }
-    dedup.rows += batch.rows();
-    let copies = dedup.copies.number(&batch).copies;
-    let id = PushId::Unique(Uuid::new_v4().as_u128());
-    session.write(batch, id, copies).await
-}
-
-impl PartitionReader {
-    /// Resumes from the checkpoint. After a restore, rereads everything that the topic retains.
-    async fn open(session: &IngestSession<'_>, topic: &Topic, number: i32) -> Result<Self, IngestError> {
-        let partition = topic.partition(number).await?;
-        let earliest = partition.earliest().await?;
-        let from_earliest = |inherited| Offsets {
-            next: earliest,
-            until: earliest,
-            messages: 0,
-            inherited,
+impl ReaderState {
+    async fn poll(
+        &mut self,
+        session: &IngestSession,
+        name: &TopicName,
+        until: Instant,
+    ) -> Result<(), IngestError> {
+        let subscription = match self.subscription.take() {
+            Some(subscription) => subscription,
+            None => Subscription::open(session, name, INITIAL_CAPACITY).await?,
         };
-        let offsets = match session.checkpoints.get(&number.to_string()) {
-            Some(Mark {
-                cluster,
-                reached: IngestPosition::Offsets(stored),
-            }) if *cluster == session.cluster => {
-                let is_lost = stored.next < earliest && session.record.source.skip_lost;
-                if is_lost {
-                    from_earliest(stored.inherited.max(stored.until))
-                } else {
-                    *stored
-                }
-            }
-            _ if session.is_inherited() => from_earliest(partition.end().await?),
-            _ => from_earliest(0),
+        let metadata = self.subscription.insert(subscription).status().metadata;
+        let mut marks = session.all_marks().await?;
+        reserve_partitions(session, metadata.partitions, &mut marks).await?;
+        let own = own_partitions(session, metadata.partitions, &marks);
+        if self
+            .subscription
+            .as_ref()
+            .is_some_and(|current| current.capacity < own.len())
+        {
+            *self = Self::default();
+            self.subscription = Some(Subscription::open(session, name, own.len().next_power_of_two()).await?);
+        }
+        let fingerprint = session.fingerprint();
+        self.fetching.take_if(|(former, _)| *former != fingerprint);
+        let is_recreated = self
+            .topic_id
+            .zip(metadata.id)
+            .is_some_and(|(former, current)| former != current);
+        if self.fetching.is_none() || is_recreated {
+            self.stop_writers();
+        }
+        self.topic_id = metadata.id.or(self.topic_id);
+        self.update_writers(session, own, &marks);
+        let subscription = self.subscription.as_ref().expect("it was opened above");
+        let fetching = match &self.fetching {
+            Some((_, fetching)) => Arc::clone(fetching),
+            None => Arc::new(FetchContext::new(session, subscription.consumer.clone())?),
         };
-        Ok(Self {
-            number,
-            partition,
-            offsets,
-            messages: Vec::new(),
-        })
-    }
-
-    fn has_pending_batch(&self) -> bool {
-        self.offsets.next < self.offsets.until
-    }
-
-    fn checkpoint(&self, session: &mut IngestSession<'_>) {
-        let checkpoint = session.checkpoint(IngestPosition::Offsets(self.offsets));
-        session
-            .pending
-            .marks
-            .insert(self.number.to_string(), Some(checkpoint));
-    }
-
-    /// Fetches the batch in progress, or else a new one.
-    async fn fetch(&mut self) -> Result<(), IngestError> {
-        let Offsets {
-            next: mut from,
-            until,
-            ..
-        } = self.offsets;
-        if !self.has_pending_batch() {
-            self.messages = self.partition.fetch(from).await?;
-            self.messages.truncate(BATCH_MESSAGES_MAX);
-            self.offsets.until = self.messages.last().map_or(from, |last| last.offset + 1);
-            self.offsets.messages = self.messages.len() as u64;
+        self.fetching = Some((fingerprint, Arc::clone(&fetching)));
+        let poll = Poll {
+            session,
+            subscription,
+            fetching: &fetching,
+            compared: &self.compared,
+            end: CancellationToken::new(),
+        };
+        let mut writers = Vec::with_capacity(self.writers.len());
+        for writer in self.writers.values_mut() {
+            writers.push(writer.run(&poll));
         }
-        while from < until {
-            let more = self.partition.fetch(from).await?;
-            let missing = || Failure::unavailable(format!("offset {from} of partition {}", self.number));
-            from = more.last().ok_or_else(missing)?.offset + 1;
-            self.messages
-                .extend(more.into_iter().filter(|message| message.offset < until));
-        }
+        let group_mark = marks.remove(GROUP_MARK);
+        tokio::try_join!(try_join_all(writers), supervise(&poll, until, group_mark))?;
         Ok(())
     }
 
-    /// Writes the batch. Returns how many rows were stored and rejected, and the last offset that could not be read.
-    async fn write(
-        &self,
-        session: &IngestSession<'_>,
-        dedup: &Mutex<DedupState>,
-    ) -> Result<(u64, u64, Option<i64>), Failure> {
-        let FilteredBatch { batch, rejected } = self.rows(session);
-        let (source, offsets) = (&session.record, self.offsets);
-        let producer = format!(
-            "{SOURCE_PREFIX}{}/{}/{}",
-            source.source.name, source.id, self.number
-        );
-        let id = PushId::Producer(producer, offsets.next.unsigned_abs() + 1);
-        // Topic compaction may have removed messages from a batch in progress.
-        let is_certain = offsets.next >= offsets.inherited && offsets.messages == self.messages.len() as u64;
-        let (rows, dead_letters) = match is_certain {
-            false => write_missing(session, dedup, batch).await?,
-            true => match session.write(batch.clone(), id, Vec::new()).await {
-                // A group retains its response for only a day.
-                Err(failure) if matches!(root_cause(&failure), Failure::Rejected(Rejection::TooOld(_))) => {
-                    write_missing(session, dedup, batch).await?
-                }
-                written => written?,
-            },
-        };
-        let unreadable = rejected
-            .iter()
-            .map(|(location, _)| self.message(*location).offset)
-            .max();
-        Ok((rows, dead_letters + rejected.len() as u64, unreadable))
-    }
-
-    fn message(&self, location: RowLocation) -> &Message {
-        &self.messages[usize::try_from(location.row).expect("it was the position of a message")]
-    }
-
-    /// A row's event time defaults to its message's timestamp. A row without the view's required columns becomes a dead letter.
-    fn rows(&self, session: &IngestSession<'_>) -> FilteredBatch {
-        let values = (0..).zip(&self.messages);
-        let values = values
-            .filter_map(|(row, message)| Some((RowLocation { row, line: 0 }, message.value.as_deref()?)));
-        let mut batch = Batch::from_messages(values, &session.columns());
-        let event_time = batch
-            .take(EVENT_TIME)
-            .unwrap_or_else(|| vec![Value::Null; batch.rows()]);
-        let times =
-            event_time
-                .into_iter()
-                .zip(&batch.locations)
-                .map(|(event_time, location)| match event_time {
-                    Value::Null => Value::Timestamp(self.message(*location).at),
-                    event_time => event_time,
-                });
-        let times = times.collect();
-        batch.columns.push(times);
-        batch.names.push(EVENT_TIME.to_owned());
-        for name in session.required() {
-            if batch.column(&name).is_none() {
-                batch.columns.push(vec![Value::Null; batch.rows()]);
-                batch.names.push(name);
-            }
+    /// Keeps the writers that are up to date, and creates the missing ones.
+    fn update_writers(
+        &mut self,
+        session: &IngestSession,
+        own: OwnPartitions,
+        marks: &BTreeMap<String, Mark>,
+    ) {
+        let mark = |number: &i32| marks.get(&number.to_string());
+        self.writers
+            .retain(|number, writer| own.contains_key(number) && writer.is_current(mark(number)));
+        if let Some(subscription) = &self.subscription {
+            subscription
+                .status()
+                .partitions
+                .retain(|number, _| own.contains_key(number));
         }
-        IngestFilter::new(session.keys(), None).apply(batch)
+        if own.is_empty() {
+            session.set_lag(0, LagUnit::Messages, None);
+        }
+        if !own
+            .values()
+            .any(|checkpoint| checkpoint.is_comparing(session.cluster))
+        {
+            self.compared = Mutex::default();
+        }
+        for (number, checkpoint) in own {
+            let new = || PartitionWriter::new(number, mark(&number).cloned(), checkpoint);
+            self.writers.entry(number).or_insert_with(new);
+        }
+    }
+
+    /// Forgets everything that is not in the log. A batch that is written again must not be numbered twice.
+    fn stop_writers(&mut self) {
+        self.writers.clear();
+        self.compared = Mutex::default();
+    }
+}
+
+/// Marks all partitions at once at the first read from a start position, and after a restore. A partition without a mark is then
+/// known to be new, and is read from its beginning.
+async fn reserve_partitions(
+    session: &IngestSession,
+    partitions: i32,
+    marks: &mut BTreeMap<String, Mark>,
+) -> Result<(), Failure> {
+    let existing: Vec<Checkpoint> = marks.values().filter_map(Checkpoint::from_mark).collect();
+    let has_start = session
+        .record
+        .source
+        .options
+        .start
+        .is_some_and(|start| start != StartPosition::Earliest);
+    let unread = match existing
+        .iter()
+        .find(|checkpoint| checkpoint.cluster != session.cluster)
+    {
+        Some(restored) => Checkpoint::unread(restored.cluster, Begin::Earliest),
+        None if existing.is_empty() && has_start => Checkpoint::unread(session.cluster, Begin::Start),
+        None => return Ok(()),
+    };
+    let mut changes = BTreeMap::new();
+    for name in (0..partitions).map(|number| number.to_string()) {
+        if !marks.contains_key(&name) {
+            let to = Some(unread.to_mark());
+            changes.insert(name, MarkChange { from: None, to });
+        }
+    }
+    if !changes.is_empty() {
+        session.commit(changes, Counts::default()).await?;
+        *marks = session.all_marks().await?;
+    }
+    Ok(())
+}
+
+/// This node's share of the topic's partitions, and of those that it had before it was recreated.
+fn own_partitions(session: &IngestSession, partitions: i32, marks: &BTreeMap<String, Mark>) -> OwnPartitions {
+    let marked = marks.keys().filter_map(|name| name.parse::<i32>().ok());
+    let numbers: BTreeSet<i32> = (0..partitions).chain(marked).collect();
+    let with_checkpoint = |number: i32| {
+        let stored = marks.get(&number.to_string()).and_then(Checkpoint::from_mark);
+        (
+            number,
+            stored.unwrap_or_else(|| Checkpoint::unread(session.cluster, Begin::Earliest)),
+        )
+    };
+    let all = numbers.into_iter().map(with_checkpoint);
+    all.filter(|(number, checkpoint)| is_own(session, *number, checkpoint))
+        .collect()
+}
+
+/// Reports the reader's status while the writers run, and ends the poll.
+async fn supervise(poll: &Poll<'_>, until: Instant, group_mark: Option<Mark>) -> Result<(), Failure> {
+    let session = poll.session;
+    if session.has_details() {
+        report_publishing(poll, group_mark).await;
+    }
+    loop {
+        // sleep: the writers run meanwhile, also if connecting took the whole poll.
+        sleep_until(until.clamp(
+            Instant::now() + STATUS_INTERVAL / 5,
+            Instant::now() + STATUS_INTERVAL,
+        ))
+        .await;
+        if Instant::now() >= until || !session.is_current() {
+            poll.end.cancel();
+            return Ok(());
+        }
+        if session.has_details() {
+            session.report_status("").await?;
+        }
+    }
+}
+
+/// Stores whether offsets can be published. All nodes share the mark, and a conflict is resolved by the next poll.
+async fn report_publishing(poll: &Poll<'_>, stored: Option<Mark>) {
+    let published = poll.subscription.status().published.clone();
+    let to = match (published, &stored) {
+        (Some(Ok(())), Some(_)) => None,
+        (Some(Err(error)), None) => Some(Mark {
+            issue: Some(MarkIssue::Skipped(error)),
+            ..poll.session.checkpoint(IngestPosition::File(String::new()))
+        }),
+        _ => return,
+    };
+    let changes = BTreeMap::from([(GROUP_MARK.to_owned(), MarkChange { from: stored, to })]);
+    if let Err(error) = poll.session.commit(changes, Counts::default()).await {
+        tracing::debug!(%error, "cannot store the status of the consumer group");
     }
 }

@@ -1,0 +1,177 @@
+//! Decodes the bytes of keys and values: JSON, optionally in Kafka Connect's `schema` and `payload` wrapper, or any format with
+//! schema registry framing.
+
+use std::collections::BTreeMap;
+
+use covey_state::source::MessageFormat;
+use serde_json::Value as Json;
+
+use super::avro::AvroReader;
+use super::logical::decode_connect_types;
+use super::protobuf::ProtobufSchema;
+use super::registry::{Schema, Schemas};
+
+/// Registries number schemas from 1. Bytes with a larger ID are taken as other binary data.
+const SCHEMA_ID_MAX: u32 = (1 << 24) - 1;
+
+/// A decoded value.
+pub(super) enum Payload<'a> {
+    /// JSON text that is not parsed or validated yet.
+    Text(&'a [u8]),
+    /// A value with its logical types decoded. Null is a tombstone.
+    Value(Json),
+}
+
+/// Decodes the messages of one batch. Errors are the reasons for dead letters.
+pub(super) struct PayloadDecoder<'a> {
+    format: Option<MessageFormat>,
+    /// `None` without a registry.
+    readers: Option<BTreeMap<u32, Result<Reader<'a>, String>>>,
+}
+
+enum Reader<'a> {
+    Avro(Box<AvroReader<'a>>),
+    Protobuf(&'a ProtobufSchema),
+    Json(Option<&'a Json>),
+}
+
+/// Splits schema registry framing, a zero byte and a schema ID, from the rest.
+pub(super) fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, rest) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
+    Some((u32::from_be_bytes(*id), rest)).filter(|(id, _)| (1..=SCHEMA_ID_MAX).contains(id))
+}
+
+impl Payload<'_> {
+    /// The parsed value.
+    pub(super) fn into_value(self) -> Result<Json, String> {
+        match self {
+            Self::Text(text) => parse(text),
+            Self::Value(value) => Ok(value),
+        }
+    }
+}
+
+impl<'a> PayloadDecoder<'a> {
+    /// A decoder that accepts values in this format, or in any.
+    pub(super) fn new(format: Option<MessageFormat>, schemas: Option<&'a Schemas>) -> Self {
+        let readers = schemas.map(|schemas| {
+            let by_id = schemas.0.iter();
+            by_id.map(|(id, schema)| (*id, Reader::new(schema))).collect()
+        });
+        Self { format, readers }
+    }
+
+    /// Decodes a message's value.
+    pub(super) fn value<'b>(&self, bytes: &'b [u8]) -> Result<Payload<'b>, String> {
+        let Some((id, rest)) = unframe(bytes) else {
+            return match self.format {
+                None | Some(MessageFormat::Json) => json(bytes),
+                Some(MessageFormat::Avro | MessageFormat::Protobuf) => Err(
+                    "the value has no schema registry framing, which the source's `format` requires"
+                        .to_owned(),
+                ),
+            };
+        };
+        if self.readers.is_none() && self.format == Some(MessageFormat::Json) && rest.starts_with(b"{") {
+            return Ok(Payload::Text(rest));
+        }
+        let reader = self.reader("value", id)?;
+        if self.format.is_some_and(|format| format != reader.format()) {
+            return Err(format!("the value's schema {id} is not in the source's `format`"));
+        }
+        reader
+            .decode(rest)
+            .map_err(|reason| format!("the value does not match schema {id}: {reason}"))
+    }
+
+    /// Decodes a message's key. Without framing it is a JSON object, or else a string.
+    pub(super) fn key(&self, bytes: &[u8]) -> Result<Json, String> {
+        if let Some((id, rest)) = unframe(bytes) {
+            let key = self.reader("key", id)?.decode(rest).and_then(Payload::into_value);
+            return key.map_err(|reason| format!("the key does not match schema {id}: {reason}"));
+        }
+        if bytes.starts_with(b"{")
+            && let Ok(object) = json(bytes).and_then(Payload::into_value)
+        {
+            return Ok(object);
+        }
+        text(bytes)
+            .ok_or_else(|| "the key is binary; write it as a string, or with a schema registry".to_owned())
+    }
+
+    fn reader(&self, part: &str, id: u32) -> Result<&Reader<'a>, String> {
+        let reader = self.readers.as_ref().and_then(|readers| readers.get(&id));
+        let reader = reader.ok_or_else(|| {
+            format!("the {part} was written with schema {id} of a schema registry; set `schema_registry` in the source")
+        })?;
+        reader
+            .as_ref()
+            .map_err(|reason| format!("the {part}'s schema {id} cannot be used: {reason}"))
+    }
+}
+
+impl<'a> Reader<'a> {
+    fn new(schema: &'a Result<Schema, String>) -> Result<Self, String> {
+        Ok(match schema.as_ref().map_err(String::clone)? {
+            Schema::Avro(schema) => Self::Avro(Box::new(schema.reader()?)),
+            Schema::Protobuf(schema) => Self::Protobuf(schema),
+            Schema::Json(schema) => Self::Json(schema.as_ref()),
+        })
+    }
+
+    const fn format(&self) -> MessageFormat {
+        match self {
+            Self::Avro(_) => MessageFormat::Avro,
+            Self::Protobuf(_) => MessageFormat::Protobuf,
+            Self::Json(_) => MessageFormat::Json,
+        }
+    }
+
+    fn decode<'b>(&self, bytes: &'b [u8]) -> Result<Payload<'b>, String> {
+        match self {
+            Self::Avro(reader) => reader.decode(bytes).map(Payload::Value),
+            Self::Protobuf(schema) => schema.decode(bytes).map(Payload::Value),
+            Self::Json(None) => Ok(Payload::Text(bytes)),
+            Self::Json(Some(schema)) => {
+                let mut value = parse(bytes)?;
+                decode_connect_types(schema, &mut value);
+                Ok(Payload::Value(value))
+            }
+        }
+    }
+}
+
+/// A key or header as a string; `None` if it is binary, such as a big-endian integer.
+pub(super) fn text(bytes: &[u8]) -> Option<Json> {
+    let text = std::str::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.contains('\0'));
+    text.map(Json::from)
+}
+
+/// Unwraps JSON that has exactly a `schema` and a `payload`. Other JSON is not parsed here.
+fn json(bytes: &[u8]) -> Result<Payload<'_>, String> {
+    let first_key = bytes
+        .trim_ascii_start()
+        .strip_prefix(b"{")
+        .unwrap_or_default()
+        .trim_ascii_start();
+    if !(first_key.starts_with(b"\"schema\"") || first_key.starts_with(b"\"payload\"")) {
+        return Ok(Payload::Text(bytes));
+    }
+    let mut wrapper = parse(bytes)?;
+    let is_schema = |schema: &Json| schema.is_null() || schema.is_object();
+    let is_wrapper = wrapper.as_object().is_some_and(|object| {
+        object.len() == 2 && object.contains_key("payload") && object.get("schema").is_some_and(is_schema)
+    });
+    if !is_wrapper {
+        return Ok(Payload::Text(bytes));
+    }
+    let mut payload = wrapper["payload"].take();
+    decode_connect_types(&wrapper["schema"], &mut payload);
+    Ok(Payload::Value(payload))
+}
+
+fn parse(bytes: &[u8]) -> Result<Json, String> {
+    serde_json::from_slice(bytes).map_err(|error| format!("it is not a JSON object ({error})"))
+}

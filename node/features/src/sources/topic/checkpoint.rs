@@ -1,0 +1,359 @@
+//! A partition's checkpoint, and where reading resumes from it. Pure.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::str::FromStr;
+
+use covey_sources::kafka::ChangeClock;
+use covey_state::dead_letter::RawMessage;
+use covey_state::source::{IngestPosition, Mark, Offsets, OnRecreate, Source};
+use covey_state::{Digest, Timestamp};
+
+/// What the log has about a partition. Before cluster version 3, only `cluster` and `offsets` are stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Checkpoint {
+    /// The cluster that wrote it, which is another one after a restore.
+    pub(super) cluster: u128,
+    pub(super) offsets: Offsets,
+    /// Where reading begins, if the offsets are not known yet.
+    pub(super) begin: Option<Begin>,
+    /// The offset of the source's `start`, before which nothing is read after a restore either.
+    start: i64,
+    /// How often reading has restarted in a recreated topic. Offsets repeat then, so they need another producer name.
+    generation: u32,
+    topic_id: Option<u128>,
+    /// Whether the topic was found to be recreated. Without an ID or a fingerprint, that does not show once it has grown.
+    pub(super) is_recreated: bool,
+    /// The last message before `offsets.next`.
+    pub(super) last: Option<Fingerprint>,
+    /// The clock at `offsets.next`.
+    pub(super) clock: ChangeClock,
+    /// Identifies the rows of the batch in flight.
+    pub(super) batch: Option<String>,
+}
+
+/// Where a partition that has not been read begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Begin {
+    /// At its oldest message, also if it was added after the source's first read.
+    Earliest,
+    /// At the source's `start`.
+    Start,
+}
+
+/// Recognizes a message at its offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fingerprint {
+    pub(super) offset: i64,
+    hash: u64,
+}
+
+/// What the broker has now.
+#[derive(Debug, Clone)]
+pub(super) struct Observed {
+    pub(super) topic_id: Option<u128>,
+    pub(super) offsets: Range<i64>,
+    /// The offset of the source's `start`, if the checkpoint begins there.
+    pub(super) start: Option<i64>,
+    /// The message at the offset of [`Checkpoint::last`], unless it has been deleted.
+    pub(super) last: Option<Fingerprint>,
+}
+
+/// Why reading cannot resume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The broker has deleted unread messages from this offset.
+    Lost(i64),
+    /// The partition is not the one that was read, for this reason.
+    Recreated(&'static str),
+}
+
+impl Fingerprint {
+    /// Hashes a message's key, value and timestamp. Fingerprints are stored, so this never changes.
+    pub(super) fn of(message: &RawMessage) -> Self {
+        let mut parts = message.at.unwrap_or_default().micros().to_be_bytes().to_vec();
+        for part in [&message.key, &message.value] {
+            parts.extend_from_slice(Digest::of(part.as_deref().unwrap_or_default()).as_bytes());
+        }
+        let digest = Digest::of(&parts);
+        Self {
+            offset: message.offset,
+            hash: u64::from_be_bytes(*digest.as_bytes().first_chunk().expect("a digest has 32 bytes")),
+        }
+    }
+}
+
+impl Checkpoint {
+    /// The checkpoint of a partition that has not been read.
+    pub(super) fn unread(cluster: u128, begin: Begin) -> Self {
+        Self {
+            cluster,
+            begin: Some(begin),
+            ..Self::default()
+        }
+    }
+
+    /// Reads a partition's mark.
+    pub(super) fn from_mark(mark: &Mark) -> Option<Self> {
+        let IngestPosition::Offsets(offsets) = mark.reached else {
+            return None;
+        };
+        let last = field(mark, "last_offset").zip(field(mark, "last_hash"));
+        Some(Self {
+            cluster: mark.cluster,
+            offsets,
+            begin: mark.data.get("begin").map(|begin| match begin.as_str() {
+                "start" => Begin::Start,
+                _ => Begin::Earliest,
+            }),
+            start: field(mark, "start").unwrap_or(0),
+            generation: field(mark, "generation").unwrap_or(0),
+            topic_id: field(mark, "topic_id"),
+            is_recreated: mark.data.contains_key("recreated"),
+            last: last.map(|(offset, hash)| Fingerprint { offset, hash }),
+            clock: ChangeClock {
+                last: field(mark, "clock").map(Timestamp::from_micros),
+                is_running: mark.data.contains_key("clock_runs"),
+            },
+            batch: field(mark, "batch"),
+        })
+    }
+
+    /// The mark, without an issue and an end offset.
+    pub(super) fn to_mark(&self) -> Mark {
+        let begin = self.begin.map(|begin| match begin {
+            Begin::Earliest => "earliest".to_owned(),
+            Begin::Start => "start".to_owned(),
+        });
+        let fields = [
+            ("begin", begin),
+            ("start", (self.start != 0).then(|| self.start.to_string())),
+            (
+                "generation",
+                (self.generation != 0).then(|| self.generation.to_string()),
+            ),
+            ("topic_id", self.topic_id.map(|id| id.to_string())),
+            ("recreated", self.is_recreated.then(|| "true".to_owned())),
+            ("last_offset", self.last.map(|last| last.offset.to_string())),
+            ("last_hash", self.last.map(|last| last.hash.to_string())),
+            ("clock", self.clock.last.map(|last| last.micros().to_string())),
+            ("clock_runs", self.clock.is_running.then(|| "true".to_owned())),
+            ("batch", self.batch.clone()),
+        ];
+        let present = fields
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        Mark {
+            data: present.collect::<BTreeMap<_, _>>(),
+            ..Mark::new(self.cluster, IngestPosition::Offsets(self.offsets))
+        }
+    }
+
+    /// The last part of the partition's producer name.
+    pub(super) fn unit(&self, partition: i32) -> String {
+        match self.generation {
+            0 => partition.to_string(),
+            generation => format!("{partition}.{generation}"),
+        }
+    }
+
+    /// Whether a batch has been announced, and may be stored in part.
+    pub(super) const fn has_batch(&self) -> bool {
+        self.offsets.next < self.offsets.until
+    }
+
+    /// Whether the next messages may be stored already, so that their rows must be compared with the stored ones.
+    pub(super) const fn is_comparing(&self, cluster: u128) -> bool {
+        self.cluster != cluster || self.offsets.next < self.offsets.inherited
+    }
+
+    /// The checkpoint from which this cluster reads on, and the number of lost offsets that it skips.
+    pub(super) fn resume(
+        &self,
+        (source, cluster): (&Source, u128),
+        now: &Observed,
+    ) -> Result<(Self, u64), Obstacle> {
+        let (low, high) = (now.offsets.start, now.offsets.end);
+        let mut resumed = self.clone();
+        if self.begin.is_some() {
+            resumed.start = now.start.unwrap_or(0);
+            resumed.move_to(resumed.start.max(low), 0);
+        } else if let Some(evidence) = self.recreation(now) {
+            if source.options.on_recreate != Some(OnRecreate::Restart) {
+                return Err(Obstacle::Recreated(evidence));
+            }
+            // A truncated or mirrored topic looks the same, and has messages that are stored already.
+            resumed.move_to(low, high);
+            (resumed.start, resumed.last, resumed.generation) = (0, None, self.generation + 1);
+        }
+        let Offsets {
+            next,
+            until,
+            inherited,
+            ..
+        } = resumed.offsets;
+        // Before cluster version 3, an unread partition of a restored source has offset 0.
+        let is_unread = self.cluster != cluster && until == 0;
+        let lost = if next < low && !is_unread {
+            low.abs_diff(next)
+        } else {
+            0
+        };
+        if lost > 0 && !source.skip_lost {
+            return Err(Obstacle::Lost(next));
+        }
+        if self.cluster != cluster {
+            // The groups of a backup are from different points in time, so any message may be missing.
+            resumed.move_to(resumed.start.max(low), high);
+            resumed.clock = ChangeClock::default();
+        } else if lost > 0 {
+            resumed.move_to(low, inherited.max(until));
+        }
+        (resumed.cluster, resumed.begin, resumed.is_recreated) = (cluster, None, false);
+        resumed.topic_id = now.topic_id.or(self.topic_id);
+        Ok((resumed, lost))
+    }
+
+    /// The evidence that the partition is not the one that was read, if there is any.
+    fn recreation(&self, now: &Observed) -> Option<&'static str> {
+        let read = self.last.map_or(0, |last| last.offset + 1);
+        if self
+            .topic_id
+            .zip(now.topic_id)
+            .is_some_and(|(former, current)| former != current)
+        {
+            return Some("its ID has changed");
+        }
+        if read.max(self.offsets.until) > now.offsets.end {
+            return Some("it ends before the offset that was reached");
+        }
+        match self.last.zip(now.last) {
+            Some((former, current)) => {
+                (former != current).then_some("the last message that was read has changed")
+            }
+            None => self
+                .is_recreated
+                .then_some("it ended before the offset that was reached"),
+        }
+    }
+
+    fn move_to(&mut self, next: i64, inherited: i64) {
+        self.offsets = Offsets {
+            next,
+            until: next,
+            messages: 0,
+            inherited,
+        };
+        self.batch = None;
+    }
+}
+
+fn field<T: FromStr>(mark: &Mark, name: &str) -> Option<T> {
+    mark.data.get(name)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::source::SourceOptions;
+
+    use super::*;
+
+    const CLUSTER: u128 = 7;
+
+    fn source(skip_lost: bool, on_recreate: Option<OnRecreate>) -> Source {
+        Source {
+            name: "payments".to_owned(),
+            view: "payments".to_owned(),
+            from: "kafka://127.0.0.1:1/payments".to_owned(),
+            rename: BTreeMap::new(),
+            every_micros: 1_000_000,
+            skip_lost,
+            options: SourceOptions {
+                on_recreate,
+                ..SourceOptions::default()
+            },
+        }
+    }
+
+    /// A mark of cluster version 2.
+    fn released(cluster: u128, batch: Range<i64>) -> Checkpoint {
+        let offsets = Offsets {
+            next: batch.start,
+            until: batch.end,
+            messages: batch.end.abs_diff(batch.start),
+            inherited: 0,
+        };
+        Checkpoint::from_mark(&Mark::new(cluster, IngestPosition::Offsets(offsets))).unwrap()
+    }
+
+    fn observed(offsets: Range<i64>) -> Observed {
+        Observed {
+            topic_id: None,
+            offsets,
+            start: None,
+            last: None,
+        }
+    }
+
+    /// The next and the inherited offset, and the lost count.
+    fn resume(checkpoint: &Checkpoint, source: &Source, now: &Observed) -> Result<(i64, i64, u64), Obstacle> {
+        let (resumed, lost) = checkpoint.resume((source, CLUSTER), now)?;
+        assert_eq!(Checkpoint::from_mark(&resumed.to_mark()).as_ref(), Some(&resumed));
+        Ok((resumed.offsets.next, resumed.offsets.inherited, lost))
+    }
+
+    #[test]
+    fn released_checkpoint_keeps_its_batch_and_producer_name() {
+        let checkpoint = released(CLUSTER, 10..20);
+        let (resumed, lost) = checkpoint
+            .resume((&source(false, None), CLUSTER), &observed(0..30))
+            .unwrap();
+        assert_eq!((resumed.unit(3), resumed, lost), ("3".to_owned(), checkpoint, 0));
+    }
+
+    #[test]
+    fn lost_messages_stop_the_partition_or_are_counted() {
+        let (checkpoint, now) = (released(CLUSTER, 10..20), observed(15..30));
+        assert_eq!(
+            resume(&checkpoint, &source(false, None), &now),
+            Err(Obstacle::Lost(10))
+        );
+        assert_eq!(resume(&checkpoint, &source(true, None), &now), Ok((15, 20, 5)));
+        let unread = Checkpoint::unread(CLUSTER, Begin::Earliest);
+        assert_eq!(resume(&unread, &source(false, None), &now), Ok((15, 0, 0)));
+    }
+
+    #[test]
+    fn restored_checkpoint_compares_everything_since_the_start_position() {
+        let (source, mut checkpoint) = (source(false, None), released(1, 20..20));
+        assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((5, 30, 0)));
+        assert_eq!(
+            resume(&checkpoint, &source, &observed(25..30)),
+            Err(Obstacle::Lost(20))
+        );
+        assert_eq!(
+            resume(&released(1, 0..0), &source, &observed(5..30)),
+            Ok((5, 30, 0))
+        );
+        checkpoint.start = 12;
+        assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((12, 30, 0)));
+    }
+
+    #[test]
+    fn recreated_topic_stays_recognized_after_it_has_grown() {
+        let (stop, restart) = (source(true, None), source(false, Some(OnRecreate::Restart)));
+        let mut checkpoint = released(CLUSTER, 20..20);
+        assert!(matches!(
+            resume(&checkpoint, &stop, &observed(0..5)),
+            Err(Obstacle::Recreated(_))
+        ));
+        checkpoint.is_recreated = true;
+        assert!(matches!(
+            resume(&checkpoint, &stop, &observed(0..50)),
+            Err(Obstacle::Recreated(_))
+        ));
+        assert_eq!(resume(&checkpoint, &restart, &observed(0..50)), Ok((0, 50, 0)));
+        let (restarted, _) = checkpoint.resume((&restart, CLUSTER), &observed(0..50)).unwrap();
+        assert_eq!(restarted.unit(3), "3.1");
+    }
+}

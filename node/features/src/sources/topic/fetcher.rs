@@ -1,0 +1,403 @@
+//! The task that fetches and decodes one partition, one batch ahead of its writer. It waits for brokers and the schema registry,
+//! so that the writers of other partitions never do.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use covey_files::FileReadError;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Lease, LeaseOwner, Purpose, VALUE_BYTES};
+use covey_sources::kafka::{BatchLimit, Consumer, FetchError, Partition};
+use covey_state::dead_letter::RawMessage;
+use covey_state::source::{Source, StartPosition};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::MEMORY_OWNER;
+use super::checkpoint::{Begin, Checkpoint, Fingerprint, Observed, Obstacle};
+use super::settings::{Decoded, Decoding, blocking};
+use crate::sources::IngestError;
+use crate::sources::session::IngestSession;
+
+/// The maximum number of messages in a batch, and its maximum memory with its rows. One larger message exceeds that.
+const BATCH_MESSAGES_MAX: u64 = 10_000;
+const BATCH_MEMORY_MAX: u64 = 16 << 20;
+/// The maximum number of batches of a source that a node holds.
+const BATCHES_MAX: usize = 8;
+/// The memory of a message, besides its content and its values.
+const MESSAGE_BYTES: u64 = 192;
+/// The memory of a message and its rows, as a multiple of its size.
+const CONTENT_COPIES: u64 = 3;
+/// How long a batch waits for memory, and a probe for its message.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a partition's end offset is requested, which also shows that its leader is up.
+const END_INTERVAL: Duration = Duration::from_secs(5);
+
+const DECODING: Purpose = Purpose {
+    what: "decoding Kafka messages",
+    hint: "give the node more memory",
+};
+
+/// What the fetchers of a source share.
+pub(super) struct FetchContext {
+    context: Context,
+    source: Source,
+    cluster: u128,
+    /// Whether a partition stops at a message that needs a schema registry. Before cluster version 3, none can be configured.
+    requires_registry: bool,
+    consumer: Consumer,
+    decoding: Arc<Decoding>,
+    batches: Arc<Semaphore>,
+}
+
+/// A running fetcher. Dropping it stops the task.
+pub(super) struct Fetcher {
+    events: mpsc::Receiver<Event>,
+    _task: JoinSet<()>,
+}
+
+/// A fetcher sends `Resumed`, then batches, and finally `Stopped` or `Absent`.
+pub(super) enum Event {
+    /// Reading continues from this checkpoint, which skips this many lost offsets.
+    Resumed(Box<Checkpoint>, u64),
+    Batch(Box<FetchedBatch>),
+    Stopped(Stop),
+    /// The recreated topic does not have the partition.
+    Absent,
+}
+
+/// The messages from the end of the previous batch. There are none if only markers follow, or to show that the partition works.
+pub(super) struct FetchedBatch {
+    pub(super) decoded: Decoded,
+    /// The offset after the batch.
+    pub(super) until: i64,
+    /// Whether more messages were waiting.
+    pub(super) has_more: bool,
+    pub(super) memory: (Lease, OwnedSemaphorePermit),
+}
+
+/// Why a partition cannot be read.
+pub(super) struct Stop {
+    pub(super) error: FileReadError,
+    pub(super) is_recreated: bool,
+}
+
+/// One partition's task.
+struct Fetch {
+    shared: Arc<FetchContext>,
+    number: i32,
+    /// The partition's end offset, as far as it is known.
+    end: Arc<AtomicI64>,
+    events: mpsc::Sender<Event>,
+}
+
+impl FetchContext {
+    /// The context for a session and all later ones with the same fingerprint.
+    pub(super) fn new(session: &IngestSession, consumer: Consumer) -> Result<Self, IngestError> {
+        let decoding = Decoding::new(&session.context, &session.record.source, &session.view)?;
+        Ok(Self {
+            context: session.context.clone(),
+            source: session.record.source.clone(),
+            cluster: session.cluster,
+            requires_registry: session.has_details() && !decoding.has_registry(),
+            consumer,
+            decoding: Arc::new(decoding),
+            batches: Arc::new(Semaphore::new(BATCHES_MAX)),
+        })
+    }
+
+    fn batch_memory_max(&self) -> u64 {
+        (self.context.memory.requests.caller_limit() / 4).min(BATCH_MEMORY_MAX)
+    }
+
+    fn row_bytes(&self) -> u64 {
+        MESSAGE_BYTES + VALUE_BYTES * self.decoding.decoder.selection.types.len() as u64
+    }
+
+    /// The limits of a batch that ends at `until` or earlier. Half of its memory is for content.
+    fn limit(&self, until: i64) -> BatchLimit {
+        let half = self.batch_memory_max() / 2;
+        BatchLimit {
+            messages: (half / self.row_bytes()).clamp(1, BATCH_MESSAGES_MAX) as usize,
+            bytes: (half / CONTENT_COPIES) as usize,
+            until,
+        }
+    }
+
+    /// Waits for the memory of a full batch.
+    async fn reserve(&self) -> Result<(Lease, OwnedSemaphorePermit), Failure> {
+        let permit = Arc::clone(&self.batches).acquire_owned().await;
+        let (owner, deadline) = (LeaseOwner::unique(MEMORY_OWNER), Instant::now() + WAIT_TIMEOUT);
+        let lease =
+            self.context
+                .memory
+                .requests
+                .reserve_or_wait(owner, DECODING, self.batch_memory_max(), deadline);
+        Ok((lease.await?, permit.expect("the semaphore is never closed")))
+    }
+}
+
+impl Fetcher {
+    /// Starts reading a partition from a checkpoint. `end` follows the partition's end offset.
+    pub(super) fn start(
+        shared: Arc<FetchContext>,
+        number: i32,
+        checkpoint: Checkpoint,
+        end: Arc<AtomicI64>,
+    ) -> Self {
+        let (sender, events) = mpsc::channel(1);
+        let fetch = Fetch {
+            shared,
+            number,
+            end,
+            events: sender,
+        };
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let last = fetch
+                .run(checkpoint)
+                .await
+                .map_or_else(Event::Stopped, |()| Event::Absent);
+            drop(fetch.events.send(last).await);
+        });
+        Self { events, _task: task }
+    }
+
+    /// Waits for the next event. Cancel safe.
+    pub(super) async fn next(&mut self) -> Event {
+        let event = self.events.recv().await;
+        event.unwrap_or_else(|| {
+            Event::Stopped(Failure::internal("reading a partition", "the task has ended").into())
+        })
+    }
+}
+
+impl Fetch {
+    /// Reads until an error. Returns at once if the partition does not exist.
+    async fn run(&self, checkpoint: Checkpoint) -> Result<(), Stop> {
+        let (shared, consumer) = (&self.shared, &self.shared.consumer);
+        let metadata = consumer.metadata().await?;
+        let exists = self.number < metadata.partitions;
+        let offsets = if exists {
+            consumer.offsets(self.number).await?
+        } else {
+            0..0
+        };
+        self.end.store(offsets.end, Ordering::Relaxed);
+        let observed = Observed {
+            topic_id: metadata.id,
+            start: self.start(&checkpoint, &offsets).await?,
+            last: self.probe(checkpoint.last, &offsets).await?,
+            offsets,
+        };
+        let resumed = checkpoint.resume((&shared.source, shared.cluster), &observed);
+        let (checkpoint, lost) = resumed.map_err(|obstacle| self.explain(obstacle))?;
+        drop(
+            self.events
+                .send(Event::Resumed(Box::new(checkpoint.clone()), lost))
+                .await,
+        );
+        if exists {
+            tokio::try_join!(self.send_batches(&checkpoint), self.watch_end())?;
+        }
+        Ok(())
+    }
+
+    /// The offset of the source's `start`, if the partition begins there.
+    async fn start(&self, checkpoint: &Checkpoint, offsets: &Range<i64>) -> Result<Option<i64>, Stop> {
+        let start = self
+            .shared
+            .source
+            .options
+            .start
+            .filter(|_| checkpoint.begin == Some(Begin::Start));
+        Ok(match start {
+            None | Some(StartPosition::Earliest) => None,
+            Some(StartPosition::Latest) => Some(offsets.end),
+            Some(StartPosition::At(at)) => Some(
+                self.shared
+                    .consumer
+                    .offset_at(self.number, at)
+                    .await?
+                    .unwrap_or(offsets.end),
+            ),
+        })
+    }
+
+    /// Reads the message at a fingerprint's offset again, unless it has been deleted.
+    async fn probe(
+        &self,
+        last: Option<Fingerprint>,
+        offsets: &Range<i64>,
+    ) -> Result<Option<Fingerprint>, Stop> {
+        let Some(offset) = last
+            .map(|last| last.offset)
+            .filter(|offset| offsets.contains(offset))
+        else {
+            return Ok(None);
+        };
+        let partition = Partition::assign(&self.shared.consumer, self.number, offset).await?;
+        let read = timeout(WAIT_TIMEOUT, self.take_all(partition, offset + 1)).await;
+        let (_, messages) =
+            read.map_err(|_| Failure::unavailable(format!("offset {offset} of partition {}", self.number)))??;
+        Ok(messages.first().map(Fingerprint::of))
+    }
+
+    /// Sends the batch in flight again, if there is one, and then new batches.
+    async fn send_batches(&self, checkpoint: &Checkpoint) -> Result<(), Stop> {
+        let (shared, offsets) = (&self.shared, checkpoint.offsets);
+        let mut partition = Partition::assign(&shared.consumer, self.number, offsets.next).await?;
+        let (mut clock, mut has_sent) = (checkpoint.clock, false);
+        while let Ok(slot) = self.events.reserve().await {
+            let from = partition.position();
+            if from >= offsets.until {
+                partition.ready().await;
+            }
+            let memory = shared.reserve().await?;
+            // Rows that may be stored already are not mixed with new ones.
+            let boundary = if from < offsets.inherited {
+                offsets.inherited
+            } else {
+                i64::MAX
+            };
+            let (returned, messages) = match from < offsets.until {
+                true => self.take_all(partition, offsets.until).await?,
+                false => self.take(partition, shared.limit(boundary)).await?,
+            };
+            partition = returned;
+            let until = partition.position();
+            if until == from && (has_sent || !partition.is_at_end()) {
+                continue;
+            }
+            let content: u64 = messages.iter().map(|message| message.size() as u64).sum();
+            memory.0.resize(
+                DECODING,
+                CONTENT_COPIES * content + messages.len() as u64 * shared.row_bytes(),
+            )?;
+            self.check_framing(&messages)?;
+            let decoded = shared.decoding.decode(self.number, messages, clock).await?;
+            (clock, has_sent) = (decoded.clock, true);
+            self.end.fetch_max(until, Ordering::Relaxed);
+            slot.send(Event::Batch(Box::new(FetchedBatch {
+                decoded,
+                until,
+                has_more: partition.has_more(),
+                memory,
+            })));
+        }
+        Ok(())
+    }
+
+    /// Takes the prefetched messages, outside the async threads.
+    async fn take(
+        &self,
+        mut partition: Partition,
+        limit: BatchLimit,
+    ) -> Result<(Partition, Vec<RawMessage>), Stop> {
+        let taken = blocking(move || {
+            let messages = partition.take(limit);
+            (partition, messages)
+        });
+        let (partition, messages) = taken.await?;
+        match messages {
+            Ok(messages) => Ok((partition, messages)),
+            Err(FetchError::Failed(error)) => Err(error.into()),
+            Err(FetchError::OutOfRange) => {
+                let (topic, number, offset) =
+                    (self.shared.consumer.topic(), self.number, partition.position());
+                let message = format!("partition {number} of topic `{topic}` does not have offset {offset}");
+                Err(FileReadError::new(message, "the next attempt determines why").into())
+            }
+        }
+    }
+
+    /// Waits for all messages before an offset.
+    async fn take_all(
+        &self,
+        mut partition: Partition,
+        until: i64,
+    ) -> Result<(Partition, Vec<RawMessage>), Stop> {
+        let mut messages = Vec::new();
+        while partition.position() < until {
+            partition.ready().await;
+            let (returned, more) = self.take(partition, self.shared.limit(until)).await?;
+            partition = returned;
+            messages.extend(more);
+        }
+        Ok((partition, messages))
+    }
+
+    /// A whole topic would become dead letters, which expire, for lack of one option.
+    fn check_framing(&self, messages: &[RawMessage]) -> Result<(), FileReadError> {
+        let framed = self.shared.decoding.decoder.first_framed(messages);
+        let Some(offset) = framed.filter(|_| self.shared.requires_registry) else {
+            return Ok(());
+        };
+        Err(FileReadError::new(
+            format!(
+                "the message at offset {offset} of partition {} was written with a schema registry",
+                self.number
+            ),
+            "set `schema_registry` in the source, or `format: json` to read only JSON",
+        ))
+    }
+
+    async fn watch_end(&self) -> Result<(), Stop> {
+        loop {
+            // sleep: librdkafka retries an unreachable leader without an error.
+            sleep(END_INTERVAL).await;
+            let offsets = self.shared.consumer.offsets(self.number).await?;
+            self.end.fetch_max(offsets.end, Ordering::Relaxed);
+        }
+    }
+
+    fn explain(&self, obstacle: Obstacle) -> Stop {
+        let partition = format!(
+            "partition {} of topic `{}`",
+            self.number,
+            self.shared.consumer.topic()
+        );
+        let error = match obstacle {
+            Obstacle::Lost(offset) => FileReadError::new(
+                format!("{partition} does not have offset {offset} any more"),
+                "push the missing rows from elsewhere, and declare the source with `skip_lost: true`",
+            ),
+            Obstacle::Recreated(evidence) => FileReadError::new(
+                format!("{partition} was recreated or truncated: {evidence}"),
+                "declare the source with `on_recreate: restart` to read it from its beginning",
+            ),
+        };
+        let is_recreated = matches!(obstacle, Obstacle::Recreated(_));
+        Stop { error, is_recreated }
+    }
+}
+
+impl From<FileReadError> for Stop {
+    fn from(error: FileReadError) -> Self {
+        Self {
+            error,
+            is_recreated: false,
+        }
+    }
+}
+
+impl From<IngestError> for Stop {
+    fn from(error: IngestError) -> Self {
+        match error {
+            IngestError::External(error) => error.into(),
+            cluster @ IngestError::Cluster(_) => {
+                FileReadError::new(cluster.to_string(), "reading resumes automatically").into()
+            }
+        }
+    }
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        IngestError::Cluster(failure).into()
+    }
+}

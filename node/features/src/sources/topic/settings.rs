@@ -1,0 +1,171 @@
+//! A topic source's settings, resolved against the node's configuration and the view.
+//!
+//! Invariant: credentials go only to the addresses that the operator bound them to.
+
+use std::sync::Arc;
+
+use covey_files::connection::{Connection, Credentials};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_sources::Address;
+use covey_sources::kafka::{ChangeClock, DecodedRows, MessageBatch, MessageDecoder, SchemaRegistry};
+use covey_state::ClusterVersion;
+use covey_state::catalog::InstalledView;
+use covey_state::dead_letter::RawMessage;
+use covey_state::source::{MessageFormat, Source};
+
+use crate::sources::{IngestError, columns};
+
+/// Decodes messages for one source and one schema of its view.
+pub(super) struct Decoding {
+    pub(super) decoder: MessageDecoder,
+    registry: Option<SchemaRegistry>,
+    context: Context,
+    future_tolerance_micros: i64,
+}
+
+/// Decoded messages, with the partition's clock after them.
+pub(super) struct Decoded {
+    pub(super) messages: Vec<RawMessage>,
+    pub(super) rows: DecodedRows,
+    pub(super) clock: ChangeClock,
+}
+
+impl Decoding {
+    /// Creates the decoder, and the registry client if the source has one.
+    pub(super) fn new(context: &Context, source: &Source, view: &InstalledView) -> Result<Self, IngestError> {
+        let (definition, options) = (&view.definition, &source.options);
+        // A node of release 0.2 ignores tombstones, and must be able to rebuild a batch in flight.
+        let can_delete =
+            !definition.event_key.is_empty() && context.control.current().version() >= ClusterVersion::V3;
+        let identity = view
+            .join_keys
+            .iter()
+            .map(|key| &key.name)
+            .chain(&definition.event_key);
+        let registry =
+            registry(context, source)?.map(|(url, credentials)| SchemaRegistry::new(&url, credentials));
+        Ok(Self {
+            decoder: MessageDecoder {
+                selection: columns(source, view),
+                format: options.format,
+                envelope: options.envelope,
+                identity: identity.filter(|_| can_delete).cloned().collect(),
+            },
+            registry: registry.transpose()?,
+            context: context.clone(),
+            future_tolerance_micros: definition.future_tolerance_micros,
+        })
+    }
+
+    /// Whether the source has a schema registry.
+    pub(super) const fn has_registry(&self) -> bool {
+        self.registry.is_some()
+    }
+
+    /// Fetches the schemas of some messages, and decodes them outside the async threads.
+    pub(super) async fn decode(
+        self: &Arc<Self>,
+        partition: i32,
+        messages: Vec<RawMessage>,
+        mut clock: ChangeClock,
+    ) -> Result<Decoded, IngestError> {
+        let schemas = match &self.registry {
+            Some(registry) => Some(registry.schemas(self.decoder.schema_ids(&messages)).await?),
+            None => None,
+        };
+        let (decoding, latest) = (
+            Arc::clone(self),
+            self.context.clock.now().plus_micros(self.future_tolerance_micros),
+        );
+        let decoded = blocking(move || {
+            let batch = MessageBatch {
+                partition,
+                messages: &messages,
+                schemas: schemas.as_ref(),
+                latest,
+            };
+            let rows = decoding.decoder.decode(batch, &mut clock);
+            Decoded {
+                messages,
+                rows,
+                clock,
+            }
+        });
+        Ok(decoded.await?)
+    }
+}
+
+/// Runs a short step of a batch on a blocking thread. The job pool would queue it behind long jobs.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| Failure::internal("reading Kafka messages", error.to_string()))
+}
+
+/// The credentials for the source's brokers: those of its connection, or else the node's.
+pub(super) fn broker_credentials(context: &Context, source: &Source) -> Result<Credentials, Failure> {
+    let Some((name, connection)) = connection(context, source)? else {
+        return Credentials::from_kafka_environment().map_err(|reason| Failure::invalid("from", reason));
+    };
+    let from = &source.from;
+    let address: Address = from
+        .parse()
+        .map_err(|reason: String| Failure::invalid("from", reason))?;
+    connection.credentials(&address).cloned().ok_or_else(|| {
+        let reason = format!(
+            "`{name}` has no entry for `{from}`; add one with all of these brokers to the --connections file"
+        );
+        Failure::invalid("connection", reason)
+    })
+}
+
+/// The URL and credentials of the source's schema registry, if it has one. Without an entry in the connection, it is anonymous.
+pub(super) fn registry(context: &Context, source: &Source) -> Result<Option<(String, Credentials)>, Failure> {
+    let invalid = |reason: String| Failure::invalid("schema_registry", reason);
+    let Some(text) = &source.options.schema_registry else {
+        return match source.options.format {
+            None | Some(MessageFormat::Json) => Ok(None),
+            Some(MessageFormat::Avro | MessageFormat::Protobuf) => Err(invalid(
+                "it is missing, but Avro and Protobuf messages need it".to_owned(),
+            )),
+        };
+    };
+    let url = text
+        .parse::<Address>()
+        .ok()
+        .filter(|address| matches!(address, Address::Http(_)));
+    // The value is not quoted, because it may contain a password.
+    let url = url.ok_or_else(|| {
+        invalid("it must be an http:// or https:// URL without credentials or a query".to_owned())
+    })?;
+    if !context
+        .config
+        .allowed_sources
+        .iter()
+        .any(|allowed| url.is_within(allowed))
+    {
+        let node = context.groups.node();
+        let reason =
+            format!("node {node} may not read `{url}`; start every node with --allow-source for this URL");
+        return Err(Failure::Denied { reason });
+    }
+    let credentials = connection(context, source)?.and_then(|(_, connection)| connection.credentials(&url));
+    Ok(Some((url.to_string(), credentials.cloned().unwrap_or_default())))
+}
+
+/// The consumer group to which the source's offsets are published.
+pub(super) fn consumer_group(source: &Source) -> String {
+    let named = source.options.consumer_group.clone();
+    named.unwrap_or_else(|| format!("covey-{}", source.name))
+}
+
+fn connection<'a>(
+    context: &'a Context,
+    source: &'a Source,
+) -> Result<Option<(&'a str, &'a Connection)>, Failure> {
+    let name = source.options.connection.as_deref();
+    name.map(|name| Ok((name, context.config.connections.get(name)?)))
+        .transpose()
+}

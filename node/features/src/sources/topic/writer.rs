@@ -1,0 +1,296 @@
+//! Writes the batches of one partition, and keeps its checkpoint.
+//!
+//! Invariant: a batch's offsets are in the log before its rows are written, and its first offset is its push sequence number. The
+//! entry that announces a batch also completes the previous one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use covey_files::{Batch, DuplicateCounter, FileReadError};
+use covey_runtime::error::Failure;
+use covey_sources::kafka::DecodedRows;
+use covey_state::source::{Counts, LagUnit, Mark, MarkChange, MarkIssue};
+use covey_state::{Rejection, Timestamp};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::checkpoint::{Checkpoint, Fingerprint};
+use super::fetcher::{Event, FetchContext, FetchedBatch, Fetcher, Stop};
+use super::settings::Decoded;
+use super::subscription::{Progress, Subscription};
+use crate::push::PushId;
+use crate::sources::root_cause;
+use crate::sources::session::{Delivery, IngestSession, Origin, Written};
+
+/// How long a stored batch waits for the next one, to share a log entry with it.
+const LINGER: Duration = Duration::from_millis(200);
+/// The first pause after an error. It doubles up to the source's `every`.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Duplicate numbering resets after this many compared rows, to bound its memory.
+const NUMBERED_ROWS_MAX: usize = 1_000_000;
+
+/// What the writers of one poll share.
+pub(super) struct Poll<'a> {
+    pub(super) session: &'a IngestSession,
+    pub(super) subscription: &'a Subscription,
+    pub(super) fetching: &'a Arc<FetchContext>,
+    pub(super) compared: &'a Mutex<ComparedRows>,
+    /// Ends the poll after the batches that are being written.
+    pub(super) end: CancellationToken,
+}
+
+/// The rows that were compared with the stored ones. Equal messages are distinct events, even across batches and partitions.
+#[derive(Default)]
+pub(super) struct ComparedRows {
+    copies: DuplicateCounter,
+    rows: usize,
+}
+
+/// A partition that this node reads.
+pub(super) struct PartitionWriter {
+    number: i32,
+    /// The mark in the log.
+    stored: Option<Mark>,
+    /// The progress so far, which may be ahead of `stored` by one batch.
+    checkpoint: Checkpoint,
+    /// The counts of that batch.
+    counts: Counts,
+    /// The error that stops the partition, as stored in its mark.
+    issue: Option<MarkIssue>,
+    /// The same error, if this writer has seen it.
+    pub(super) error: Option<FileReadError>,
+    /// The end offset, or -1 while it is unknown.
+    end: Arc<AtomicI64>,
+    behind_since: Option<Timestamp>,
+    fetcher: Option<Fetcher>,
+    /// When to start the next fetcher, and the pause after its failure.
+    retry: (Instant, Duration),
+}
+
+/// Whether this node reads a partition. One node compares the rows of all partitions, because equal rows are counted across them.
+pub(super) fn is_own(session: &IngestSession, number: i32, checkpoint: &Checkpoint) -> bool {
+    match checkpoint.is_comparing(session.cluster) {
+        true => session.share.is_home(),
+        false => session.share.owns(number),
+    }
+}
+
+impl PartitionWriter {
+    /// A writer that continues from a mark, or from `checkpoint` if there is none.
+    pub(super) fn new(number: i32, stored: Option<Mark>, checkpoint: Checkpoint) -> Self {
+        let mark = stored.as_ref();
+        Self {
+            number,
+            checkpoint,
+            counts: Counts::default(),
+            issue: mark.and_then(|mark| mark.issue.clone()),
+            error: None,
+            end: Arc::new(AtomicI64::new(mark.and_then(|mark| mark.end).unwrap_or(-1))),
+            behind_since: None,
+            fetcher: None,
+            retry: (Instant::now(), RETRY_PAUSE_MIN),
+            stored,
+        }
+    }
+
+    /// Whether the log has this writer's last mark. Otherwise another node has read the partition since.
+    pub(super) fn is_current(&self, mark: Option<&Mark>) -> bool {
+        let position = |mark: &Mark| (mark.cluster, mark.reached.clone(), mark.data.clone());
+        self.stored.as_ref().map(position) == mark.map(position)
+    }
+
+    /// Writes batches until the poll ends, or the partition belongs to another node. After an error, the writer must be dropped.
+    pub(super) async fn run(&mut self, poll: &Poll<'_>) -> Result<(), Failure> {
+        while !poll.end.is_cancelled() && is_own(poll.session, self.number, &self.checkpoint) {
+            let Some(fetcher) = &mut self.fetcher else {
+                // sleep: the pause after an error.
+                if poll
+                    .end
+                    .run_until_cancelled(sleep_until(self.retry.0))
+                    .await
+                    .is_some()
+                {
+                    let (shared, end) = (Arc::clone(poll.fetching), Arc::clone(&self.end));
+                    self.fetcher = Some(Fetcher::start(shared, self.number, self.checkpoint.clone(), end));
+                }
+                continue;
+            };
+            let event = poll
+                .end
+                .run_until_cancelled(timeout(LINGER, fetcher.next()))
+                .await;
+            match event {
+                Some(Ok(event)) => self.handle(poll, event).await?,
+                Some(Err(_)) | None => self.commit(poll).await?,
+            }
+        }
+        self.commit(poll).await
+    }
+
+    async fn handle(&mut self, poll: &Poll<'_>, event: Event) -> Result<(), Failure> {
+        let every = Duration::from_micros(poll.session.record.source.every_micros.unsigned_abs());
+        match event {
+            Event::Batch(batch) => {
+                (self.issue, self.error, self.retry.1) = (None, None, RETRY_PAUSE_MIN);
+                return self.write(poll, *batch).await;
+            }
+            Event::Resumed(checkpoint, lost) => {
+                self.checkpoint = *checkpoint;
+                self.counts.skip("lost", lost);
+            }
+            Event::Stopped(Stop { error, is_recreated }) => {
+                if self.error.as_ref() != Some(&error) {
+                    let source = &poll.session.record.source.name;
+                    tracing::warn!(source, partition = self.number, %error, "cannot read the partition; retrying");
+                }
+                self.checkpoint.is_recreated |= is_recreated;
+                (self.issue, self.error) = (Some(MarkIssue::Failed(error.to_string())), Some(error));
+                (self.fetcher, self.retry) =
+                    (None, (Instant::now() + self.retry.1, every.min(self.retry.1 * 2)));
+            }
+            Event::Absent => {
+                (self.issue, self.error) = (None, None);
+                (self.fetcher, self.retry.0) = (None, Instant::now() + every);
+            }
+        }
+        self.commit(poll).await
+    }
+
+    /// Announces a batch, writes it, and advances the checkpoint in memory.
+    async fn write(&mut self, poll: &Poll<'_>, fetched: FetchedBatch) -> Result<(), Failure> {
+        let Decoded {
+            messages,
+            rows,
+            clock,
+        } = fetched.decoded;
+        let DecodedRows {
+            batch,
+            counts,
+            updates,
+        } = rows;
+        if let Some(last) = messages.last() {
+            let session = poll.session;
+            // A registry's response can change between attempts, and with it the number of rows.
+            let contents = session
+                .has_details()
+                .then(|| format!("{}/{}", session.fingerprint(), batch.rows()));
+            let (is_repeated, offsets) = (self.checkpoint.has_batch(), &mut self.checkpoint.offsets);
+            if !is_repeated {
+                (offsets.until, offsets.messages) = (fetched.until, messages.len() as u64);
+                self.checkpoint.batch.clone_from(&contents);
+                self.commit(poll).await?;
+            }
+            // Compaction may have removed messages from a batch in flight.
+            let is_same = self.checkpoint.offsets.messages == messages.len() as u64
+                && self.checkpoint.batch == contents;
+            let origin = Origin::Partition {
+                number: self.number,
+                messages: &messages,
+            };
+            let written = match is_same && !self.checkpoint.is_comparing(session.cluster) {
+                true => self.write_once(poll, (origin, batch), is_repeated).await?,
+                false => write_missing(poll, origin, batch).await?,
+            };
+            let rejected: BTreeSet<u64> = written.rejected.iter().map(|location| location.row).collect();
+            self.counts.merge(&written.counts);
+            self.counts.merge(&counts);
+            self.counts.corrected += updates.difference(&rejected).count() as u64;
+            (self.checkpoint.last, self.checkpoint.clock) = (Some(Fingerprint::of(last)), clock);
+            self.behind_since = last.at.filter(|_| fetched.has_more);
+        }
+        let offsets = &mut self.checkpoint.offsets;
+        (offsets.next, offsets.until, offsets.messages) = (fetched.until, fetched.until, 0);
+        self.checkpoint.batch = None;
+        drop(fetched.memory);
+        Ok(())
+    }
+
+    /// Writes a batch under its ID, by which each group recognizes its part.
+    async fn write_once(
+        &self,
+        poll: &Poll<'_>,
+        (origin, batch): (Origin<'_>, Batch),
+        is_repeated: bool,
+    ) -> Result<Written, Failure> {
+        let producer = poll.session.producer(&self.checkpoint.unit(self.number));
+        let id = PushId::Producer(producer, self.checkpoint.offsets.next.unsigned_abs() + 1);
+        let spare = is_repeated.then(|| batch.clone());
+        match (poll.session.write(origin, batch, Delivery::Once(id)).await, spare) {
+            // A group retains its response for only a day.
+            (Err(failure), Some(batch))
+                if matches!(root_cause(&failure), Failure::Rejected(Rejection::TooOld(_))) =>
+            {
+                write_missing(poll, origin, batch).await
+            }
+            (written, _) => written,
+        }
+    }
+
+    /// Stores the checkpoint and the counts, if they have changed.
+    async fn commit(&mut self, poll: &Poll<'_>) -> Result<(), Failure> {
+        let end = Some(self.end.load(Ordering::Relaxed)).filter(|end| *end >= 0);
+        let mut mark = self.checkpoint.to_mark();
+        if poll.session.has_details() {
+            (mark.issue, mark.end) = (self.issue.clone(), end);
+        } else if self.checkpoint.begin.is_none() {
+            mark.data.clear();
+        } else {
+            return Ok(());
+        }
+        self.report_progress(poll, end);
+        if self.stored.as_ref() != Some(&mark) {
+            let change = MarkChange {
+                from: self.stored.take(),
+                to: Some(mark.clone()),
+            };
+            let changes = BTreeMap::from([(self.number.to_string(), change)]);
+            poll.session
+                .commit(changes, std::mem::take(&mut self.counts))
+                .await?;
+            self.stored = Some(mark);
+        }
+        Ok(())
+    }
+
+    /// Updates the node's lag, and the offset to publish.
+    fn report_progress(&self, poll: &Poll<'_>, end: Option<i64>) {
+        let next = self
+            .checkpoint
+            .begin
+            .is_none()
+            .then_some(self.checkpoint.offsets.next);
+        let unread = end
+            .zip(next)
+            .map_or(0, |(end, next)| u64::try_from(end - next).unwrap_or(0));
+        let progress = Progress {
+            next,
+            pending: unread.max(u64::from(self.behind_since.is_some())),
+            behind_since: self.behind_since,
+        };
+        let mut status = poll.subscription.status();
+        status.partitions.insert(self.number, progress);
+        let pending = status.partitions.values().map(|progress| progress.pending).sum();
+        let oldest = status
+            .partitions
+            .values()
+            .filter_map(|progress| progress.behind_since)
+            .min();
+        poll.session.set_lag(pending, LagUnit::Messages, oldest);
+    }
+}
+
+/// Writes the rows of a batch that are not stored yet. Batches are serialized, because the second of two equal rows counts as
+/// missing only once the first is stored.
+async fn write_missing(poll: &Poll<'_>, origin: Origin<'_>, batch: Batch) -> Result<Written, Failure> {
+    let mut compared = poll.compared.lock().await;
+    if compared.rows >= NUMBERED_ROWS_MAX {
+        *compared = ComparedRows::default();
+    }
+    compared.rows += batch.rows();
+    poll.session
+        .write(origin, batch, Delivery::Missing(&mut compared.copies))
+        .await
+}
