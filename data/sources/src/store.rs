@@ -26,7 +26,7 @@ pub(crate) use self::objects::connect;
 pub(crate) const FILES_MAX: usize = 1_000_000;
 /// The directory of a Delta table's transaction log.
 pub(crate) const DELTA_LOG: &str = "_delta_log";
-/// Maximum size of a table metadata file that is read whole.
+/// Maximum size of table metadata that is read at a time.
 const METADATA_BYTES_MAX: u64 = 256 << 20;
 
 /// What may be read in addition to a table's own directory.
@@ -136,13 +136,6 @@ impl Store {
         Ok(entries)
     }
 
-    /// The names directly in a subdirectory, in any order.
-    pub(crate) async fn names(&self, subdirectory: &str) -> Result<Vec<String>, FileReadError> {
-        let names = self.some_names(subdirectory, FILES_MAX + 1).await?;
-        self.check_count(names.len())?;
-        Ok(names)
-    }
-
     /// At least `count` of the names directly in a subdirectory, or all of them.
     pub(crate) async fn some_names(
         &self,
@@ -197,20 +190,6 @@ impl Store {
             Target::Object(bucket, key) => objects::read(&bucket, &key, range).await,
         };
         bytes.map_err(|error| self.io_error(path, &error))
-    }
-
-    /// Reads a whole table metadata file; `None` if there is no such file.
-    pub(crate) async fn try_bytes(&self, path: &str) -> Result<Option<Vec<u8>>, FileReadError> {
-        match self.head(path).await? {
-            Some(entry) => Ok(Some(self.range(path, 0..entry.bytes).await?.into())),
-            None => Ok(None),
-        }
-    }
-
-    /// Reads a whole table metadata file.
-    pub(crate) async fn bytes(&self, path: &str) -> Result<Vec<u8>, FileReadError> {
-        let bytes = self.try_bytes(path).await?;
-        bytes.ok_or_else(|| self.corrupt_error(path, &"it does not exist"))
     }
 
     /// A file's name for messages.
@@ -374,17 +353,17 @@ mod tests {
         std::os::unix::fs::symlink(path("private/file"), path("shared/link")).unwrap();
         let access = Access::Listed(vec![path("shared").parse().unwrap()]);
         let store = Store::open(StorageLocation::Local(path("table").into()), access).unwrap();
-        assert_eq!(store.bytes("file").await.unwrap(), b"table");
-        assert_eq!(store.try_bytes("missing").await.unwrap(), None);
+        assert_eq!(store.range("file", 0..5).await.unwrap(), "table");
+        assert!(store.head("missing").await.unwrap().is_none());
         let shared = format!("file:{}", path("shared/file"));
-        assert_eq!(store.bytes(&shared).await.unwrap(), b"shared");
+        assert_eq!(store.range(&shared, 1..6).await.unwrap(), "hared");
         for outside in [
             "link",
             "../shared/file",
             &path("private/file"),
             &path("shared/link"),
         ] {
-            let error = store.bytes(outside).await.unwrap_err();
+            let error = store.file(outside).await.unwrap_err();
             assert!(error.message.contains("is not a file within"), "{outside}");
         }
         assert_eq!(store.relative_path(&path("table/a/b")).unwrap(), "a/b");

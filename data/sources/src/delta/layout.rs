@@ -141,7 +141,8 @@ impl Layout {
         if rewrite.added.is_empty() != rewrite.removed.is_empty() && has_files(&change) {
             return Ok(None);
         }
-        if !change.removed.is_empty() {
+        // A restore may only add files, but their rows are not new.
+        if !change.removed.is_empty() || operation == "RESTORE" {
             change.kind = CommitKind::Change;
         }
         Ok(Some([rewrite, change].into_iter().filter(has_files).collect()))

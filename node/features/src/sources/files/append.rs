@@ -12,7 +12,7 @@ use covey_state::source::Counts;
 use serde::{Deserialize, Serialize};
 
 use super::cursor::Cursor;
-use super::ingest::{CHUNK_MARKS, FileMarks, Issues};
+use super::ingest::{CHUNK_MARKS, Counting, FileMarks, Issues};
 use super::{NetChange, no_table_error, reserve_commits, reserve_files, settings};
 use crate::sources::IngestError;
 use crate::sources::session::IngestSession;
@@ -83,7 +83,7 @@ pub(super) async fn read(
             let _memory = reserve_files(session, &files)?;
             marks.load_all().await?;
             marks.match_listing(&files, &skipped).await?;
-            marks.ingest(&files, &|_| true).await?;
+            marks.ingest(&files, Counting::All).await?;
         }
     }
     result(session, &state.issues)
@@ -128,17 +128,18 @@ async fn read_snapshot(
         .collect();
     let has_history = last.is_none() || commits.is_some();
     let has_new_rows = |file: &DataFile| has_history && !rewritten.contains(&file.path);
+    let counting = Counting::Once(&has_new_rows);
     // After a schema change, a file that has left the table may not be readable with the current schema.
     let base = last
         .as_ref()
         .filter(|last| last.is_complete && commits.is_some() && last.version.schema == version.schema);
     let progress = match base {
-        Some(base) => read_commits(marks, base, known, &has_new_rows).await?,
+        Some(base) => read_commits(marks, base, known, counting).await?,
         None => None,
     };
     let progress = match progress {
         Some(progress) => progress,
-        None => read_listing(session, marks, (snapshot, known), &has_new_rows).await?,
+        None => read_listing(session, marks, (snapshot, known), counting).await?,
     };
     let counts = match (&last, &commits) {
         (Some(_), Some(commits)) => unapplied_commits(commits),
@@ -161,9 +162,9 @@ async fn read_commits(
     marks: &mut FileMarks<'_>,
     base: &Position,
     commits: &[Commit],
-    has_new_rows: &(dyn Fn(&DataFile) -> bool + Sync),
+    counting: Counting<'_>,
 ) -> Result<Option<Progress>, Failure> {
-    let (mut is_listed, mut files) = (BTreeMap::new(), base.files);
+    let (mut is_listed, mut files) = (BTreeMap::<String, bool>::new(), base.files);
     for commit in commits {
         is_listed.extend(commit.removed.iter().map(|file| (file.path.clone(), false)));
         is_listed.extend(commit.added.iter().map(|file| (file.path.clone(), true)));
@@ -174,7 +175,7 @@ async fn read_commits(
     }
     marks.load(is_listed.keys().cloned().collect()).await?;
     let added = NetChange::of(commits).added;
-    marks.ingest(&added, has_new_rows).await?;
+    marks.ingest(&added, counting).await?;
     let are_rewrites_covered = skip_rewrites(marks, commits).await?;
     let is_complete = are_rewrites_covered && added.iter().all(|file| marks.is_read(file));
     is_listed.retain(|_, is_listed| !*is_listed);
@@ -191,7 +192,7 @@ async fn read_listing(
     session: &IngestSession,
     marks: &mut FileMarks<'_>,
     (snapshot, commits): (&dyn Snapshot, &[Commit]),
-    has_new_rows: &(dyn Fn(&DataFile) -> bool + Sync),
+    counting: Counting<'_>,
 ) -> Result<Progress, IngestError> {
     let mut files = snapshot.files().await?;
     files.sort_by(|one, other| one.path.cmp(&other.path));
@@ -201,7 +202,7 @@ async fn read_listing(
     skip_rewrites(marks, commits).await?;
     let has_new_deletes = files.iter().any(|file| marks.has_other_version(file));
     let removed = marks.match_listing(&files, &[]).await?;
-    marks.ingest(&files, has_new_rows).await?;
+    marks.ingest(&files, counting).await?;
     Ok(Progress {
         files: files.len(),
         is_complete: files.iter().all(|file| marks.is_read(file)),

@@ -14,6 +14,7 @@ mod write;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_cluster::Consistency;
 use covey_files::FileReadError;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
@@ -29,7 +30,7 @@ use self::write::{NewRows, Timing};
 use super::cursor::Cursor;
 use super::{NetChange, no_table_error, reserve_commits, settings};
 use crate::sources::session::IngestSession;
-use crate::sources::{IngestError, READER};
+use crate::sources::{IngestError, READER, status};
 
 /// A poll that fails may have read the whole table. The next attempt waits this many times as long, up to a maximum.
 const RETRY_FACTOR: u32 = 10;
@@ -317,7 +318,7 @@ impl Follower<'_> {
 /// Checks that no other source writes to the view, since a comparison of all rows would delete its rows.
 async fn check_only_source(session: &IngestSession) -> Result<(), IngestError> {
     let (source, caller) = (&session.record.source, Caller::internal(READER));
-    let records = crate::sources::list(&session.context, &caller).await?;
+    let records = status::records(&session.context, &caller, Consistency::Linearizable).await?;
     let mut others = records.iter().map(|record| &record.source);
     let Some(other) = others.find(|other| other.view == source.view && other.name != source.name) else {
         return Ok(());

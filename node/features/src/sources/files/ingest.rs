@@ -49,6 +49,15 @@ enum IssueReason {
     Skipped(String),
 }
 
+/// Whether the rows of a file count as stored if the view already has them. An interrupted attempt may have written them.
+#[derive(Clone, Copy)]
+pub(super) enum Counting<'a> {
+    /// Always: nothing shows where the rows of a plain file come from.
+    All,
+    /// In a file that was not read before, and for which this function says that its rows are new to the table.
+    Once(&'a (dyn Fn(&DataFile) -> bool + Sync)),
+}
+
 /// The checkpoints of a source's files during one poll.
 pub(super) struct FileMarks<'a> {
     session: &'a IngestSession,
@@ -129,12 +138,8 @@ impl<'a> FileMarks<'a> {
         })
     }
 
-    /// Ingests the files that were not read yet. Rows that the view already has are counted only in a file that `has_new_rows`.
-    pub(super) async fn ingest(
-        &mut self,
-        files: &[DataFile],
-        has_new_rows: &(dyn Fn(&DataFile) -> bool + Sync),
-    ) -> Result<(), Failure> {
+    /// Ingests the files that were not read yet.
+    pub(super) async fn ingest(&mut self, files: &[DataFile], counting: Counting<'_>) -> Result<(), Failure> {
         let unread: Vec<&DataFile> = files.iter().filter(|file| self.is_due(file)).collect();
         let started = self.session.context.clock.now();
         for (index, file) in unread.iter().copied().enumerate() {
@@ -146,7 +151,11 @@ impl<'a> FileMarks<'a> {
                     .marks
                     .get(&file.path)
                     .is_some_and(|mark| mark.issue.is_none());
-                self.ingest_file(file, has_new_rows(file) && !was_counted).await?;
+                let counts_all = match counting {
+                    Counting::All => true,
+                    Counting::Once(has_new_rows) => has_new_rows(file) && !was_counted,
+                };
+                self.ingest_file(file, counts_all).await?;
             }
         }
         self.session.set_lag(0, LagUnit::Files, None);
@@ -164,7 +173,7 @@ impl<'a> FileMarks<'a> {
         !self.is_read(file) && !is_pointless
     }
 
-    async fn ingest_file(&mut self, file: &DataFile, is_new: bool) -> Result<(), Failure> {
+    async fn ingest_file(&mut self, file: &DataFile, counts_all: bool) -> Result<(), Failure> {
         let fetched = match file.fetch().await {
             Ok(fetched) => fetched,
             Err(error) => return self.report(file, IssueReason::Failed(error), None).await,
@@ -177,7 +186,7 @@ impl<'a> FileMarks<'a> {
                 if counts.stored == 0 && counts.dead_lettered > 0 && self.session.has_details() {
                     mark.data.insert(REJECTED_UNDER.to_owned(), self.settings.clone());
                 }
-                if !is_new {
+                if !counts_all {
                     counts.stored = counts.stored.saturating_sub(present);
                 }
                 self.issues.0.remove(&file.path);
