@@ -111,6 +111,21 @@ def test_delta_ingestion_from_s3_handles_deletes_and_compaction(shell: Shell, bu
     urllib.request.urlopen(one, timeout=30).close()  # noqa: S310
     assert shell.json(f"covey feature push payments --file '{bucket}/one more.csv'")["accepted"] == 1
 
+    for key, card in [("a.csv", "c2"), ("b//c.csv", "c3"), ("d.csv", "c4")]:
+        url = f"{shell.environment['AWS_ENDPOINT_URL']}/lake/plain/{key}"
+        content = f"card_id,event_time,amount\n{card},2026-01-01,0\n".encode()
+        put = urllib.request.Request(url, content, {"Content-Type": "text/csv"}, method="PUT")  # noqa: S310
+        urllib.request.urlopen(put, timeout=30).close()  # noqa: S310
+    pushed = shell.json("covey feature push payments --file s3a://lake/plain 2>notices")
+    assert pushed["accepted"] == 2
+    assert "b//c.csv" in shell.run("cat notices") + str(pushed)
+
+    # A poll of an unchanged table only checks for the next commit and for the last one.
+    known = len(shell.run("cat node-0.log"))
+    polls = f"tail -c +{known + 1} node-0.log"
+    shell.wait_for(f"test $({polls} | grep -c _delta_log) -ge 4 && echo polled || true", "polled")
+    assert set(re.findall(r"(GET|HEAD) /lake\S*payments", shell.run(polls))) == {"HEAD"}
+
 
 def test_iceberg_ingestion_follows_snapshots_until_a_column_is_renamed(shell: Shell) -> None:
     table = shell.directory / "payments"
