@@ -1,177 +1,211 @@
-//! Lists the data files of an Iceberg table's current snapshot, from its latest metadata file, manifest list and manifests.
+//! Reads Iceberg tables of format versions 1 to 3, following the Iceberg Table Specification.
 //!
-//! Implements versions 1 and 2 of the Iceberg Table Specification, without a catalog.
+//! A catalog, the address itself or the table's directory identifies the current metadata file. Everything else is read from
+//! storage in the same way for all three.
 
-use std::collections::BTreeMap;
-use std::io::Read as _;
+mod avro;
+mod catalog;
+mod delete_files;
+mod delete_index;
+mod directory;
+mod literal;
+mod manifest;
+mod metadata;
+mod paths;
+mod schema;
+mod snapshot;
 
+use std::sync::Arc;
+
+use async_trait::async_trait;
 use covey_files::FileReadError;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use covey_files::address::StorageLocation;
+use covey_files::connection::Credentials;
+use covey_state::source::IcebergCatalog;
+use tokio::sync::Mutex;
 
-use crate::records;
-use crate::store::{FILES_MAX, Store};
-use crate::table::{DataFile, require_lake};
+use self::catalog::Catalog;
+use self::directory::Directory;
+use self::metadata::{Metadata, MetadataCache, MetadataFile};
+use self::paths::Paths;
+use self::snapshot::TableState;
+use crate::store::{Access, Store};
+use crate::table::{Snapshot, Table, TableLog, TableVersion};
 
-/// The manifest entry status of a file that is no longer in the snapshot.
-const DELETED: i32 = 2;
-/// The fields to read from manifests and manifest lists.
-const FIELDS: &[&str] = &[
-    "manifest_path",
-    "status",
-    "data_file",
-    "content",
-    "file_path",
-    "file_format",
-];
-/// Maximum decompressed size of a metadata file.
-const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
+/// Distinguishes the stamp of an Iceberg version from that of other formats.
+const STAMP_PREFIX: &str = "iceberg ";
 
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct Metadata {
-    location: String,
-    current_snapshot_id: Option<i64>,
-    #[serde(default)]
-    snapshots: Vec<Snapshot>,
-    #[serde(default)]
-    schemas: Vec<Schema>,
+/// An Iceberg table, with what earlier polls have learned about it.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    store: Arc<Store>,
+    locator: Mutex<Locator>,
+    cache: MetadataCache,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct Snapshot {
-    snapshot_id: i64,
-    manifest_list: String,
+/// How the current metadata file is found.
+#[derive(Debug)]
+enum Locator {
+    /// The address is the file.
+    File,
+    Directory(Directory),
+    Catalog(Box<Catalog>),
 }
 
-#[derive(Deserialize)]
-struct Schema {
-    fields: Vec<Field>,
+impl Table {
+    /// Opens an Iceberg table that a REST catalog manages, and that must be stored in `directory`. Sends no request.
+    ///
+    /// # Errors
+    /// If `access` does not allow the catalog's URL, a setting is invalid, or a local directory does not exist.
+    pub fn open_catalog(
+        directory: StorageLocation,
+        access: Access,
+        catalog: &IcebergCatalog,
+        credentials: Credentials,
+    ) -> Result<Self, FileReadError> {
+        let locator = Locator::Catalog(Box::new(Catalog::new(catalog, &access, credentials)?));
+        let store = Arc::new(Store::open(directory, access)?);
+        Ok(Self::with_log(Box::new(Reader::with_locator(store, locator))))
+    }
 }
 
-#[derive(Deserialize)]
-struct Field {
-    id: i64,
-    name: String,
-}
+impl Reader {
+    /// A reader for a metadata file, or for a directory that may hold a table.
+    pub(crate) fn new(store: Arc<Store>) -> Self {
+        let locator = match directory::metadata_stem(&store.directory.to_string()) {
+            Some(_) => Locator::File,
+            None => Locator::Directory(Directory::default()),
+        };
+        Self::with_locator(store, locator)
+    }
 
-#[derive(Deserialize)]
-struct Manifest {
-    manifest_path: String,
-}
+    fn with_locator(store: Arc<Store>, locator: Locator) -> Self {
+        Self {
+            store,
+            locator: Mutex::new(locator),
+            cache: MetadataCache::default(),
+        }
+    }
 
-#[derive(Deserialize)]
-struct Entry {
-    status: i32,
-    data_file: File,
-}
+    async fn locate(&self, locator: &mut Locator) -> Result<Option<MetadataFile>, FileReadError> {
+        match locator {
+            Locator::File => Ok(self.store.head("").await?.map(MetadataFile::from)),
+            Locator::Directory(directory) => directory.locate(&self.store, &self.cache).await,
+            Locator::Catalog(catalog) => catalog.locate().await.map(Some),
+        }
+    }
 
-#[derive(Deserialize)]
-struct File {
-    /// 0 for data files; other values are delete files.
-    #[serde(default)]
-    content: i32,
-    file_path: String,
-    file_format: String,
-}
+    async fn current(&self) -> Result<Option<TableState>, FileReadError> {
+        let mut locator = self.locator.lock().await;
+        let Some(file) = self.locate(&mut locator).await? else {
+            return Ok(None);
+        };
+        let metadata = self.cache.get(&self.store, &file).await?;
+        let paths = match &*locator {
+            Locator::Catalog(_) => self.paths_in_catalog(&metadata)?,
+            Locator::File | Locator::Directory(_) => Paths::relocated(&self.store, &metadata, &file.path),
+        };
+        let stamp = stamp(&file);
+        Ok(Some(TableState {
+            paths,
+            metadata,
+            stamp,
+        }))
+    }
 
-/// Lists the table's data files; `None` if the directory is not an Iceberg table.
-pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileReadError> {
-    let entries = store.list("metadata").await?;
-    let numbered = entries
-        .iter()
-        .filter_map(|entry| Some((version(&entry.path)?, &entry.path)));
-    let Some((_, newest)) = numbered.max() else {
-        return Ok(None);
-    };
-    require_lake(store, "Iceberg")?;
-    let metadata =
-        Metadata::read(&store.bytes(newest).await?).map_err(|error| store.corrupt_error(newest, &error))?;
-    let unsupported = |feature: String| {
+    fn paths_in_catalog(&self, metadata: &Metadata) -> Result<Paths, FileReadError> {
+        let paths = Paths::as_written(&self.store);
+        if paths.contains_directory(&metadata.location) {
+            return Ok(paths);
+        }
         let message = format!(
-            "the Iceberg table `{}` has {feature}, which Covey does not read",
-            store.directory
+            "the catalog's table is stored in `{}`, which is not within `{}`",
+            metadata.location, self.store.directory
         );
-        FileReadError::new(
+        Err(FileReadError::new(
             message,
-            "write its rows to a table without that feature, or to Parquet files",
-        )
-    };
-    if let Some(name) = metadata.renamed_column() {
-        return Err(unsupported(format!(
-            "a column `{name}` that was renamed or replaced"
-        )));
+            "set `from` to the table's location or to its warehouse",
+        ))
     }
-    let mut snapshots = metadata.snapshots.iter();
-    let Some(current) = snapshots.find(|snapshot| Some(snapshot.snapshot_id) == metadata.current_snapshot_id)
-    else {
-        return Ok(Some(Vec::new()));
-    };
-    let mut files = Vec::new();
-    for Manifest { manifest_path } in metadata.records(store, &current.manifest_list).await? {
-        let entries: Vec<Entry> = metadata.records(store, &manifest_path).await?;
-        for Entry { data_file: file, .. } in entries.into_iter().filter(|entry| entry.status != DELETED) {
-            match (file.content, file.file_format.eq_ignore_ascii_case("parquet")) {
-                _ if files.len() == FILES_MAX => {
-                    return Err(unsupported(format!("more than {FILES_MAX} files")));
-                }
-                (0, true) => files.push(DataFile {
-                    path: metadata.relative_path(store, &file.file_path)?.to_owned(),
-                    ..DataFile::default()
-                }),
-                (0, false) => return Err(unsupported(format!("{} files", file.file_format))),
-                (_, _) => return Err(unsupported("delete files".to_owned())),
-            }
+}
+
+#[async_trait]
+impl TableLog for Reader {
+    async fn latest(&self) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {
+        self.current().await?.map(TableState::latest).transpose()
+    }
+
+    async fn at(&self, version: &TableVersion) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {
+        if !version.stamp.starts_with(STAMP_PREFIX) {
+            return Ok(None);
         }
-    }
-    files.sort_by(|one, other| one.path.cmp(&other.path));
-    Ok(Some(files))
-}
-
-/// Parses the version from `v7.metadata.json` or `00007-<uuid>.metadata.json`.
-fn version(path: &str) -> Option<u64> {
-    let name = path.strip_prefix("metadata/")?.strip_suffix(".metadata.json")?;
-    name.trim_start_matches('v')
-        .split(['-', '.'])
-        .next()?
-        .parse()
-        .ok()
-}
-
-impl Metadata {
-    fn read(bytes: &[u8]) -> serde_json::Result<Self> {
-        match bytes.starts_with(b"\x1f\x8b") {
-            true => serde_json::from_reader(flate2::read::GzDecoder::new(bytes).take(DECOMPRESSED_BYTES_MAX)),
-            false => serde_json::from_slice(bytes),
+        match self.current().await? {
+            Some(table) => table.at(version),
+            None => Ok(None),
         }
     }
 
-    /// A name that does not mean the same column in all data files. Iceberg identifies columns by ID, and Covey by name.
-    fn renamed_column(&self) -> Option<&str> {
-        let (mut names, mut ids) = (BTreeMap::new(), BTreeMap::new());
-        let mut fields = self.schemas.iter().flat_map(|schema| &schema.fields);
-        let changed = fields.find(|field| {
-            *names.entry(field.id).or_insert(&field.name) != &field.name
-                || *ids.entry(&field.name).or_insert(field.id) != field.id
-        });
-        changed.map(|field| field.name.as_str())
+    async fn is_latest(&self, version: &TableVersion) -> Result<bool, FileReadError> {
+        if !version.stamp.starts_with(STAMP_PREFIX) {
+            return Ok(false);
+        }
+        let mut locator = self.locator.lock().await;
+        let file = self.locate(&mut locator).await?;
+        Ok(file.is_some_and(|file| stamp(&file) == version.stamp))
+    }
+}
+
+fn stamp(file: &MetadataFile) -> String {
+    let hash = stable_hash(&format!("{} {}", file.version, file.path));
+    format!("{STAMP_PREFIX}{hash:032x}")
+}
+
+/// FNV-1a. Checkpoints store its results, so it must not change.
+fn stable_hash(text: &str) -> u128 {
+    const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = (1 << 88) + 0x13b;
+    text.bytes().fold(OFFSET_BASIS, |hash, byte| {
+        (hash ^ u128::from(byte)).wrapping_mul(PRIME)
+    })
+}
+
+/// Why a file cannot be used.
+#[derive(Debug)]
+enum Defect {
+    /// It violates the specification.
+    Corrupt(String),
+    /// It uses this feature.
+    Unsupported(String),
+}
+
+impl Defect {
+    fn corrupt(reason: impl std::fmt::Display) -> Self {
+        Self::Corrupt(reason.to_string())
     }
 
-    /// Makes a path relative to the table's directory. The table may have been written at a different address.
-    fn relative_path<'a>(&self, store: &Store, path: &'a str) -> Result<&'a str, FileReadError> {
-        let rest = path.strip_prefix(self.location.trim_end_matches('/'));
-        rest.and_then(|rest| rest.strip_prefix('/'))
-            .ok_or_else(|| store.outside_error(path))
+    fn encrypted() -> Self {
+        Self::Unsupported("encryption".to_owned())
     }
 
-    async fn records<T: DeserializeOwned + Send + 'static>(
-        &self,
-        store: &Store,
-        path: &str,
-    ) -> Result<Vec<T>, FileReadError> {
-        let path = self.relative_path(store, path)?;
-        let records = records::of_avro(store.bytes(path).await?, FIELDS).await;
-        records.map_err(|error| store.corrupt_error(path, &error))
+    fn in_file(self, store: &Store, path: &str) -> FileReadError {
+        match self {
+            Self::Corrupt(reason) => store.corrupt_error(path, &reason),
+            Self::Unsupported(feature) => FileReadError::new(
+                format!(
+                    "the Iceberg table uses {feature}, which is not supported (file `{}`)",
+                    store.display_name(path)
+                ),
+                "write its rows to a table without that feature, or to Parquet files",
+            ),
+        }
     }
+}
+
+/// Runs a parser outside the async runtime.
+async fn blocking<T: Send + 'static>(
+    parse: impl FnOnce() -> Result<T, Defect> + Send + 'static,
+) -> Result<T, Defect> {
+    tokio::task::spawn_blocking(parse)
+        .await
+        .map_err(Defect::corrupt)?
 }

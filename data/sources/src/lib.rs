@@ -8,6 +8,8 @@ mod bucket;
 #[cfg(feature = "lake")]
 mod delta;
 #[cfg(feature = "lake")]
+mod http;
+#[cfg_attr(not(feature = "lake"), path = "iceberg_disabled.rs")]
 mod iceberg;
 mod message;
 mod store;
