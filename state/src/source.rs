@@ -74,7 +74,7 @@ pub struct SourceRecord {
     /// The error blocking ingestion, before cluster version 3; empty if none. Later errors are in `status`.
     #[n(6)]
     pub trouble: String,
-    /// The location of the last row too malformed to store as a dead letter before cluster version 3; empty if none.
+    /// The location of the last row that is malformed or lacks a valid time; empty if none.
     #[n(7)]
     pub unreadable: String,
     /// Counters, lag and errors, since cluster version 3.
@@ -199,14 +199,6 @@ impl Mark {
             data: BTreeMap::new(),
             issue: None,
             end: None,
-        }
-    }
-
-    /// The error of a failed file or partition.
-    pub const fn error(&self) -> Option<&String> {
-        match &self.issue {
-            Some(MarkIssue::Failed(error)) => Some(error),
-            Some(MarkIssue::Skipped(_)) | None => None,
         }
     }
 }

@@ -9,6 +9,8 @@ mod check;
 mod dedup;
 mod events;
 mod identity;
+mod letters;
+mod replay;
 mod tiles;
 
 use std::cmp::Reverse;
@@ -16,16 +18,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::catalog::InstalledView;
+use crate::dead_letter::{Provenance, TracedPush};
 use crate::entity::EntityKey;
 use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::output::{CommandOutput, RefusedRow};
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::check_limit;
+use crate::plan::field::{check_limit, ensure};
 use crate::plan::load;
 use crate::producer::ProducerId;
-use crate::record::DeadLetter;
 use crate::rejection::Rejection;
 use crate::request::RequestId;
 use crate::row::{IncomingRow, Row, RowVersion};
@@ -33,7 +35,8 @@ use crate::version::ClusterVersion;
 
 use self::events::EventChanges;
 
-pub use self::check::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use self::check::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, row_validator};
+pub(super) use self::letters::{expire_letters, expire_receipts, remove_letters, update_letters};
 
 /// Maximum number of rows per command.
 pub const ROWS_MAX: usize = 10_000;
@@ -69,16 +72,48 @@ struct Batch {
 }
 
 /// Stores rows of one view; each is accepted or rejected individually.
-pub(super) fn push(
+pub(super) fn push(draft: &mut Draft<'_>, schema: (ViewId, u32), incoming: &PushInput<'_>) -> PlanResult {
+    store(draft, schema, incoming, None)
+}
+
+/// Like [`push`], for rows of a source or of replayed dead letters.
+pub(super) fn push_traced(draft: &mut Draft<'_>, request: &RequestId, traced: &TracedPush) -> PlanResult {
+    let described = match &traced.provenance {
+        Provenance::Source(read) => read.positions.len(),
+        Provenance::Replay(replayed) => replayed.len(),
+    };
+    ensure(described == traced.rows.len(), "provenance", || {
+        format!("{described} entries for {} rows", traced.rows.len())
+    })?;
+    let incoming = PushInput {
+        request,
+        rows: &traced.rows,
+        faults: &traced.faults,
+        copies: &traced.copies,
+        deleted: &traced.deleted,
+        omitted: &traced.omitted,
+    };
+    let schema = (traced.view, traced.schema_version);
+    store(draft, schema, &incoming, Some(&traced.provenance))
+}
+
+fn store(
     draft: &mut Draft<'_>,
     (view, schema_version): (ViewId, u32),
     incoming: &PushInput<'_>,
+    provenance: Option<&Provenance>,
 ) -> PlanResult {
     check_limit(incoming.rows.len(), ROWS_MAX, "rows of one command")?;
     let schema = require_schema(draft, view, schema_version)?;
     load::check_open(draft, &schema)?;
     let head = newer_schema(draft, view, schema_version)?;
-    let (mut batch, rejected) = partition_rows(draft, &schema, head.as_ref().unwrap_or(&schema), incoming);
+    let head = head.as_ref().unwrap_or(&schema);
+    let (mut batch, mut rejected) = partition_rows(draft, &schema, head, incoming);
+    let has_new_letters = match provenance {
+        None => letters::put_pushed(draft, view, incoming, &rejected)?,
+        Some(Provenance::Source(read)) => letters::put_read(draft, view, (incoming, read), &rejected)?,
+        Some(Provenance::Replay(_)) => false,
+    };
     let keys = batch
         .entities
         .iter()
@@ -89,6 +124,15 @@ pub(super) fn push(
     for ValidRow { row, .. } in &mut batch.rows {
         schema.narrow(&mut row.values);
         identity.trim(&mut row.values);
+    }
+    let mut skipped = replay::Skipped::default();
+    if let Some(Provenance::Replay(replayed)) = provenance {
+        skipped = replay::filter(
+            draft,
+            (&schema, &identity),
+            &mut batch,
+            (replayed, incoming.copies),
+        )?;
     }
     let valid = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX);
     let mut event_changes =
@@ -104,26 +148,28 @@ pub(super) fn push(
     }
     draft.reserve(batch.rows.len() + 2 * batch.entities.len());
     put_current(draft, &schema, (keys, current), (&batch, &event_changes))?;
-    tiles::put(draft, head.as_ref().unwrap_or(&schema), &batch, &event_changes)?;
+    tiles::put(draft, head, &batch, &event_changes)?;
     for ValidRow { entity, row } in batch.rows {
         let key = Key::History(batch.entities[entity].clone(), view, Reverse(row.version()));
         draft.put(key, row);
     }
-    if !rejected.is_empty() {
+    if has_new_letters {
         let letters = Expiry::DeadLetters(view, draft.position.index);
         draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
     }
+    let accepted = valid - event_changes.duplicates;
+    skipped.report(&mut event_changes, &mut rejected);
     Ok(CommandOutput::Rows {
-        accepted: valid - event_changes.duplicates,
+        accepted,
         refused: rejected,
         present: event_changes.duplicates,
         warnings: event_changes.warnings,
     })
 }
 
-/// Splits the command into valid and rejected rows, and stores the latter as dead letters.
+/// Splits the command into valid and rejected rows.
 fn partition_rows(
-    draft: &mut Draft<'_>,
+    draft: &Draft<'_>,
     schema: &InstalledView,
     head: &InstalledView,
     incoming: &PushInput<'_>,
@@ -162,15 +208,7 @@ fn partition_rows(
                 };
                 batch.rows.push(ValidRow { entity, row });
             }
-            Err(reason) => {
-                let letter = DeadLetter {
-                    row: row.clone(),
-                    reason: reason.clone(),
-                    at: draft.now,
-                };
-                draft.put(Key::DeadLetter(schema.id, draft.position.index, ordinal), letter);
-                rejected.push(RefusedRow { ordinal, reason });
-            }
+            Err(reason) => rejected.push(RefusedRow { ordinal, reason }),
         }
     }
     (batch, rejected)

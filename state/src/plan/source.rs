@@ -1,13 +1,17 @@
 //! Handles commands for sources and their read offsets.
 //!
-//! Invariant: if two readers start from the same revision, only one report is accepted.
+//! Invariant: if two readers start from the same revision, or from the same mark, only one report is accepted.
+
+mod advance;
+mod options;
 
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::{check_limit, check_name, check_text, conflict, ensure};
 use crate::rejection::Rejection;
-use crate::source::{MARKS_MAX, Source, SourceCommand, SourceRecord, SourceReport};
+use crate::source::{MARKS_MAX, Source, SourceCommand, SourceRecord, SourceReport, SourceStatus};
+use crate::version::ClusterVersion;
 use crate::window::DAY;
 
 use super::catalog::COLUMNS_MAX;
@@ -20,16 +24,17 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &SourceCommand) -> PlanResu
         SourceCommand::Put(source) => put(draft, source),
         SourceCommand::Remove(name) => remove(draft, name),
         SourceCommand::Report(name, revision, progress) => report(draft, (name, *revision), progress),
+        SourceCommand::Advance(name, progress) => advance::advance(draft, name, progress),
     }
 }
 
 fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
     check(source)?;
     let (key, index) = (Key::Source(source.name.clone()), draft.position.index);
-    let state = match draft.get::<SourceRecord>(&key)? {
+    let mut state = match draft.get::<SourceRecord>(&key)? {
         Some(existing) if existing.source == *source => return Ok(CommandOutput::Done),
         Some(existing) => {
-            check_compatible(&existing.source, source)?;
+            check_compatible(&existing.source, source, draft.version)?;
             SourceRecord {
                 source: source.clone(),
                 revision: index,
@@ -45,8 +50,12 @@ fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
             read_at: None,
             trouble: String::new(),
             unreadable: String::new(),
+            status: SourceStatus::default(),
         },
     };
+    if draft.version >= ClusterVersion::V3 {
+        (state.status.declared_index, state.status.declared_at) = (index, Some(draft.now));
+    }
     draft.put(key, state);
     Ok(CommandOutput::Done)
 }
@@ -63,15 +72,31 @@ fn check(source: &Source) -> Result<(), Rejection> {
     let interval = source.every_micros;
     ensure(POLL_INTERVAL_MICROS.contains(&interval), "every_micros", || {
         format!("{interval} is not from a second to 30 days")
-    })
+    })?;
+    options::check(source)
 }
 
 /// Rejects changes that would invalidate the stored offsets.
-fn check_compatible(existing: &Source, next: &Source) -> Result<(), Rejection> {
+fn check_compatible(existing: &Source, next: &Source, version: ClusterVersion) -> Result<(), Rejection> {
+    let is_v3 = version >= ClusterVersion::V3;
+    let (old, new) = (&existing.options, &next.options);
+    let [old_table, new_table] = [old, new].map(|it| it.catalog.as_ref().map(|catalog| &catalog.table));
     let fixed = [
         ("view", existing.view == next.view),
         ("from", strip_brokers(&existing.from) == strip_brokers(&next.from)),
-        ("rename", existing.rename == next.rename),
+        ("rename", is_v3 || existing.rename == next.rename),
+        (
+            "mode",
+            old.mode.unwrap_or_default() == new.mode.unwrap_or_default(),
+        ),
+        (
+            "start",
+            old.start.unwrap_or_default() == new.start.unwrap_or_default(),
+        ),
+        (
+            "catalog.table",
+            old_table.zip(new_table).is_none_or(|(old, new)| old == new),
+        ),
     ];
     fixed.into_iter().try_for_each(|(field, is_same)| {
         ensure(is_same, field, || {

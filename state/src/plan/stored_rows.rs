@@ -18,26 +18,27 @@ use crate::window::DAY;
 
 /// Counts the rows stored by an authenticated push. Rejected rows count while they are dead letters.
 pub(super) fn count(draft: &mut Draft<'_>, request: &Request, output: &CommandOutput) -> Result<(), Fault> {
-    let (
-        Command::PushRows {
-            view, schema_version, ..
-        },
-        CommandOutput::Rows {
-            accepted,
-            refused: rejected,
-            ..
-        },
-    ) = (&request.command, output)
+    let CommandOutput::Rows {
+        accepted, refused, ..
+    } = output
     else {
         return Ok(());
+    };
+    let (view, schema_version, letters) = match &request.command {
+        Command::PushRows {
+            view, schema_version, ..
+        } => (*view, *schema_version, refused.len()),
+        // Clients send this command only to replay dead letters, which creates no new ones.
+        Command::PushTraced(push) => (push.view, push.schema_version, 0),
+        _ => return Ok(()),
     };
     let origin = request.origin.as_ref();
     let Some(account) = origin.and_then(|origin| origin.method.account(&request.by)) else {
         return Ok(());
     };
     let by_retention = [
-        (retention(draft, *view, *schema_version)?, u64::from(*accepted)),
-        (Some(DEAD_LETTER_RETENTION_MICROS), rejected.len() as u64),
+        (retention(draft, view, schema_version)?, u64::from(*accepted)),
+        (Some(DEAD_LETTER_RETENTION_MICROS), letters as u64),
     ];
     let mut by_day: BTreeMap<Timestamp, u64> = BTreeMap::new();
     for (micros, rows) in by_retention.into_iter().filter(|(_, rows)| *rows > 0) {

@@ -48,6 +48,7 @@ pub struct SourceOptions {
 /// Which changes of a table are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
+#[serde(rename_all = "snake_case")]
 pub enum TableMode {
     /// New rows only. Other changes are reported.
     #[default]
@@ -78,6 +79,7 @@ pub struct IcebergCatalog {
 /// The encoding of Kafka messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
+#[serde(rename_all = "snake_case")]
 pub enum MessageFormat {
     /// JSON objects.
     #[n(0)]
@@ -93,6 +95,7 @@ pub enum MessageFormat {
 /// A change event format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
+#[serde(rename_all = "snake_case")]
 pub enum Envelope {
     /// Debezium change events. The view needs an event key.
     #[n(0)]
@@ -117,6 +120,7 @@ pub enum StartPosition {
 /// The response to a topic that was deleted and created again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
+#[serde(rename_all = "snake_case")]
 pub enum OnRecreate {
     /// Stop and report the error.
     #[default]

@@ -104,7 +104,7 @@ pub struct SourceStatus {
     /// The log index at which the declaration last changed; 0 if that was before version 3.
     #[n(0)]
     pub declared_index: u64,
-    /// When that was.
+    /// When that was; or else when the first report arrived.
     #[n(1)]
     pub declared_at: Option<Timestamp>,
     /// The totals since version 3. The record's `rows` and `refused` also cover earlier versions.
@@ -162,6 +162,9 @@ pub struct Advance {
     /// See [`LaneStatus::lag`].
     #[n(6)]
     pub lag: Lag,
+    /// See [`super::SourceRecord::unreadable`]; empty leaves it unchanged.
+    #[n(7)]
+    pub unreadable: String,
 }
 
 impl Counts {

@@ -19,6 +19,12 @@ const LISTED_BYTES_MAX: usize = 1_024;
 /// The largest magnitude of a number in an aggregated column: a log cannot hold enough of them for their sum to overflow.
 pub const AGGREGATED_MAGNITUDE_MAX: f64 = 1e290;
 
+/// A function that returns whether a group would accept a row at time `now`. Its second argument is true for a deletion.
+pub fn row_validator(schema: &InstalledView, now: Timestamp) -> impl Fn(&IncomingRow, bool) -> bool {
+    let checker = Checker::new(schema, schema.stored(), (now, ClusterVersion::CURRENT));
+    move |row: &IncomingRow, is_deletion: bool| checker.check(row, is_deletion).is_ok()
+}
+
 /// Checks rows of one command.
 pub(super) struct Checker<'a> {
     schema: &'a InstalledView,
