@@ -1,5 +1,6 @@
 //! `covey feature`: shows the catalog, writes rows, reads feature vectors.
 
+mod dead_letters;
 mod erase;
 mod get;
 mod nearest;
@@ -13,16 +14,12 @@ pub(crate) use push::Push;
 pub(crate) use rows::{AsOf, Rows};
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, timestamp_json};
 use covey_client::Client;
 use covey_files::ColumnTypes;
 use covey_proto::convert::data_type;
 use covey_proto::v1;
-use covey_state::Value;
-use serde_json::Value as Json;
 
 use crate::access::Access;
-use crate::cell;
 
 /// Subcommands of `covey feature`.
 #[derive(Debug, clap::Subcommand)]
@@ -88,15 +85,14 @@ pub enum Feature {
         /// Name of the feature view
         view: String,
     },
-    /// List rejected rows and the reason for each
-    #[command(after_help = "Examples:\n  covey feature dead-letters weather --limit 20")]
-    DeadLetters {
-        /// Name of the feature view
-        view: String,
-        /// Maximum number of rows to list
-        #[arg(long, default_value_t = 100)]
-        limit: u32,
-    },
+    /// List, replay or discard a view's rejected rows
+    #[command(after_help = "Examples:\n  \
+        covey feature dead-letters weather --limit 20\n  \
+        covey feature dead-letters weather --replay\n  \
+        covey feature dead-letters weather --discard --source stations\n\n\
+        A replay uses the current definitions of the view and its sources. It is safe to repeat or\n\
+        interrupt: no row is stored twice. Rows that are still invalid remain, with their new reason.")]
+    DeadLetters(dead_letters::DeadLetters),
     /// Permanently erase the stored data of one or more entities
     #[command(after_help = "Examples:\n  \
         covey feature erase --entity card_id=4711\n  \
@@ -157,11 +153,7 @@ impl Feature {
                 let profile = client.features().profile_view(request).await?.into_inner();
                 show::freshness(&profile, access.output);
             }
-            Self::DeadLetters { view, limit } => {
-                let request = v1::ListDeadLettersRequest { view, limit };
-                let reply = client.features().list_dead_letters(request).await?.into_inner();
-                dead_letters(reply.letters)?.print(access.output);
-            }
+            Self::DeadLetters(letters) => return letters.run(&client, access.output).await,
             Self::Service(Service::List) => show::services(&catalog(&client).await?).print(access.output),
             Self::Service(Service::Show { service }) => {
                 show::service(&catalog(&client).await?, &service)?.print(access.output);
@@ -182,25 +174,6 @@ pub(crate) async fn catalog(client: &Client) -> Result<v1::Catalog, CliError> {
         .get_catalog(v1::GetCatalogRequest {})
         .await?
         .into_inner())
-}
-
-fn dead_letters(letters: Vec<v1::DeadLetter>) -> Result<Listing, CliError> {
-    let mut listing = Listing::new(&["at", "event time", "reason", "row"]);
-    for letter in letters {
-        let columns = cell::columns_of(letter.row.unwrap_or_default())?;
-        let first = |values: Vec<Value>| values.first().map_or(Json::Null, covey_files::to_json);
-        let row: serde_json::Map<String, Json> = columns
-            .into_iter()
-            .map(|(name, values)| (name, first(values)))
-            .collect();
-        listing.row([
-            timestamp_json(letter.at_micros),
-            timestamp_json(letter.event_time_micros),
-            letter.reason.into(),
-            Json::Object(row),
-        ]);
-    }
-    Ok(listing)
 }
 
 /// Finds a view in the catalog.

@@ -7,6 +7,7 @@ use covey_proto::v1::sources_server::Sources;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::source::Source;
 use tonic::{Request, Response, Status};
 
 /// The implementation of the service.
@@ -28,7 +29,8 @@ impl Sources for SourcesApi {
     ) -> Result<Response<v1::Source>, Status> {
         let caller = Caller::of(&request);
         let source = required(request.into_inner().source, "source").map_err(Failure::from)?;
-        sources::apply(&self.context, &caller, source.clone().into()).await?;
+        let declared = Source::try_from(source.clone()).map_err(Failure::from)?;
+        sources::apply(&self.context, &caller, declared).await?;
         Ok(Response::new(source))
     }
 
@@ -36,9 +38,17 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::ListSourcesRequest>,
     ) -> Result<Response<v1::ListSourcesReply>, Status> {
-        let records = sources::list(&self.context, &Caller::of(&request)).await?;
-        let sources = records.into_iter().map(Into::into).collect();
+        let sources = sources::list(&self.context, &Caller::of(&request)).await?;
         Ok(Response::new(v1::ListSourcesReply { sources }))
+    }
+
+    async fn get_source(
+        &self,
+        request: Request<v1::GetSourceRequest>,
+    ) -> Result<Response<v1::GetSourceReply>, Status> {
+        let caller = Caller::of(&request);
+        let source = sources::get(&self.context, &caller, &request.into_inner().name).await?;
+        Ok(Response::new(source))
     }
 
     async fn remove_source(

@@ -1,14 +1,23 @@
-//! The rejected rows of a view (dead letters), with the reason and the column names.
+//! The rejected rows of a view (dead letters): lists and counts them, and replays or discards them.
+
+mod paging;
+mod replay;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
-use covey_state::{Timestamp, Value};
+use covey_state::dead_letter::{LetterCounts, LetterOrigin, Receipt};
+use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, Timestamp, Value, ViewId};
 use futures::future::try_join_all;
 
-use crate::group::{self, Bounds, DeadLetterEntry, Query, Reply};
+pub use self::paging::{Selection, discard};
+pub use self::replay::replay;
+use crate::group::{self, Bounds, DeadLetterEntry, LetterQuery, Query, Reply};
 
 /// The default number of dead letters in a response.
 pub(crate) const LETTERS_DEFAULT: usize = 100;
@@ -28,6 +37,8 @@ pub struct DeadLetterRow {
     pub names: Vec<String>,
     /// The values, as they were sent.
     pub values: Vec<Value>,
+    /// Where a source read the row.
+    pub origin: Option<LetterOrigin>,
 }
 
 /// The newest `limit` dead letters of a view across all groups, oldest first.
@@ -47,29 +58,16 @@ pub async fn list(
     } else {
         limit.min(LETTERS_MAX)
     };
-    let found = try_join_all(view.span.iter().map(async |group| {
-        let query = Query::Letters { view: view.id, limit };
-        let (reply, _) = group::run_query(
-            ctx,
-            caller,
-            group,
-            Bounds::fresh(Consistency::Linearizable),
-            query,
-        )
-        .await?;
-        match reply {
-            Reply::Letters(letters) => Ok(letters
-                .into_iter()
-                .map(|found| (group, found))
-                .collect::<Vec<_>>()),
-            _ => Err(Failure::internal(
-                "listing dead letters",
-                "unexpected reply type from a group",
-            )),
-        }
-    }))
-    .await?;
-    let mut letters: Vec<_> = found.into_iter().flatten().collect();
+    let query = match catalog.version() >= ClusterVersion::V3 {
+        true => Query::LetterDetails(LetterQuery::Newest(view.id, limit)),
+        false => Query::Letters { view: view.id, limit },
+    };
+    let groups = view.span.iter();
+    let found = try_join_all(groups.map(|group| query_group(ctx, caller, group, query.clone()))).await?;
+    let mut letters = Vec::new();
+    for (group, entries) in view.span.iter().zip(found) {
+        letters.extend(entries.into_iter().map(|entry| (group, entry)));
+    }
     letters.sort_by_key(|(group, found)| (found.letter.at, *group, found.place));
     let excess = letters.len().saturating_sub(limit);
     Ok(letters
@@ -77,6 +75,105 @@ pub async fn list(
         .skip(excess)
         .map(|(_, found)| to_dead_letter_row(view, found))
         .collect())
+}
+
+/// The totals of a view's dead letters; `None` if it has had none since cluster version 3.
+pub async fn counts(
+    ctx: &Context,
+    caller: &Caller,
+    view: &InstalledView,
+) -> Result<Option<LetterCounts>, Failure> {
+    if ctx.control.current().version() < ClusterVersion::V3 {
+        return Ok(None);
+    }
+    let key = Key::LetterCounts(view.id);
+    let read = |group| {
+        ctx.groups
+            .get(caller, group, key.clone(), Consistency::Linearizable)
+    };
+    let found = try_join_all(view.span.iter().map(read)).await?;
+    let counts = found
+        .into_iter()
+        .filter_map(|record| LetterCounts::try_from(record?).ok());
+    Ok(counts.reduce(sum))
+}
+
+/// The totals of all views that have had dead letters since cluster version 3, from the nearest replicas.
+pub(crate) async fn counts_by_view(
+    ctx: &Context,
+    caller: &Caller,
+) -> Result<BTreeMap<String, LetterCounts>, Failure> {
+    let (catalog, mut totals) = (ctx.control.current(), BTreeMap::<String, LetterCounts>::new());
+    if catalog.version() < ClusterVersion::V3 {
+        return Ok(totals);
+    }
+    let groups: BTreeSet<GroupId> = catalog.views.values().flat_map(|view| view.span.iter()).collect();
+    let first = Key::LetterCounts(ViewId::new(0));
+    let scan = |group| {
+        ctx.groups
+            .scan_all(caller, group, first.clone(), same_kind, Consistency::Local)
+    };
+    let found = try_join_all(groups.into_iter().map(scan)).await?;
+    let names: BTreeMap<ViewId, &String> = catalog.views.iter().map(|(name, view)| (view.id, name)).collect();
+    for entry in found.into_iter().flatten() {
+        if let (Key::LetterCounts(view), Record::LetterCounts(counts)) = entry
+            && let Some(name) = names.get(&view)
+        {
+            let total = totals.entry((*name).clone()).or_default();
+            *total = sum(*total, counts);
+        }
+    }
+    Ok(totals)
+}
+
+/// The receipts that any of the view's groups has for these ids, each with the position of its id.
+pub(crate) async fn receipts(
+    ctx: &Context,
+    caller: &Caller,
+    view: &InstalledView,
+    ids: &[Digest],
+) -> Result<Vec<(usize, Receipt)>, Failure> {
+    let now = ctx.clock.now();
+    let keys: Vec<Key> = ids.iter().flat_map(|id| Receipt::keys(*id, now)).collect();
+    let (keys_per_id, mut receipts) = (keys.len() / ids.len().max(1), Vec::new());
+    for group in view.span.iter() {
+        let records = ctx
+            .groups
+            .get_many(caller, group, keys.clone(), Consistency::Linearizable);
+        for (position, record) in records.await?.into_iter().enumerate() {
+            if let Some(Record::Receipt(receipt)) = record {
+                receipts.push((position / keys_per_id, receipt));
+            }
+        }
+    }
+    Ok(receipts)
+}
+
+async fn query_group(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+    query: Query,
+) -> Result<Vec<DeadLetterEntry>, Failure> {
+    let bounds = Bounds::fresh(Consistency::Linearizable);
+    match group::run_query(ctx, caller, group, bounds, query).await?.0 {
+        Reply::Letters(letters) => Ok(letters),
+        Reply::LetterDetails(letters) => Ok(letters.into_entries()),
+        _ => Err(Failure::internal(
+            "listing dead letters",
+            "unexpected reply type from a group",
+        )),
+    }
+}
+
+fn sum(left: LetterCounts, right: LetterCounts) -> LetterCounts {
+    LetterCounts {
+        stored: left.stored + right.stored,
+        bytes: left.bytes + right.bytes,
+        evicted: left.evicted + right.evicted,
+        expired: left.expired + right.expired,
+        ..left
+    }
 }
 
 fn to_dead_letter_row(view: &InstalledView, found: DeadLetterEntry) -> DeadLetterRow {
@@ -96,5 +193,6 @@ fn to_dead_letter_row(view: &InstalledView, found: DeadLetterEntry) -> DeadLette
         event_time: row.event_time,
         names,
         values,
+        origin: found.letter.detail.and_then(|detail| detail.origin),
     }
 }

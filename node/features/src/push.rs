@@ -4,24 +4,29 @@
 //! were written. Retries with the same id are idempotent. The response counts every row exactly once: as accepted, rejected, or
 //! already present.
 
+mod columns;
+mod commands;
 mod limit;
 mod mapping;
 mod routing;
+mod trace;
 mod warnings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
 
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
-use covey_state::output::CommandOutput;
-use covey_state::slot::slot_of;
-use covey_state::{ClusterVersion, Command, DataType, GroupId, RequestId, ViewId};
+use covey_state::output::{CommandOutput, RowWarning};
+use covey_state::{GroupId, RequestId, ViewId};
 use futures::stream::{self, Stream, StreamExt};
 
+pub(crate) use columns::{NamedColumns, cell_errors};
+pub(crate) use mapping::CREATED_TIME;
 pub use mapping::EVENT_TIME;
 pub use routing::entity_key;
+pub(crate) use trace::{SourceTrace, Trace};
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -30,7 +35,7 @@ use covey_runtime::memory::{self, LeaseOwner, Purpose};
 use covey_runtime::rows::TableRows;
 
 use crate::{load, schema};
-use mapping::MappedRows;
+use commands::{RowMetadata, command, split_into_parts};
 use routing::Part;
 use warnings::{AffectedRows, Warnings};
 
@@ -123,10 +128,26 @@ pub struct PushSummary {
 /// Writes rows. When this returns, they are durable on a quorum of every group involved.
 pub async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary, Failure> {
     caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes())?;
-    write(ctx, caller, push).await
+    write(ctx, caller, push, None).await
 }
 
-async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary, Failure> {
+/// Like [`push`], for the rows of a source or of replayed dead letters. It needs cluster version 3.
+pub(crate) async fn push_traced(
+    ctx: &Context,
+    caller: &Caller,
+    push: Push,
+    trace: Trace<'_>,
+) -> Result<PushSummary, Failure> {
+    caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes())?;
+    write(ctx, caller, push, Some(trace)).await
+}
+
+async fn write(
+    ctx: &Context,
+    caller: &Caller,
+    push: Push,
+    trace: Option<Trace<'_>>,
+) -> Result<PushSummary, Failure> {
     if push.rows.len() > PUSH_ROWS_MAX {
         let reason = format!(
             "{} rows in one request, the limit is {PUSH_ROWS_MAX}",
@@ -143,35 +164,33 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary
         Some(load) => load::schema(ctx, caller, &push.view, load).await?,
         None => schema::usable(ctx, caller, &push.view).await?,
     };
-    let (parts, metadata) = split_into_parts(ctx.control.current().version(), &view, &push)?;
+    let (parts, metadata) = split_into_parts(
+        (ctx.control.current().version(), ctx.clock.now()),
+        &view,
+        &push,
+        trace,
+    )?;
     limit::admit(ctx, caller, &push.id, &parts).await?;
     let account = ctx.metrics.usage.pushes.get_or_create(&push.view);
     account.record_request();
     account.record_values(push.rows.columns().iter().flatten());
     let (id, view, metadata) = (&push.id, &*view, &metadata);
-    // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
-    let sequential = metadata.copies.iter().any(|copy| *copy > 1);
-    let in_flight_max = if sequential { 1 } else { PARTS_IN_FLIGHT_MAX };
+    // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it. Of
+    // two versions of an event, the later one wins.
+    let is_ordered = metadata.copies.iter().any(|copy| *copy > 1) || !view.definition.event_key.is_empty();
     let mut results = pin!(
-        stream::iter(parts)
-            .map(|part| async move {
-                propose_part(ctx, caller, (view, metadata), (id.part(part.number), part)).await
-            })
-            .buffer_unordered(in_flight_max)
+        stream::iter(routing::sequences(parts, is_ordered))
+            .map(|parts| propose_in_order(ctx, caller, (view, metadata), (id, parts)))
+            .buffer_unordered(PARTS_IN_FLIGHT_MAX)
     );
     let mut summary = PushSummary {
         compared: !metadata.copies.is_empty(),
         ..PushSummary::default()
     };
     let mut first_error = None;
-    while let Some(result) = results.next().await {
-        match result {
-            Ok(result) => summary.add(result, 0),
-            Err(failure) => drop(first_error.get_or_insert(failure)),
-        }
-        if sequential && first_error.is_some() {
-            break;
-        }
+    while let Some((written, failure)) = results.next().await {
+        summary.add(written, 0);
+        first_error = first_error.or(failure);
     }
     summary.rejected.sort_unstable();
     summary.warnings.extend(warnings::padded_keys(
@@ -209,7 +228,7 @@ pub async fn push_all(
                 let _memory = budget
                     .reserve_or_wait(holder, PUSHING, batch.memory_bytes(), deadline)
                     .await?;
-                Ok::<_, Failure>((start, write(ctx, caller, batch).await?))
+                Ok::<_, Failure>((start, write(ctx, caller, batch, None).await?))
             })
             .buffered(BATCHES_IN_FLIGHT_MAX)
     );
@@ -227,79 +246,30 @@ pub async fn push_all(
     Ok(totals)
 }
 
-/// Per-row metadata, by row number.
-struct RowMetadata {
-    faults: BTreeMap<usize, String>,
-    deleted: BTreeSet<usize>,
-    copies: Vec<u32>,
-    /// The stored columns that the request does not have.
-    omitted: BTreeSet<usize>,
-}
-
-/// Splits the rows into commands. In a cluster at version 1, rows cannot be marked as invalid before they reach their group, so
-/// an invalid row fails the whole request, and rows are not compared with existing ones.
-fn split_into_parts(
-    version: ClusterVersion,
-    view: &InstalledView,
-    push: &Push,
-) -> Result<(Vec<Part>, RowMetadata), Failure> {
-    let table = &push.rows;
-    let MappedRows {
-        rows,
-        faults,
-        deleted,
-    } = mapping::incoming_rows(view, table)?;
-    let is_v1 = version < ClusterVersion::V2;
-    if let Some((row, fault)) = faults.first_key_value().filter(|_| is_v1) {
-        return Err(Failure::invalid("rows", format!("row {row}: {fault}")));
+/// Writes parts one at a time, up to the first failure.
+async fn propose_in_order(
+    ctx: &Context,
+    caller: &Caller,
+    target: (&InstalledView, &RowMetadata),
+    (id, parts): (&PushId, Vec<Part>),
+) -> (PushSummary, Option<Failure>) {
+    let mut summary = PushSummary::default();
+    for part in parts {
+        match propose_part(ctx, caller, target, (id.part(part.number), part)).await {
+            Ok(written) => summary.add(written, 0),
+            Err(failure) => return (summary, Some(failure)),
+        }
     }
-    let copies = if is_v1 { Vec::new() } else { push.copies.clone() };
-    let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
-    let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
-    let group_of = |row: &_| routing::group_of_row(row, &key_types, view.span);
-    let parts = routing::split(rows, &routing::row_sizes(table), group_of, keyless);
-    let (columns, has_changed) = (
-        &view.stored().columns,
-        version >= ClusterVersion::V3 && view.schema_version > 1,
-    );
-    let omitted = (0..columns.len())
-        .filter(|it| {
-            has_changed
-                && table
-                    .column(mapping::pushed_name(view, table, &columns[*it]))
-                    .is_none()
-        })
-        .collect();
-    let metadata = RowMetadata {
-        faults,
-        deleted,
-        copies,
-        omitted,
-    };
-    Ok((parts, metadata))
+    (summary, None)
 }
 
 async fn propose_part(
     ctx: &Context,
     caller: &Caller,
     (view, metadata): (&InstalledView, &RowMetadata),
-    (id, part): (RequestId, Part),
+    (id, mut part): (RequestId, Part),
 ) -> Result<PushSummary, Failure> {
-    let fault = |(ordinal, origin)| Some((ordinal, metadata.faults.get(origin)?.clone()));
-    let is_deleted = |(ordinal, origin)| metadata.deleted.contains(origin).then_some(ordinal);
-    let copies = part
-        .origins
-        .iter()
-        .filter_map(|origin| metadata.copies.get(*origin).copied());
-    let command = Command::PushRows {
-        view: view.id,
-        schema_version: view.schema_version,
-        rows: part.rows,
-        faults: (0..).zip(&part.origins).filter_map(fault).collect(),
-        deleted: (0..).zip(&part.origins).filter_map(is_deleted).collect(),
-        copies: copies.collect(),
-        omitted: metadata.omitted.clone(),
-    };
+    let command = command((view, metadata), &mut part);
     let applied = ctx.groups.propose(caller, part.group, id, command).await?;
     let CommandOutput::Rows {
         accepted,
@@ -341,6 +311,12 @@ async fn propose_part(
 }
 
 impl PushSummary {
+    /// How many of the present rows were skipped because a later version of their event remains in effect.
+    pub(crate) fn superseded(&self) -> u64 {
+        let rows = self.warnings.get(warnings::message(RowWarning::Superseded));
+        rows.map_or(0, |rows| rows.count)
+    }
+
     /// Whether no group has acknowledged any row.
     fn is_empty(&self) -> bool {
         self.positions.is_empty()

@@ -1,37 +1,36 @@
-//! Sources: the cluster ingests the rows of views automatically. A source is read by the leader of the group that owns its name.
+//! Sources: the cluster ingests the rows of views automatically. A source is read by the leader of the group that owns its name,
+//! and a topic's partitions are spread over the leaders of the following groups.
 //!
 //! Invariants: a node reads only locations that its operator allows; a row is stored before its checkpoint is; a row that is
 //! rewritten, after a failure or by two nodes that both consider themselves leader, is stored once.
 
 mod files;
+mod findings;
+mod health;
+mod reader;
 mod session;
+mod share;
+mod status;
 mod topic;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_files::{ColumnSelection, FileReadError};
-use covey_proto::v1;
+use covey_files::{Batch, ColumnSelection, FileReadError, FormatOptions, RowDecoder, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_runtime::group_client::same_kind;
 use covey_sources::Address;
 use covey_state::catalog::InstalledView;
-use covey_state::source::{Source, SourceCommand, SourceRecord};
-use covey_state::{Command, Key, Record};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use covey_state::dead_letter::RawMessage;
+use covey_state::source::{Mark, Source, SourceCommand, SourceRecord};
+use covey_state::{Command, Key, Record, Rejection};
 
-use self::files::FailedFiles;
-use self::session::IngestSession;
+pub use self::findings::findings;
+pub use self::reader::run_readers;
+pub use self::status::{Measurements, SourceMeasurement, get, list, measure};
 use crate::schema;
 
-/// How often a node checks which sources to read, and the retry delay after a transient cluster error.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long `covey doctor` waits for the sources. Unavailable groups have their own findings and must not delay them.
-const FINDINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The name under which rows of sources are written.
 const READER: &str = "sources";
 
@@ -54,64 +53,87 @@ impl From<Failure> for IngestError {
 
 /// Declares a source, or updates its mutable fields.
 pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
-    check_allowed(context, &source.from)?;
+    check(context, &source)?;
     let view = schema::usable(context, caller, &source.view).await?;
     if let Some(unknown) = unknown_target(&source, &view) {
         let reason = format!("view `{}` has no column `{unknown}`", source.view);
         return Err(Failure::invalid("rename", reason));
     }
-    propose(context, caller, SourceCommand::Put(source)).await
+    let correcting = source.options.correcting_option();
+    if let Some(option) = correcting.filter(|_| view.definition.event_key.is_empty()) {
+        let reason = format!(
+            "updates and deletes need an `event_key`, and view `{}` has none",
+            source.view
+        );
+        return Err(Failure::invalid(option, reason));
+    }
+    propose(context, caller, SourceCommand::Put(Box::new(source))).await
 }
 
-/// Removes a source. Its rows are retained.
+/// Removes a source. Its rows and dead letters are retained.
 pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     propose(context, caller, SourceCommand::Remove(name)).await
 }
 
-/// All sources, by name.
-pub async fn list(context: &Context, caller: &Caller) -> Result<Vec<SourceRecord>, Failure> {
-    let mut books = to_source_records(context.groups.list(caller, Key::Source(String::new())).await?);
-    books.sort_by(|one, other| one.source.name.cmp(&other.source.name));
-    Ok(books)
+/// The source with this name.
+pub(crate) async fn find(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+) -> Result<Option<SourceRecord>, Failure> {
+    let (group, key) = (context.groups.group_of_name(name), Key::Source(name.to_owned()));
+    let record = context.groups.get(caller, group, key, Consistency::Linearizable);
+    Ok(record.await?.and_then(|record| record.try_into().ok()))
 }
 
-/// A finding for each source that is blocked, or will be at its next poll.
-pub async fn findings(context: &Context, caller: &Caller) -> Vec<v1::Finding> {
-    let deadline = caller.deadline.min(Instant::now() + FINDINGS_TIMEOUT);
-    let caller = &caller.clone().with_deadline(deadline);
-    let records = list(context, caller).await.unwrap_or_default();
-    let catalog = context.control.current();
-    let finding = |record: &SourceRecord| {
-        let source = &record.source;
-        let view = catalog.views.get(&source.view);
-        let (what, next) = match view.map(|view| check_rename(source, view)) {
-            None => (
-                format!("its view `{}` does not exist", source.view),
-                "apply the view, or remove the source".to_owned(),
-            ),
-            Some(Err(error)) => (error.message, error.hint),
-            Some(Ok(())) if record.trouble.is_empty() => return None,
-            // The error may quote ingested data, which needs permission on the view.
-            Some(Ok(())) => (
-                "its last poll failed".to_owned(),
-                "see the error with `covey source list`".to_owned(),
-            ),
-        };
-        Some(v1::Finding {
-            severity: v1::Severity::Warning.into(),
-            topic: "source".to_owned(),
-            subject: format!("source/{}", source.name),
-            what,
-            next,
-        })
-    };
-    records.iter().filter_map(finding).collect()
+/// Decodes messages of a partition again. Each row's [`RowLocation::row`] is the index of its message.
+pub(crate) async fn decode_messages(
+    context: &Context,
+    (source, view): (&Source, &InstalledView),
+    partition: i32,
+    messages: &[RawMessage],
+) -> Result<Batch, Failure> {
+    check(context, source)?;
+    let decoded = topic::decode(context, (source, view), partition, messages).await;
+    decoded.map_err(|error| match error {
+        IngestError::Cluster(failure) => failure,
+        IngestError::External(error) => Failure::Rejected(Rejection::WrongState {
+            kind: "source".to_owned(),
+            name: source.name.clone(),
+            state: "unable to decode messages".to_owned(),
+            hint: error.to_string(),
+        }),
+    })
+}
+
+/// Decodes the raw content of file rows again. Each row's [`RowLocation::row`] is its index in `rows`.
+pub(crate) fn decode_rows(
+    (source, view): (&Source, &InstalledView),
+    rows: &[&str],
+) -> Result<Batch, Failure> {
+    let mut decoder = RowDecoder::for_replay(columns(source, view), &file_options(source)?);
+    for (row, raw) in (0..).zip(rows) {
+        decoder.push_bytes(RowLocation { row, line: 0 }, raw.as_bytes(), &[]);
+    }
+    Ok(decoder.finish())
+}
+
+/// The columns that a source reads.
+fn columns(source: &Source, view: &InstalledView) -> ColumnSelection {
+    let renames = source.rename.clone().into_iter().collect();
+    ColumnSelection::for_view((&view.join_keys, &view.definition), renames)
+}
+
+/// The format options of a source's files.
+fn file_options(source: &Source) -> Result<FormatOptions, Failure> {
+    let options = FormatOptions::parse(&source.options.file_options);
+    options.map_err(|reason| Failure::invalid("file_options", reason))
 }
 
 /// A target of the source's `rename` that the view does not accept, if any.
 fn unknown_target<'a>(source: &'a Source, view: &InstalledView) -> Option<&'a String> {
-    let columns = ColumnSelection::for_view((&view.join_keys, &view.definition), Vec::new()).types;
-    source.rename.values().find(|name| !columns.contains_key(*name))
+    let types = columns(source, view).types;
+    source.rename.values().find(|name| !types.contains_key(*name))
 }
 
 /// Checks that no target of the source's `rename` has been renamed or dropped since the source was declared.
@@ -124,8 +146,42 @@ fn check_rename(source: &Source, view: &InstalledView) -> Result<(), FileReadErr
             "`rename` targets column `{unknown}`, which view `{}` no longer has",
             source.view
         ),
-        "restore the column or its `renamed_from`, or remove the source and apply it with another `rename`",
+        "restore the column or its `renamed_from`, or apply the source with another `rename`",
     ))
+}
+
+/// Parses a source's address, and checks that this node may read from it and supports its options.
+fn check(context: &Context, source: &Source) -> Result<Address, Failure> {
+    let from = &source.from;
+    let address: Address = from.parse().map_err(|reason| Failure::invalid("from", reason))?;
+    match &address {
+        Address::Topic(name) if name.topic.is_empty() => {
+            return Err(Failure::invalid("from", format!("`{from}` names no topic")));
+        }
+        Address::Http(_) => return Err(not_readable(from)),
+        Address::Directory(_) | Address::Topic(_) => {}
+    }
+    let mut locations = context.config.allowed_sources.iter();
+    if !locations.any(|location| address.is_within(location)) {
+        let node = context.groups.node();
+        let reason = format!(
+            "node {node} may not read `{from}`; start every node with --allow-source for this location"
+        );
+        return Err(Failure::Denied { reason });
+    }
+    if source.is_topic() {
+        topic::check(context, source)?;
+    } else {
+        file_options(source)?;
+        files::check(context, source)?;
+    }
+    Ok(address)
+}
+
+/// The error for a URL in `from`.
+fn not_readable(from: &str) -> Failure {
+    let reason = format!("`{from}` must be /path, s3://bucket/path or kafka://host:port/topic");
+    Failure::invalid("from", reason)
 }
 
 async fn propose(context: &Context, caller: &Caller, command: SourceCommand) -> Result<(), Failure> {
@@ -136,78 +192,24 @@ async fn propose(context: &Context, caller: &Caller, command: SourceCommand) -> 
     proposal.await.map(drop)
 }
 
+/// A source's checkpoints, by name.
+async fn marks_of(
+    context: &Context,
+    caller: &Caller,
+    source: &str,
+) -> Result<BTreeMap<String, Mark>, Failure> {
+    let first = Key::SourceMark(source.to_owned(), String::new());
+    let records = context.groups.list(caller, first).await?.into_iter();
+    let named = records.filter_map(|(key, record)| match (key, record) {
+        (Key::SourceMark(_, name), Record::SourceMark(mark)) => Some((name, mark)),
+        _ => None,
+    });
+    Ok(named.collect())
+}
+
 fn to_source_records(records: Vec<(Key, Record)>) -> Vec<SourceRecord> {
     let records = records.into_iter();
     records.filter_map(|(_, record)| record.try_into().ok()).collect()
-}
-
-/// Parses an address, and checks that this node may read from it.
-fn check_allowed(context: &Context, from: &str) -> Result<Address, Failure> {
-    let address: Address = from.parse().map_err(|reason| Failure::invalid("from", reason))?;
-    if matches!(&address, Address::Topic(name) if name.topic.is_empty()) {
-        return Err(Failure::invalid("from", format!("`{from}` names no topic")));
-    }
-    let mut locations = context.config.allowed_sources.iter();
-    if locations.any(|location| address.is_within(location)) {
-        return Ok(address);
-    }
-    let node = context.groups.node();
-    let reason =
-        format!("node {node} may not read `{from}`; start every node with --allow-source for this location");
-    Err(Failure::Denied { reason })
-}
-
-/// Reads the sources of the groups that this node leads, for as long as it does.
-pub async fn run_readers(context: Context) {
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut tasks = JoinSet::new();
-    let mut readers: BTreeMap<(String, u64, i64), AbortHandle> = BTreeMap::new();
-    loop {
-        ticks.tick().await;
-        while tasks.try_join_next().is_some() {}
-        let mut previous = std::mem::take(&mut readers);
-        for SourceRecord { source, id, .. } in led_sources(&context).await {
-            let key = (source.name.clone(), id, source.every_micros);
-            let running = previous.remove(&key).filter(|reader| !reader.is_finished());
-            let reader = running.unwrap_or_else(|| tasks.spawn(read(context.clone(), source, id)));
-            readers.insert(key, reader);
-        }
-        previous.values().for_each(AbortHandle::abort);
-    }
-}
-
-/// The sources of the groups that this node leads and can read now.
-async fn led_sources(context: &Context) -> Vec<SourceRecord> {
-    let (caller, groups, mut found) = (Caller::internal(READER), &context.groups, Vec::new());
-    for group in groups.data_groups().filter(|group| groups.leads(*group)) {
-        let from = Key::Source(String::new());
-        let records = groups.scan_all(&caller, group, from, same_kind, Consistency::Local);
-        found.extend(to_source_records(records.await.unwrap_or_default()));
-    }
-    found
-}
-
-/// Polls one source repeatedly. Each round starts from the state in the log.
-async fn read(context: Context, source: Source, id: u64) {
-    let period = Duration::from_micros(source.every_micros.unsigned_abs());
-    let mut failed = FailedFiles::default();
-    loop {
-        let mut next = Instant::now() + period;
-        if let Err(trouble) = read_once(&context, (&source, id), next, &mut failed).await {
-            tracing::warn!(source = source.name, %trouble, "cannot read the source; retrying");
-            if matches!(&trouble, IngestError::Cluster(failure) if is_short_lived(failure)) {
-                next = Instant::now() + POLL_INTERVAL;
-            }
-        }
-        // sleep: this is the source's schedule.
-        sleep_until(next).await;
-    }
-}
-
-/// Whether a failure is likely to be short-lived. A full disk is not.
-fn is_short_lived(failure: &Failure) -> bool {
-    failure.is_transient() && !matches!(root_cause(failure), Failure::DiskFull(_))
 }
 
 /// The underlying error of a push that may have partially succeeded.
@@ -216,27 +218,4 @@ fn root_cause(failure: &Failure) -> &Failure {
         Failure::Partial { source, .. } => root_cause(source),
         other => other,
     }
-}
-
-async fn read_once(
-    context: &Context,
-    (source, id): (&Source, u64),
-    until: Instant,
-    failed: &mut FailedFiles,
-) -> Result<(), IngestError> {
-    let mut session = IngestSession::open(context, (&source.name, id)).await?;
-    let address = check_allowed(context, &source.from)
-        .map_err(IngestError::from)
-        .and_then(|address| {
-            check_rename(source, &session.view)?;
-            Ok(address)
-        });
-    let read = match address {
-        Ok(Address::Directory(directory)) => files::read(&mut session, directory, failed).await,
-        Ok(Address::Topic(name)) => topic::read(&mut session, &name, until).await,
-        Err(error) => Err(error),
-    };
-    let message = read.as_ref().err().map(ToString::to_string).unwrap_or_default();
-    let reported = session.report_status(&message).await;
-    read.and(reported.map_err(IngestError::from))
 }

@@ -4,6 +4,7 @@
 //! and each group recognizes the parts that it has already applied.
 
 use covey_runtime::rows::TableRows;
+use covey_state::dead_letter::Provenance;
 use covey_state::entity::EntityKey;
 use covey_state::row::IncomingRow;
 use covey_state::slot::Span;
@@ -26,6 +27,21 @@ pub(super) struct Part {
     pub(crate) origins: Vec<usize>,
     /// The rows.
     pub rows: Vec<IncomingRow>,
+    /// Where the rows come from, unless a client pushed them.
+    pub provenance: Option<Provenance>,
+}
+
+impl Part {
+    /// An empty part that follows `earlier` ones.
+    pub(super) fn new(group: GroupId, earlier: usize) -> Self {
+        Self {
+            group,
+            number: u32::try_from(earlier).expect("the rows and groups of a request are bounded"),
+            origins: Vec::new(),
+            rows: Vec::new(),
+            provenance: None,
+        }
+    }
 }
 
 /// The entity key with these values; `None` if they do not have the declared types.
@@ -78,14 +94,7 @@ pub(super) fn split(
                 && bytes + sizes[origin] <= COMMAND_BYTES_MAX
         };
         if !parts.last().is_some_and(fits) {
-            let number = u32::try_from(parts.len())
-                .expect("a request has fewer parts than rows, and those are bounded");
-            parts.push(Part {
-                group,
-                number,
-                origins: Vec::new(),
-                rows: Vec::new(),
-            });
+            parts.push(Part::new(group, parts.len()));
             bytes = 0;
         }
         bytes += sizes[origin];
@@ -94,6 +103,18 @@ pub(super) fn split(
         part.rows.push(row);
     }
     parts
+}
+
+/// Groups parts into sequences that may be written concurrently. If `is_ordered`, the parts of one group form one sequence.
+pub(super) fn sequences(parts: Vec<Part>, is_ordered: bool) -> Vec<Vec<Part>> {
+    let mut sequences: Vec<Vec<Part>> = Vec::new();
+    for part in parts {
+        match sequences.last_mut() {
+            Some(sequence) if is_ordered && sequence[0].group == part.group => sequence.push(part),
+            _ => sequences.push(vec![part]),
+        }
+    }
+    sequences
 }
 
 /// The group of a row's entity within `span`; `None` if the key is invalid.
@@ -158,6 +179,18 @@ mod tests {
             heavy.iter().map(|part| part.number).collect::<Vec<_>>(),
             [0, 1, 2]
         );
+    }
+
+    #[test]
+    fn ordered_parts_of_a_group_form_one_sequence() {
+        let numbers = |is_ordered| -> Vec<Vec<u32>> {
+            let sizes = [COMMAND_BYTES_MAX; 3];
+            let parts = split((0..3).map(row).collect(), &sizes, by_parity, GroupId::new(9));
+            let numbers = |sequence: Vec<Part>| sequence.iter().map(|part| part.number).collect();
+            sequences(parts, is_ordered).into_iter().map(numbers).collect()
+        };
+        assert_eq!(numbers(true), [vec![0, 1], vec![2]]);
+        assert_eq!(numbers(false), [vec![0], vec![1], vec![2]]);
     }
 
     #[test]

@@ -1,180 +1,300 @@
-//! A source reader's progress, and its only write paths: rows to the view, and reports to the log.
+//! One poll of a source: its settings, its checkpoints, and the reader's reports to the log.
+//!
+//! Invariant: a checkpoint changes only if it is still what the reader last saw, and together with the counts of its rows.
+
+mod rows;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::time::Duration;
 
-use covey_files::{Batch, ColumnSelection};
+use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
-use covey_state::catalog::InstalledView;
+use covey_runtime::group_client::encode;
+use covey_state::catalog::{InstalledView, Phase};
 use covey_state::output::CommandOutput;
-use covey_state::source::{IngestPosition, Mark, SourceCommand, SourceRecord, SourceReport};
-use covey_state::{Command, Key};
+use covey_state::source::{
+    Advance, Counts, IngestPosition, Lag, LagUnit, Mark, MarkChange, MarkIssue, SourceCommand, SourceRecord,
+    SourceReport,
+};
+use covey_state::{ClusterVersion, Command, Digest, Key, Rejection, Timestamp};
 
+pub(super) use self::rows::{Delivery, Origin, Written};
 use super::READER;
-use crate::push::{self, Push, PushId};
+use super::share::Share;
 use crate::schema;
 
+/// How often a reader that has nothing else to report shows that it is alive.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a reader reports a change of its lag alone.
+const LAG_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum length of a string in a report, in bytes.
 const TEXT_BYTES_MAX: usize = 2_000;
 
-/// A source at one revision, with the progress made since.
-pub(super) struct IngestSession<'a> {
-    pub(super) context: &'a Context,
+/// A source and its view, as they were when the poll began. Its methods may be called concurrently.
+pub(super) struct IngestSession {
+    pub(super) context: Context,
     pub(super) record: SourceRecord,
-    /// The checkpoints in the log when the session was opened.
-    pub(super) checkpoints: BTreeMap<String, Mark>,
-    /// Progress that has not been reported to the log yet.
-    pub(super) pending: SourceReport,
+    pub(super) view: Arc<InstalledView>,
     /// The id of this cluster.
     pub(super) cluster: u128,
-    /// The view's schema when the session was opened.
-    pub(super) view: Arc<InstalledView>,
+    /// The partitions that this node reads.
+    pub(super) share: Share,
+    version: ClusterVersion,
+    health: Mutex<ReportState>,
+    /// The source's revision, which reports must name before cluster version 3. It is locked during a report.
+    revision: tokio::sync::Mutex<u64>,
     /// Limits row warnings to the first affected batch, so that a stream does not flood the log.
     warned: Once,
 }
 
-impl<'a> IngestSession<'a> {
-    /// Opens the source with this name and id. Its record is read first, so a report based on newer checkpoints is rejected.
-    pub(super) async fn open(context: &'a Context, (name, id): (&str, u64)) -> Result<Self, Failure> {
-        let (caller, groups) = (Caller::internal(READER), &context.groups);
-        let source =
-            super::to_source_records(groups.list(&caller, Key::Source(name.to_owned())).await?).pop();
-        let source = source.filter(|source| source.id == id);
-        let source = source.ok_or_else(|| Failure::not_found("source", name))?;
-        let checkpoints = groups.list(&caller, Key::SourceMark(name.to_owned(), String::new()));
-        let checkpoints = checkpoints
-            .await?
-            .into_iter()
-            .filter_map(|(key, record)| match key {
-                Key::SourceMark(_, name_in_source) => Some((name_in_source, record.try_into().ok()?)),
-                _ => None,
-            });
+/// The reader's state, and what the log has of it.
+struct ReportState {
+    /// The last reported error.
+    error: String,
+    lag: Lag,
+    /// The time and lag of the last report.
+    reported: Option<(Timestamp, Lag)>,
+    /// See [`SourceReport::unreadable`].
+    unreadable: String,
+}
+
+impl IngestSession {
+    /// Opens the source with this name and id. No checkpoint is read yet.
+    pub(super) async fn open(
+        context: &Context,
+        (name, id): (&str, u64),
+        share: Share,
+    ) -> Result<Self, Failure> {
+        let (caller, catalog) = (Caller::internal(READER), context.control.current());
+        let record = super::find(context, &caller, name).await?;
+        let record = record.filter(|record| record.id == id);
+        let record = record.ok_or_else(|| Failure::not_found("source", name))?;
+        let lanes = &record.status.lanes;
+        let lane = share.lanes().first().and_then(|lane| lanes.get(lane));
+        let is_known = share.lanes().iter().all(|lane| lanes.contains_key(lane));
+        let health = ReportState {
+            error: lane.map_or(&record.trouble, |lane| &lane.error).clone(),
+            lag: lane.map(|lane| lane.lag).unwrap_or_default(),
+            reported: lane.filter(|_| is_known).map(|lane| (lane.reported_at, lane.lag)),
+            unreadable: String::new(),
+        };
         Ok(Self {
-            checkpoints: checkpoints.collect(),
-            view: schema::usable(context, &caller, &source.source.view).await?,
-            cluster: context
-                .control
-                .current()
-                .cluster
-                .as_ref()
-                .map_or(0, |cluster| cluster.id),
-            pending: SourceReport::default(),
+            view: schema::usable(context, &caller, &record.source.view).await?,
+            cluster: catalog.cluster.as_ref().map_or(0, |cluster| cluster.id),
+            version: catalog.version(),
+            health: Mutex::new(health),
+            revision: tokio::sync::Mutex::new(record.revision),
             warned: Once::new(),
-            context,
-            record: source,
+            context: context.clone(),
+            record,
+            share,
         })
     }
 
-    /// The columns that are read.
-    pub(super) fn columns(&self) -> ColumnSelection {
-        let renames = self.record.source.rename.clone().into_iter().collect();
-        ColumnSelection::for_view((&self.view.join_keys, &self.view.definition), renames)
+    /// Whether marks keep their `data`, `issue` and `end`, and unreadable rows become dead letters. This needs cluster version 3.
+    pub(super) fn has_details(&self) -> bool {
+        self.version >= ClusterVersion::V3
     }
 
-    /// The names of the view's join keys.
-    pub(super) fn keys(&self) -> Vec<String> {
-        self.view.join_keys.iter().map(|key| key.name.clone()).collect()
+    /// Whether the view and the cluster version are unchanged. A long poll should end if they are not.
+    pub(super) fn is_current(&self) -> bool {
+        let catalog = self.context.control.current();
+        let is_same = |view: &InstalledView| {
+            view.id == self.view.id
+                && (view.schema_version == self.view.schema_version || view.phase != Phase::Active)
+        };
+        catalog.version() == self.version && catalog.views.get(&self.record.source.view).is_some_and(is_same)
     }
 
-    /// The columns without which a push is rejected as a whole.
-    pub(super) fn required(&self) -> impl Iterator<Item = String> {
-        let columns = self
-            .view
-            .definition
-            .columns
-            .iter()
-            .filter(|column| !column.nullable);
-        self.keys()
-            .into_iter()
-            .chain(columns.map(|column| column.name.clone()))
-    }
-
-    /// The version of the view's schema.
-    pub(super) fn schema_version(&self) -> u32 {
-        self.view.schema_version
-    }
-
-    /// Whether the source was read by the cluster from which this one was restored.
-    pub(super) fn is_inherited(&self) -> bool {
-        self.checkpoints.values().any(|mark| mark.cluster != self.cluster)
+    /// A digest of everything besides the input that determines the rows of a batch, and their division into commands.
+    pub(super) fn fingerprint(&self) -> String {
+        let (source, view) = (&self.record.source, &self.view);
+        let options = &source.options;
+        let decoding = (&options.file_options, options.format, &options.schema_registry);
+        let schema = (view.id, view.schema_version, self.version);
+        let digest = Digest::of(&encode(&(&source.rename, decoding, options.envelope, schema)));
+        digest.to_string().chars().take(16).collect()
     }
 
     /// A checkpoint for this cluster.
-    pub(super) fn checkpoint(&self, position: IngestPosition) -> Mark {
-        Mark {
-            cluster: self.cluster,
-            reached: position,
-        }
+    pub(super) const fn checkpoint(&self, position: IngestPosition) -> Mark {
+        Mark::new(self.cluster, position)
     }
 
-    /// Writes rows, and returns how many are stored and how many became dead letters.
-    pub(super) async fn write(
+    /// The stored checkpoints with these names, in the same order.
+    pub(super) async fn marks(&self, names: &[String]) -> Result<Vec<Option<Mark>>, Failure> {
+        let (source, groups) = (&self.record.source.name, &self.context.groups);
+        let key = |name: &String| Key::SourceMark(source.clone(), name.clone());
+        let (caller, keys) = (Caller::internal(READER), names.iter().map(key).collect());
+        let group = groups.group_of_name(source);
+        let records = groups.get_many(&caller, group, keys, Consistency::Linearizable);
+        let records = records.await?.into_iter();
+        Ok(records.map(|record| record?.try_into().ok()).collect())
+    }
+
+    /// All stored checkpoints, by name.
+    pub(super) async fn all_marks(&self) -> Result<BTreeMap<String, Mark>, Failure> {
+        super::marks_of(&self.context, &Caller::internal(READER), &self.record.source.name).await
+    }
+
+    /// Changes checkpoints and adds counts, atomically. After an error, the stored checkpoints are unknown and must be read again.
+    pub(super) async fn commit(
         &self,
-        batch: Batch,
-        id: PushId,
-        copies: Vec<u32>,
-    ) -> Result<(u64, u64), Failure> {
-        if batch.rows() == 0 {
-            return Ok((0, 0));
-        }
-        let push = Push {
-            view: self.record.source.view.clone(),
-            rows: TableRows::new("rows", batch.names, batch.columns)?,
-            copies,
-            load: None,
-            id,
-        };
-        let summary = push::push(self.context, &Caller::internal(READER), push).await?;
-        if let Some(warning) = summary.warnings.keys().next() {
-            self.warned
-                .call_once(|| tracing::warn!(view = %self.record.source.view, "{warning}"));
-        }
-        Ok((summary.accepted + summary.present, summary.rejected.len() as u64))
-    }
-
-    /// Reports pending progress to the log, if any.
-    pub(super) async fn report(&mut self) -> Result<(), Failure> {
-        if self.pending.marks.is_empty() {
+        mut marks: BTreeMap<String, MarkChange>,
+        mut counts: Counts,
+    ) -> Result<(), Failure> {
+        if marks.is_empty() && counts == Counts::default() {
             return Ok(());
         }
-        self.send(self.record.trouble.clone()).await
-    }
-
-    /// Reports the current error, or clears it with an empty string, along with pending progress.
-    pub(super) async fn report_status(&mut self, error: &str) -> Result<(), Failure> {
-        let error = truncate(error);
-        match self.record.trouble == error {
-            true => self.report().await,
-            false => self.send(error).await,
+        for change in marks.values_mut() {
+            [&mut change.from, &mut change.to]
+                .into_iter()
+                .flatten()
+                .for_each(limit_issue);
         }
+        counts.last_unapplied = truncate(&counts.last_unapplied);
+        let error = self.health().error.clone();
+        self.send(marks, counts, error).await
     }
 
-    async fn send(&mut self, error: String) -> Result<(), Failure> {
-        let progress = std::mem::take(&mut self.pending);
-        let progress = SourceReport {
-            trouble: error.clone(),
-            unreadable: truncate(&progress.unreadable),
-            ..progress
+    /// Sets the lag for the next reports: the number of unread items, and the time of the oldest one if it is known.
+    pub(super) fn set_lag(&self, pending: u64, unit: LagUnit, oldest: Option<Timestamp>) {
+        let now = self.context.clock.now().micros();
+        let age = oldest.filter(|_| pending > 0);
+        let micros = age.map_or(0, |oldest| now.saturating_sub(oldest.micros()).max(0));
+        self.health().lag = Lag {
+            pending,
+            unit,
+            micros,
         };
-        let (name, groups) = (&self.record.source.name, &self.context.groups);
-        let command = Command::Source(SourceCommand::Report(
-            name.clone(),
-            self.record.revision,
-            progress,
-        ));
-        let caller = Caller::internal(READER);
-        let applied = groups.propose_unique(&caller, groups.group_of_name(name), command);
-        let CommandOutput::Number(revision) = applied.await?.response else {
-            return Err(Failure::internal(
-                "reporting on a source",
-                "the response has no revision",
-            ));
+    }
+
+    /// Reports the error that stops the reader, or clears it with an empty string. Writes to the log only if that is news, so it
+    /// may be called often.
+    pub(super) async fn report_status(&self, error: &str) -> Result<(), Failure> {
+        let error = truncate(error);
+        let is_due = {
+            let health = self.health();
+            health.error != error || self.has_details() && health.is_due(self.context.clock.now())
         };
-        (self.record.revision, self.record.trouble) = (revision, error);
+        if !is_due {
+            return Ok(());
+        }
+        self.send(BTreeMap::new(), Counts::default(), error).await
+    }
+
+    /// Reports that the reader is alive, if that is due.
+    pub(super) async fn heartbeat(&self) -> Result<(), Failure> {
+        let error = self.health().error.clone();
+        self.report_status(&error).await
+    }
+
+    async fn send(
+        &self,
+        marks: BTreeMap<String, MarkChange>,
+        counts: Counts,
+        error: String,
+    ) -> Result<(), Failure> {
+        let (lag, unreadable) = {
+            let mut health = self.health();
+            (health.lag, truncate(&std::mem::take(&mut health.unreadable)))
+        };
+        if self.has_details() {
+            let advance = Advance {
+                id: self.record.id,
+                declared_index: self.record.status.declared_index,
+                marks,
+                counts,
+                lanes: self.share.lanes().to_vec(),
+                error: error.clone(),
+                lag,
+                unreadable,
+            };
+            let name = self.record.source.name.clone();
+            self.propose(SourceCommand::Advance(name, Box::new(advance)))
+                .await?;
+        } else {
+            let report = SourceReport {
+                marks: BTreeMap::new(),
+                rows: counts.stored,
+                refused: counts.dead_lettered,
+                trouble: error.clone(),
+                unreadable,
+            };
+            self.send_by_revision(marks, report).await?;
+        }
+        let mut health = self.health();
+        (health.error, health.reported) = (error, Some((self.context.clock.now(), lag)));
         Ok(())
+    }
+
+    /// Reports in the form of cluster version 2, which compares the source's revision instead of the checkpoints. A reader may
+    /// have seen these in an earlier session, so they are compared here.
+    async fn send_by_revision(
+        &self,
+        marks: BTreeMap<String, MarkChange>,
+        mut report: SourceReport,
+    ) -> Result<(), Failure> {
+        let mut revision = self.revision.lock().await;
+        let plain = |mark: Option<Mark>| mark.map(|mark| Mark::new(mark.cluster, mark.reached));
+        let names: Vec<String> = marks.keys().cloned().collect();
+        for ((name, change), stored) in marks.into_iter().zip(self.marks(&names).await?) {
+            if plain(change.from) != stored {
+                return Err(Failure::Rejected(Rejection::Conflict {
+                    kind: "checkpoint".to_owned(),
+                    name,
+                    expected: "the one that this reader saw".to_owned(),
+                    found: "another".to_owned(),
+                }));
+            }
+            report.marks.insert(name, plain(change.to));
+        }
+        let name = self.record.source.name.clone();
+        match self
+            .propose(SourceCommand::Report(name, *revision, report))
+            .await?
+        {
+            CommandOutput::Number(next) => *revision = next,
+            _ => {
+                let what = "reporting on a source";
+                return Err(Failure::internal(what, "the response has no revision"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn propose(&self, command: SourceCommand) -> Result<CommandOutput, Failure> {
+        let (caller, groups) = (Caller::internal(READER), &self.context.groups);
+        let group = groups.group_of_name(command.name());
+        let applied = groups.propose_unique(&caller, group, Command::Source(command));
+        Ok(applied.await?.response)
+    }
+
+    fn health(&self) -> MutexGuard<'_, ReportState> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ReportState {
+    /// Whether the log needs a report although the error is unchanged.
+    fn is_due(&self, now: Timestamp) -> bool {
+        let Some((at, lag)) = self.reported else {
+            return true;
+        };
+        let age = now.micros().saturating_sub(at.micros());
+        let age = Duration::from_micros(u64::try_from(age).unwrap_or(0));
+        let has_caught_up = lag.pending > 0 && self.lag.pending == 0;
+        has_caught_up || age >= HEARTBEAT_INTERVAL || age >= LAG_INTERVAL && lag != self.lag
+    }
+}
+
+/// Truncates the message of a mark's issue. A reader may hold the longer form, so expected marks are truncated as well.
+fn limit_issue(mark: &mut Mark) {
+    if let Some(MarkIssue::Failed(text) | MarkIssue::Skipped(text)) = &mut mark.issue {
+        *text = truncate(text);
     }
 }
 

@@ -1,0 +1,76 @@
+//! Completes decoded columns for a push, so that an incomplete row is rejected alone and not with its whole batch.
+
+use std::collections::BTreeMap;
+
+use covey_files::Batch;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_state::Value;
+use covey_state::catalog::InstalledView;
+
+use super::{CREATED_TIME, EVENT_TIME};
+
+/// Columns of equal length.
+pub(crate) struct NamedColumns {
+    /// The unique column names.
+    pub(crate) names: Vec<String>,
+    /// The columns, in the order of `names`.
+    pub(crate) columns: Vec<Vec<Value>>,
+    /// Their length.
+    pub(crate) rows: usize,
+}
+
+impl NamedColumns {
+    /// The column with this name. A missing one is added, with nulls.
+    pub(crate) fn column(&mut self, name: &str) -> &mut [Value] {
+        let position = self.position(name).unwrap_or_else(|| {
+            self.names.push(name.to_owned());
+            self.columns.push(vec![Value::Null; self.rows]);
+            self.names.len() - 1
+        });
+        &mut self.columns[position]
+    }
+
+    /// Adds the missing columns that the view requires, with nulls.
+    pub(crate) fn add_required(&mut self, view: &InstalledView) {
+        self.column(EVENT_TIME);
+        for key in &view.join_keys {
+            self.column(&key.name);
+        }
+        for column in view.definition.columns.iter().filter(|column| !column.nullable) {
+            let former = view.definition.former_name(column);
+            if former.and_then(|name| self.position(name)).is_none() {
+                self.column(&column.name);
+            }
+        }
+    }
+
+    /// The table to push, in which a missing created time is the row's event time.
+    pub(crate) fn into_table(mut self) -> Result<TableRows, Failure> {
+        if let Some((created, event)) = self.position(CREATED_TIME).zip(self.position(EVENT_TIME)) {
+            let mut times = std::mem::take(&mut self.columns[created]);
+            for (created, event) in times.iter_mut().zip(&self.columns[event]) {
+                if created.is_null() {
+                    created.clone_from(event);
+                }
+            }
+            self.columns[created] = times;
+        }
+        TableRows::new("rows", self.names, self.columns)
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|known| known == name)
+    }
+}
+
+/// The errors of a batch's invalid cells, by row. They explain a rejection better than the group can, which sees only strings.
+pub(crate) fn cell_errors(batch: &Batch) -> BTreeMap<usize, String> {
+    let mut errors: BTreeMap<usize, String> = BTreeMap::new();
+    for cell in &batch.bad_cells {
+        let error = errors.entry(cell.row).or_default();
+        let separator = if error.is_empty() { "" } else { "; " };
+        *error = format!("{error}{separator}column `{}`: {}", cell.column, cell.reason);
+    }
+    errors
+}

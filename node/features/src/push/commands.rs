@@ -1,0 +1,110 @@
+//! Turns a push into the commands for its groups. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_runtime::error::Failure;
+use covey_state::catalog::InstalledView;
+use covey_state::dead_letter::TracedPush;
+use covey_state::row::IncomingRow;
+use covey_state::slot::slot_of;
+use covey_state::{ClusterVersion, Command, DataType, Timestamp};
+
+use super::mapping::{self, MappedRows};
+use super::routing::{self, Part};
+use super::{Push, Trace};
+
+/// Per-row metadata, by row number.
+pub(super) struct RowMetadata {
+    faults: BTreeMap<usize, String>,
+    deleted: BTreeSet<usize>,
+    pub(super) copies: Vec<u32>,
+    /// The stored columns that the request does not have.
+    omitted: BTreeSet<usize>,
+}
+
+/// Splits the rows into commands. In a cluster at version 1, rows cannot be marked as invalid before they reach their group, so
+/// an invalid row fails the whole request, and rows are not compared with existing ones.
+pub(super) fn split_into_parts(
+    (version, now): (ClusterVersion, Timestamp),
+    view: &InstalledView,
+    push: &Push,
+    trace: Option<Trace<'_>>,
+) -> Result<(Vec<Part>, RowMetadata), Failure> {
+    let table = &push.rows;
+    let (mut mapped, mut sizes) = (mapping::incoming_rows(view, table)?, routing::row_sizes(table));
+    let inspect = |trace: &Trace<'_>| trace.inspect((view, now), &mut mapped, &mut sizes);
+    let raw = trace.as_ref().map(inspect).unwrap_or_default();
+    let MappedRows {
+        rows,
+        faults,
+        deleted,
+    } = mapped;
+    let is_v1 = version < ClusterVersion::V2;
+    if let Some((row, fault)) = faults.first_key_value().filter(|_| is_v1) {
+        return Err(Failure::invalid("rows", format!("row {row}: {fault}")));
+    }
+    let copies = if is_v1 { Vec::new() } else { push.copies.clone() };
+    let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
+    let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
+    let group_of = |row: &IncomingRow| routing::group_of_row(row, &key_types, view.span);
+    let has_events = trace.is_some() && !view.definition.event_key.is_empty();
+    let lacks_key = |row: &usize| has_events && group_of(&rows[*row]).is_none();
+    let keyless_rows: Vec<usize> = raw.keys().copied().filter(lacks_key).collect();
+    let mut parts = routing::split(rows, &sizes, group_of, keyless);
+    if let Some(trace) = trace {
+        let others = view.span.iter().filter(|group| *group != keyless).collect();
+        trace.attach(&mut parts, raw, (&keyless_rows, others));
+    }
+    let (columns, has_changed) = (
+        &view.stored().columns,
+        version >= ClusterVersion::V3 && view.schema_version > 1,
+    );
+    let omitted = (0..columns.len())
+        .filter(|it| {
+            has_changed
+                && table
+                    .column(mapping::pushed_name(view, table, &columns[*it]))
+                    .is_none()
+        })
+        .collect();
+    let metadata = RowMetadata {
+        faults,
+        deleted,
+        copies,
+        omitted,
+    };
+    Ok((parts, metadata))
+}
+
+/// The command for a part, whose rows it takes.
+pub(super) fn command((view, metadata): (&InstalledView, &RowMetadata), part: &mut Part) -> Command {
+    let fault = |(ordinal, origin)| Some((ordinal, metadata.faults.get(origin)?.clone()));
+    let is_deleted = |(ordinal, origin)| metadata.deleted.contains(origin).then_some(ordinal);
+    let copy = |origin: &usize| metadata.copies.get(*origin).copied();
+    let faults = (0..).zip(&part.origins).filter_map(fault).collect();
+    let deleted = (0..).zip(&part.origins).filter_map(is_deleted).collect();
+    let copies = part.origins.iter().filter_map(copy).collect();
+    let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
+    let (view, schema_version) = (view.id, view.schema_version);
+    match part.provenance.take() {
+        None => Command::PushRows {
+            view,
+            schema_version,
+            rows,
+            faults,
+            copies,
+            deleted,
+            omitted,
+        },
+        Some(provenance) => Command::PushTraced(Box::new(TracedPush {
+            view,
+            schema_version,
+            rows,
+            faults,
+            copies,
+            deleted,
+            omitted,
+            provenance,
+        })),
+    }
+}

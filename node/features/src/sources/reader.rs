@@ -1,0 +1,178 @@
+//! Starts and stops this node's readers as sources and group leaders change, and schedules their polls.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
+use covey_sources::Address;
+use covey_state::source::{Source, SourceRecord};
+use covey_state::{ClusterVersion, GroupId, Key, Rejection};
+use futures::future::join_all;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+
+use super::session::IngestSession;
+use super::share::{Share, lane_count};
+use super::{IngestError, READER, files, root_cause, topic};
+
+/// How often a node checks which sources to read, and the retry delay after a transient cluster error.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest and the shortest poll of a topic, whose polls follow each other without a pause.
+const TOPIC_POLL_MAX: Duration = Duration::from_secs(10);
+const TOPIC_POLL_MIN: Duration = Duration::from_millis(100);
+
+/// What a reader reads. It is restarted when this changes.
+#[derive(Clone, PartialEq, Eq)]
+struct Assignment {
+    source: Source,
+    id: u64,
+    share: Share,
+}
+
+/// What a reader keeps between polls.
+#[derive(Default)]
+struct ReaderState {
+    files: files::ReaderState,
+    topic: topic::ReaderState,
+}
+
+/// Reads this node's share of every source, for as long as it leads the corresponding groups.
+pub async fn run_readers(context: Context) {
+    let mut ticks = interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut tasks, mut known) = (JoinSet::new(), BTreeMap::new());
+    let mut readers: BTreeMap<String, (Assignment, AbortHandle)> = BTreeMap::new();
+    loop {
+        ticks.tick().await;
+        while tasks.try_join_next().is_some() {}
+        refresh_sources(&context, &mut known).await;
+        let mut wanted = assignments(&context, &known);
+        readers.retain(|name, (assignment, reader)| {
+            let is_current = wanted.get(name) == Some(&*assignment) && !reader.is_finished();
+            match is_current {
+                true => drop(wanted.remove(name)),
+                false => reader.abort(),
+            }
+            is_current
+        });
+        for (name, assignment) in wanted {
+            let reader = tasks.spawn(read(context.clone(), assignment.clone()));
+            readers.insert(name, (assignment, reader));
+        }
+    }
+}
+
+/// Updates the sources of the groups in which this node may have a share. An unavailable group keeps its previous ones.
+async fn refresh_sources(context: &Context, known: &mut BTreeMap<GroupId, Vec<SourceRecord>>) {
+    let groups = &context.groups;
+    let caller = Caller::internal(READER).with_deadline(Instant::now() + POLL_INTERVAL);
+    let may_share = context.control.current().version() >= ClusterVersion::V3
+        && groups.data_groups().any(|group| groups.leads(group));
+    let mut relevant: Vec<GroupId> = groups.data_groups().collect();
+    relevant.retain(|group| may_share || groups.leads(*group));
+    known.retain(|group, _| relevant.contains(group));
+    let mut scans = Vec::with_capacity(relevant.len());
+    for group in &relevant {
+        let from = Key::Source(String::new());
+        scans.push(groups.scan_all(&caller, *group, from, same_kind, Consistency::Local));
+    }
+    let found = join_all(scans).await;
+    for (group, records) in relevant.into_iter().zip(found) {
+        if let Ok(records) = records {
+            known.insert(group, super::to_source_records(records));
+        }
+    }
+}
+
+/// This node's assignments, by source name.
+fn assignments(
+    context: &Context,
+    known: &BTreeMap<GroupId, Vec<SourceRecord>>,
+) -> BTreeMap<String, Assignment> {
+    let version = context.control.current().version();
+    let groups: Vec<GroupId> = context.groups.data_groups().collect();
+    let assignment = |home: GroupId, record: &SourceRecord| {
+        let lanes = lane_count(&record.source, version, groups.len());
+        let share = Share::new(lanes, (&groups, home), |group| context.groups.leads(group))?;
+        let (source, id) = (record.source.clone(), record.id);
+        Some((source.name.clone(), Assignment { source, id, share }))
+    };
+    let mut assignments = BTreeMap::new();
+    for (home, records) in known {
+        assignments.extend(records.iter().filter_map(|record| assignment(*home, record)));
+    }
+    assignments
+}
+
+/// Polls one source repeatedly, until its declaration changes.
+async fn read(context: Context, Assignment { source, id, share }: Assignment) {
+    let period = Duration::from_micros(source.every_micros.unsigned_abs());
+    let mut state = ReaderState::default();
+    loop {
+        let started = Instant::now();
+        let polled = match IngestSession::open(&context, (&source.name, id), share.clone()).await {
+            Ok(session) if session.record.source != source => return,
+            Ok(session) => poll(&session, &mut state, started + period.min(TOPIC_POLL_MAX)).await,
+            Err(failure) => Err(failure.into()),
+        };
+        let next = match polled {
+            Ok(()) if source.is_topic() => started + TOPIC_POLL_MIN,
+            Ok(()) => started + period,
+            Err(error) if is_conflict(&error) => Instant::now() + POLL_INTERVAL,
+            Err(trouble) => {
+                tracing::warn!(source = source.name, %trouble, "cannot read the source; retrying");
+                let retry = Instant::now() + POLL_INTERVAL;
+                match &trouble {
+                    IngestError::Cluster(failure) if is_short_lived(failure) => retry,
+                    IngestError::Cluster(_) | IngestError::External(_) => retry.max(started + period),
+                }
+            }
+        };
+        // sleep: this is the source's schedule.
+        sleep_until(next).await;
+    }
+}
+
+/// Reads what is new, and reports the outcome.
+async fn poll(session: &IngestSession, state: &mut ReaderState, until: Instant) -> Result<(), IngestError> {
+    let read = read_new(session, state, until).await;
+    let message = match &read {
+        Ok(()) => String::new(),
+        Err(error) if is_conflict(error) => return read,
+        Err(error) => error.to_string(),
+    };
+    let reported = session.report_status(&message).await;
+    read.and(reported.map_err(IngestError::from))
+}
+
+async fn read_new(
+    session: &IngestSession,
+    state: &mut ReaderState,
+    until: Instant,
+) -> Result<(), IngestError> {
+    let source = &session.record.source;
+    let address = super::check(&session.context, source)?;
+    super::check_rename(source, &session.view)?;
+    match address {
+        Address::Directory(directory) => files::read(session, directory, &mut state.files).await,
+        Address::Topic(name) => topic::read(session, &name, &mut state.topic, until).await,
+        Address::Http(url) => Err(super::not_readable(&url).into()),
+    }
+}
+
+/// Whether another reader or a new declaration has overtaken this reader, which is not an error of the source.
+fn is_conflict(error: &IngestError) -> bool {
+    matches!(
+        error,
+        IngestError::Cluster(Failure::Rejected(Rejection::Conflict { .. }))
+    )
+}
+
+/// Whether a failure is likely to be short-lived. A full disk is not.
+fn is_short_lived(failure: &Failure) -> bool {
+    failure.is_transient() && !matches!(root_cause(failure), Failure::DiskFull(_))
+}
