@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, TypeAlias, get_args
 
 from ..arguments import Normalized
 from ..errors import InvalidError
-from ..lengths import Duration, duration_micros, timestamp_micros
+from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
 from ..wire import common_pb2 as common
 from ..wire import features_pb2, sources_pb2
@@ -242,6 +242,16 @@ class FeatureService(Normalized):
 
 
 @dataclass(frozen=True, kw_only=True)
+class IcebergCatalog(Normalized):
+    """A table in an Iceberg REST catalog. `connection` names credentials that are configured on the nodes."""
+
+    url: str
+    table: str
+    warehouse: str = ""
+    connection: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Source(Normalized):
     """A location from which the cluster ingests a view's rows. `address` corresponds to `from` in YAML."""
 
@@ -251,18 +261,75 @@ class Source(Normalized):
     rename: Mapping[str, str] = field(default_factory=dict)
     every: Duration = "1m"
     skip_lost: bool = False
+    lag_max: Duration | None = None
+    # Files and tables.
+    file_options: Mapping[str, str] = field(default_factory=dict)
+    mode: Literal["append", "follow"] | None = None
+    catalog: IcebergCatalog | None = None
+    # Kafka topics.
+    format: Literal["json", "avro", "protobuf"] | None = None
+    schema_registry: str = ""
+    envelope: Literal["debezium"] | None = None
+    # "earliest", "latest" or a timestamp.
+    start: Timestamp | None = None
+    consumer_group: str = ""
+    connection: str = ""
+    on_recreate: Literal["stop", "restart"] | None = None
 
     def wire(self) -> sources_pb2.Source:
         """Converts this definition to its protobuf message."""
+        options = self._options()
         source = sources_pb2.Source(
             name=self.name,
             view=self.view,
             rename=self.rename,
             skip_lost=self.skip_lost,
             every_micros=duration_micros("every", self.every),
+            options=options if options.ListFields() else None,
         )
         setattr(source, "from", self.address)
         return source
+
+    def _options(self) -> sources_pb2.SourceOptions:
+        options = sources_pb2.SourceOptions(
+            file_options=self.file_options,
+            schema_registry=self.schema_registry,
+            consumer_group=self.consumer_group,
+            connection=self.connection,
+            **_choice("mode", "TABLE_MODE", self.mode),
+            **_choice("format", "MESSAGE_FORMAT", self.format),
+            **_choice("envelope", "ENVELOPE", self.envelope),
+            **_choice("on_recreate", "ON_RECREATE", self.on_recreate),
+        )
+        if self.lag_max is not None:
+            options.lag_max_micros = duration_micros("lag_max", self.lag_max)
+            if not options.lag_max_micros:
+                raise InvalidError(f"`lag_max` is {self.lag_max!r}", "pass at least one second")
+        if self.catalog is not None:
+            if not isinstance(self.catalog, IcebergCatalog):
+                raise InvalidError(f"`catalog` is {self.catalog!r}", "pass a `covey.IcebergCatalog`")
+            options.catalog.CopyFrom(sources_pb2.SourceOptions.IcebergCatalog(**asdict(self.catalog)))
+        if self.start in ("earliest", "latest"):
+            options.start = options.START_LATEST if self.start == "latest" else options.START_EARLIEST
+        elif self.start is not None:
+            options.start = options.START_TIMESTAMP
+            options.start_at_micros = timestamp_micros("start", self.start)
+        return options
+
+
+def _choice(option: str, prefix: str, choice: str | None) -> dict[str, Any]:
+    """Returns the message field for a source option whose values are an enum."""
+    if choice is None:
+        return {}
+    values = sources_pb2.SourceOptions.DESCRIPTOR.enum_values_by_name.values()
+    numbers = {
+        it.name.removeprefix(f"{prefix}_").lower(): it.number
+        for it in values
+        if it.number and it.name.startswith(f"{prefix}_")
+    }
+    if choice not in numbers:
+        raise InvalidError(f"`{option}` cannot be {choice!r}", f"use {', '.join(numbers)}")
+    return {option: numbers[choice]}
 
 
 def _column_type(name: str, kind: ColumnType) -> dict[str, Any]:
