@@ -7,13 +7,14 @@ use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_client::with_long_timeout;
-use covey_files::{ColumnSelection, UndeclaredColumns};
+use covey_files::{ColumnSelection, FormatOptions, UndeclaredColumns};
 use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
 use covey_state::{DataType, Timestamp};
 use serde_json::{Map, Value as Json};
 
 use super::feature::{catalog, request_types};
+use super::input::FormatFlags;
 use super::{artifact, table_upload};
 use crate::access::Access;
 use crate::cell;
@@ -125,6 +126,8 @@ pub struct Build {
         requires = "timestamp"
     )]
     spine_file: Option<PathBuf>,
+    #[command(flatten)]
+    format: FormatFlags,
     /// Use this deployment's logged predictions as training examples, with the feature values that were served
     #[arg(long, value_name = "DEPLOYMENT", conflicts_with_all = ["spine_view", "spine_file", "timestamp"])]
     spine_deployment: Option<String>,
@@ -208,6 +211,7 @@ impl Build {
                     service: &self.service,
                     timestamp: &timestamp,
                     label: self.label.as_deref(),
+                    format: self.format.options()?,
                 };
                 let artifact = Some(examples.upload(client, &file).await?);
                 Kind::File(FileSpine { artifact, timestamp })
@@ -234,6 +238,7 @@ struct Examples<'a> {
     service: &'a str,
     timestamp: &'a str,
     label: Option<&'a str>,
+    format: FormatOptions,
 }
 
 impl Examples<'_> {
@@ -250,7 +255,7 @@ impl Examples<'_> {
                 .collect(),
             undeclared: UndeclaredColumns::Ignore,
         };
-        table_upload::upload(client, path, columns).await
+        table_upload::upload_with_format(client, path, columns, &self.format).await
     }
 }
 

@@ -25,7 +25,7 @@ use crate::cell;
 use crate::consistency;
 pub(crate) use batch::{BatchPrediction, RowSource};
 use covey_client::Client;
-use covey_files::{Batch, ColumnSelection, TableFile};
+use covey_files::{Batch, ColumnSelection, ReadOptions};
 use results::PredictionResults;
 
 use importance::Importance;
@@ -118,7 +118,8 @@ impl Predict {
             true => ROWS_PER_EXPLAIN_REQUEST,
             false => ROWS_PER_REQUEST,
         };
-        let mut file = TableFile::open(path, ColumnSelection::with_undeclared(inputs.types.clone()), rows)?;
+        let columns = ColumnSelection::with_undeclared(inputs.types.clone());
+        let mut file = self.rows.format.read(path, columns, ReadOptions::new(rows))?;
         while let Some(batch) = file.next_batch()? {
             self.predict_batch((&client, access.output), &inputs, batch, &mut results)
                 .await?;
@@ -131,7 +132,7 @@ impl Predict {
     fn batch(self) -> Result<BatchPrediction, CliError> {
         let rows = match (self.dataset, self.rows.file) {
             (Some(dataset), _) => RowSource::Dataset(dataset),
-            (None, Some(file)) => RowSource::File(file),
+            (None, Some(file)) => RowSource::File(file, self.rows.format.options()?),
             (None, None) => {
                 return Err(CliError::usage(
                     "no rows are given",

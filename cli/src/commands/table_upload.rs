@@ -11,12 +11,15 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
 use covey_client::Client;
 use covey_files::encode::DatasetWriter;
-use covey_files::{Batch, ColumnSelection, ColumnTypes, TableFile, arrow_array, arrow_type};
+use covey_files::{
+    Batch, ColumnSelection, ColumnTypes, FormatOptions, ReadOptions, TableFile, arrow_array, arrow_type,
+};
 use covey_proto::v1;
 use covey_state::{DataType, Value};
 use tempfile::TempDir;
 
 use super::artifact;
+use super::input::InputFile;
 
 /// Rows read and written in one batch.
 const BATCH_ROWS: usize = 8_192;
@@ -25,6 +28,7 @@ const BATCH_ROWS: usize = 8_192;
 pub(crate) struct ParquetFile {
     path: PathBuf,
     _temp_dir: Option<TempDir>,
+    _input: Option<InputFile>,
 }
 
 /// Uploads the selected columns of a file. A column without a declared type gets the narrowest one that holds all of its values.
@@ -33,25 +37,56 @@ pub(crate) async fn upload(
     path: &Path,
     selection: ColumnSelection,
 ) -> Result<v1::Artifact, CliError> {
-    let table = ParquetFile::open_or_convert(path, selection)?;
+    upload_with_format(client, path, selection, &FormatOptions::default()).await
+}
+
+/// Like [`upload`], with format options.
+pub(crate) async fn upload_with_format(
+    client: &Client,
+    path: &Path,
+    selection: ColumnSelection,
+    format: &FormatOptions,
+) -> Result<v1::Artifact, CliError> {
+    let table = ParquetFile::open_or_convert(path, selection, format, ColumnTypes::new())?;
     artifact::upload(client, table.path()).await
 }
 
 impl ParquetFile {
     /// Uses a Parquet file directly, or converts the selected columns of any other format.
-    pub(crate) fn open_or_convert(path: &Path, mut selection: ColumnSelection) -> Result<Self, CliError> {
-        let file = TableFile::open(path, selection.clone(), BATCH_ROWS)?;
-        if file.is_parquet() {
+    ///
+    /// Nodes parse the `deferred` columns, cell by cell. Such a column is converted here only if it needs the file's conventions.
+    pub(crate) fn open_or_convert(
+        path: &Path,
+        mut selection: ColumnSelection,
+        format: &FormatOptions,
+        deferred: ColumnTypes,
+    ) -> Result<Self, CliError> {
+        let input = InputFile::open(path)?;
+        let options = ReadOptions {
+            format: format.clone(),
+            ..ReadOptions::new(BATCH_ROWS)
+        };
+        let read = |selection: &ColumnSelection| input.rows(selection.clone(), options.clone());
+        if read(&selection)?.is_parquet() {
             return Ok(Self {
-                path: path.to_owned(),
+                path: input.path().to_owned(),
                 _temp_dir: None,
+                _input: Some(input),
             });
         }
-        let columns = columns(file, &selection.types)?;
+        if !deferred.is_empty() {
+            let mut typed = selection.clone();
+            typed.types.extend(deferred.clone());
+            let mut file = read(&typed)?;
+            while file.next_batch()?.is_some() {}
+            let needed = deferred
+                .into_iter()
+                .filter(|(name, _)| file.needs_conventions(name));
+            selection.types.extend(needed);
+        }
+        let columns = columns(read(&selection)?, &selection.types)?;
         selection.types.extend(columns.clone());
-        Self::write_temporary(path, |to| {
-            write(TableFile::open(path, selection, BATCH_ROWS)?, &columns, to)
-        })
+        Self::write_temporary(input.name(), |to| write(read(&selection)?, &columns, to))
     }
 
     /// Rewrites large row groups, so that a node can read the file in small chunks.
@@ -84,6 +119,7 @@ impl ParquetFile {
         Ok(Self {
             path: output,
             _temp_dir: Some(directory),
+            _input: None,
         })
     }
 }

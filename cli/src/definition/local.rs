@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use covey_files::FormatOptions;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -98,7 +99,7 @@ impl BatchDefinition {
     pub(super) fn resolve(self, directory: &Path) -> Result<BatchPrediction, String> {
         let rows = match (self.dataset, self.file) {
             (Some(dataset), None) => RowSource::Dataset(dataset.parse()?),
-            (None, Some(file)) => RowSource::File(resolve_file(directory, &file)?),
+            (None, Some(file)) => RowSource::File(resolve_file(directory, &file)?, FormatOptions::default()),
             (None, None) => return Err("one of the fields `dataset` and `file` is needed".to_owned()),
             (Some(_), Some(_)) => {
                 return Err("only one of the fields `dataset` and `file` may be given".to_owned());

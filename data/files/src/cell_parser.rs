@@ -3,19 +3,23 @@
 //! The first ambiguous cell triggers a survey, which is a second pass over the whole file. Earlier cells were unambiguous, so the
 //! result is the same as if the survey had come first, and a file without ambiguous cells is read once.
 
+use std::collections::BTreeSet;
+
 use covey_state::{DataType, Value};
 
 use crate::conventions::{Conventions, Survey};
 use crate::{FileReadError, cell};
 
 /// Reads the file again with [`CellParser::surveying`].
-pub(crate) type Surveyor = Box<dyn FnOnce() -> Result<Survey, FileReadError> + Send>;
+pub(crate) type Surveyor = Box<dyn FnOnce() -> Result<Survey, FileReadError> + Send + Sync>;
 
 /// Parses text cells.
 pub(crate) struct CellParser {
     /// The conventions that are known without a survey.
     base: Conventions,
     mode: Mode,
+    /// The columns with a cell that would be read differently on its own.
+    dependent: BTreeSet<String>,
 }
 
 enum Mode {
@@ -34,6 +38,7 @@ impl CellParser {
         Self {
             base,
             mode: Mode::Isolated,
+            dependent: BTreeSet::new(),
         }
     }
 
@@ -42,6 +47,7 @@ impl CellParser {
         Self {
             base,
             mode: Mode::Pending(surveyor),
+            dependent: BTreeSet::new(),
         }
     }
 
@@ -50,6 +56,7 @@ impl CellParser {
         Self {
             base: Conventions::UNKNOWN,
             mode: Mode::Surveying(Survey::default()),
+            dependent: BTreeSet::new(),
         }
     }
 
@@ -80,11 +87,26 @@ impl CellParser {
             survey.observe(column, text, target);
             return Ok(Value::Null);
         }
+        if !Conventions::UNKNOWN.is_ambiguous(text, target) {
+            return cell::parse_with(text, target, self.base);
+        }
         let conventions = match self.base.is_ambiguous(text, target) {
             true => self.surveyed(column),
             false => self.base,
         };
-        cell::parse_with(text, target, conventions)
+        let parsed = cell::parse_with(text, target, conventions);
+        // Without its declared type, `1.000` would be inferred as a float, which converts to the integer 1.
+        let is_dotted_integer =
+            matches!(target, Some(DataType::Int32 | DataType::Int64)) && text.contains('.');
+        if !self.dependent.contains(column) && (is_dotted_integer || parsed != cell::parse(text, target)) {
+            self.dependent.insert(column.to_owned());
+        }
+        parsed
+    }
+
+    /// Whether a cell of `column` would be read differently without the conventions of its file.
+    pub(crate) fn needs_conventions(&self, column: &str) -> bool {
+        self.dependent.contains(column)
     }
 
     fn surveyed(&mut self, column: &str) -> Conventions {

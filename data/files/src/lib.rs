@@ -46,7 +46,7 @@ pub use error::FileReadError;
 pub use format::{HEAD_BYTES, detect_format, is_table, skip_reason, skip_reason_by_name};
 pub use json_rows::RowDecoder;
 pub use options::{DateOrder, DecimalSeparator, Escape, FileFormat, FormatOptions, ReadOptions};
-pub use partition::partition_values;
+pub use partition::{is_marker, partition_values};
 pub use payload::row_payloads;
 pub use regroup::regroup;
 pub use row_filter::{EVENT_TIME, FilteredBatch, IngestFilter};

@@ -1,4 +1,4 @@
-//! Hive partition values, which are stored in directory names such as `shop=s0/`.
+//! Hive-style directories: partition values in names such as `shop=s0/`, and the markers that writers leave among the data files.
 
 use covey_state::Value;
 use percent_encoding::percent_decode_str;
@@ -23,6 +23,21 @@ pub fn partition_values(path: &str) -> Vec<(String, Value)> {
     values
 }
 
+/// Whether a file is hidden or a writer's bookkeeping, such as `_SUCCESS`, a checksum or the contents of `_temporary/`. The path is
+/// relative to the table, and that of a directory ends with a slash.
+pub fn is_marker(path: &str) -> bool {
+    let (directories, name) = path.rsplit_once('/').unwrap_or(("", path));
+    let is_hidden = |directory: &str| {
+        directory.starts_with('.') || (directory.starts_with('_') && split_partition(directory).is_none())
+    };
+    directories.split('/').any(is_hidden)
+        || name.starts_with(['.', '_'])
+        // Excel's lock file, a checksum, and Hadoop's placeholder for a directory in an object store.
+        || name.starts_with("~$")
+        || name.ends_with(".crc")
+        || name.ends_with("_$folder$")
+}
+
 fn split_partition(directory: &str) -> Option<(&str, &str)> {
     directory.split_once('=').filter(|(name, _)| !name.is_empty())
 }
@@ -36,6 +51,22 @@ fn decode(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn markers_are_distinguished_from_data_files() {
+        for path in [
+            "_SUCCESS",
+            "a=1/.0.crc",
+            "_temporary/",
+            "_temporary/0/a.csv",
+            "a=1_$folder$",
+        ] {
+            assert!(is_marker(path), "{path}");
+        }
+        for path in ["000000_0", "_day=1/", "_day=1/a.csv", "README.md"] {
+            assert!(!is_marker(path), "{path}");
+        }
+    }
 
     #[test]
     fn directory_values_are_decoded_and_the_file_name_is_ignored() {

@@ -27,19 +27,33 @@ pub fn row_payloads(array: &dyn Array) -> Option<Vec<usize>> {
             let ranges = (0..array.len()).map(|row| (row * length, (row + 1) * length));
             item_sums(array.as_fixed_size_list().values(), ranges)
         }
-        ArrowType::Dictionary(..) => {
-            let dictionary = array.as_any_dictionary();
-            let values = row_payloads(dictionary.values()).filter(|values| !values.is_empty())?;
-            let payload = |(row, key): (usize, usize)| if array.is_null(row) { 0 } else { values[key] };
-            dictionary
-                .normalized_keys()
-                .into_iter()
-                .enumerate()
-                .map(payload)
-                .collect()
-        }
+        ArrowType::Dictionary(..) => return dictionary_payloads(array),
         _ => return None,
     })
+}
+
+/// Takes time in proportion to the rows, however large the dictionary is.
+fn dictionary_payloads(array: &dyn Array) -> Option<Vec<usize>> {
+    let dictionary = array.as_any_dictionary();
+    let values = dictionary.values();
+    if values.is_empty() {
+        return None;
+    }
+    let all = match values.len() <= array.len() {
+        true => Some(row_payloads(values)?),
+        false => None,
+    };
+    let payload = |(row, key): (usize, usize)| match &all {
+        _ if array.is_null(row) => Some(0),
+        Some(all) => Some(all[key]),
+        None => row_payloads(&values.slice(key, 1))?.pop(),
+    };
+    dictionary
+        .normalized_keys()
+        .into_iter()
+        .enumerate()
+        .map(payload)
+        .collect()
 }
 
 #[allow(

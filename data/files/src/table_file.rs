@@ -156,6 +156,11 @@ impl TableFile {
         ignored.map(|(name, _)| name).chain(partitions).cloned().collect()
     }
 
+    /// Whether a column of the batches so far has a number or date that would be read differently without the rest of the file.
+    pub fn needs_conventions(&self, column: &str) -> bool {
+        self.state.parser.needs_conventions(column)
+    }
+
     /// Notes on input skipped so far, one sentence per kind.
     pub fn notes(&self) -> Vec<String> {
         self.state.notes.messages()

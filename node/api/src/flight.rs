@@ -13,7 +13,7 @@ use covey_features::push::{self, PushSummary};
 use covey_features::scan::columns;
 use covey_features::{catalog, schema};
 use covey_http::admission::Guard;
-use covey_http::arrow_table;
+use covey_http::arrow_table::{self, MessageDecoder};
 use covey_proto::flight::TicketRows;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -85,26 +85,33 @@ impl FlightApi {
         let all = stream::iter([Ok(first)]).chain(messages);
         let mut all = all.try_filter(|message| std::future::ready(!message.data_header.is_empty()));
         let schema = all.try_next().await?.unwrap_or_default();
-        let shared = (&schema, &view, &guard, &descriptor_message.encode_to_vec());
+        let (schema, view, guard) = (&schema, &view, &guard);
+        let descriptor_message = &descriptor_message.encode_to_vec();
         let memory = (&self.ctx.memory.requests, &caller);
-        let batches = all.and_then(move |batch| async move {
-            let (schema, view, guard, descriptor_message) = shared;
+        // Each step yields a push, or nothing for a dictionary.
+        let state = (all.boxed(), MessageDecoder::default());
+        let steps = stream::try_unfold(state, move |(mut all, mut decoder)| async move {
+            let Some(message) = all.try_next().await? else {
+                return Ok::<_, Failure>(None);
+            };
             guard
                 .as_ref()
                 .map_or(Ok(()), |guard| guard.check(descriptor_message))?;
-            let mut rows = Some(v1::Table {
-                arrow: messages::join([schema, &batch]),
+            let table = v1::Table {
+                arrow: messages::join([schema, &message]),
                 ..v1::Table::default()
-            });
-            arrow_table::unpack_queued(memory, "rows", &mut rows).await?;
-            let request = v1::PushRequest {
-                view: view.clone(),
-                rows,
-                request_id: batch.app_metadata,
-                ..v1::PushRequest::default()
             };
-            parse_push(request, Uuid::new_v4().as_u128())
+            let rows = decoder.unpack(memory, "rows", &table).await?;
+            let request = rows.map(|rows| v1::PushRequest {
+                view: view.clone(),
+                rows: Some(rows),
+                request_id: message.app_metadata,
+                ..v1::PushRequest::default()
+            });
+            let push = request.map(|request| parse_push(request, Uuid::new_v4().as_u128()));
+            Ok(Some((push.transpose()?, (all, decoder))))
         });
+        let batches = steps.try_filter_map(|push| std::future::ready(Ok(push)));
         push::push_all(&self.ctx, &caller, batches.boxed()).await
     }
 }

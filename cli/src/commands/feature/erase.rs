@@ -14,6 +14,7 @@ use serde_json::json;
 use super::{Rows, catalog, join_key_types};
 use crate::cell;
 use crate::commands::backup::Replacement;
+use crate::commands::input::FormatFlags;
 
 /// Options of `covey feature erase`.
 #[derive(Debug, clap::Args)]
@@ -24,6 +25,8 @@ pub struct Erase {
     /// File listing up to 1,000 entities to erase, one per row, with the join keys as columns
     #[arg(long, conflicts_with = "entity", value_name = "FILE")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    format: FormatFlags,
     /// After erasing, create a new backup in this directory and delete this cluster's older backups there, which still contain
     /// the entities
     #[arg(long, value_name = "FOLDER")]
@@ -43,6 +46,7 @@ impl Erase {
             file: self.file,
             as_of: None,
             consistency: None,
+            format: self.format,
         };
         let batch = rows.read(join_key_types(&catalog(client).await?))?;
         let entities = Some(table::to_wire(batch.names, batch.columns));

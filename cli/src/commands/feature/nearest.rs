@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 
 use super::{Rows, catalog, find_view, join_key_types};
 use crate::cell;
+use crate::commands::input::FormatFlags;
 use crate::consistency::{consistency, staleness};
 
 /// Options of `covey feature nearest`.
@@ -74,6 +75,7 @@ impl Nearest {
                     file: None,
                     as_of: None,
                     consistency: None,
+                    format: FormatFlags::default(),
                 };
                 let batch = rows.read(join_key_types(&definitions))?;
                 Some(table::to_wire(batch.names, batch.columns))

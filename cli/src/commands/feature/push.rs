@@ -15,7 +15,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Output, print_notice};
 use covey_cli_core::progress;
 use covey_client::Client;
-use covey_files::{ColumnSelection, CopyNumbers, DuplicateCounter, FilteredBatch};
+use covey_files::{ColumnSelection, CopyNumbers, DuplicateCounter, FilteredBatch, ReadOptions};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::Timestamp;
@@ -25,6 +25,7 @@ use indicatif::ProgressBar;
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::cell;
+use crate::commands::input::FormatFlags;
 use files::Files;
 use load::Load;
 use reader::{FileBatch, Reader};
@@ -32,6 +33,8 @@ use tally::{InFlightBatch, Tally};
 
 /// Batches that may be in flight at the same time.
 const IN_FLIGHT_MAX: usize = 4;
+/// The most that a node accepts in one request. Batches that the caller numbers are never split to stay below it.
+const NUMBERED_BATCH_BYTES: usize = 64 << 20;
 /// The delay before retrying a batch while the cluster is unavailable.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -40,11 +43,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub struct Push {
     /// Name of the feature view
     view: String,
-    /// File (.parquet, .csv, .tsv, .json or .jsonl, optionally gzipped), directory to read recursively, or Delta Lake or Iceberg
-    /// table. Accepts a local path or s3://BUCKET/PATH, using the AWS environment variables
+    /// File (Parquet, CSV, JSON or .xlsx), directory to read recursively, or Delta Lake or Iceberg table. Accepts a local path,
+    /// `-` for standard input, or s3://BUCKET/PATH, using the AWS environment variables
     #[arg(long, value_name = "FILE_OR_FOLDER")]
     file: PathBuf,
-    /// Map the file column FROM to the view column TO
+    /// Map the file column FROM to the view column TO. FROM can be a dotted path to a nested field
     #[arg(long, value_name = "FROM=TO", value_parser = cell::parse_pair)]
     rename: Vec<(String, String)>,
     /// Event time for all rows, if the file has no `event_time` column
@@ -68,9 +71,14 @@ pub struct Push {
     /// Validate the entire file first, and push nothing if any value cannot be parsed
     #[arg(long)]
     check_first: bool,
+    /// Fail if any row is rejected or any file is skipped. The other rows are stored, except with --replace
+    #[arg(long)]
+    strict: bool,
     /// Rows per batch [default: 1000, or up to 10000 for a numeric view without --producer]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
     batch_size: Option<u32>,
+    #[command(flatten)]
+    format: FormatFlags,
 }
 
 impl Push {
@@ -91,14 +99,15 @@ impl Push {
             count_again: false,
             replace: false,
             check_first: false,
+            strict: false,
             batch_size: None,
+            format: FormatFlags::default(),
         }
     }
 
     /// Pushes the rows and reports the outcome on stderr. Fails if all rows were rejected.
     pub(crate) async fn run_with_notices(self, client: &Client) -> Result<(), CliError> {
-        let (columns, keys) = self.view_schema(&super::catalog(client).await?)?;
-        let reader = self.reader(Files::find(&self.file).await?, columns, keys);
+        let reader = self.reader(client).await?;
         let tally = self
             .send_all(client, (reader, progress::counter("rows")), 0)
             .await?;
@@ -106,9 +115,8 @@ impl Push {
     }
 
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
-        let (columns, keys) = self.view_schema(&super::catalog(client).await?)?;
-        let files = Files::find(&self.file).await?;
-        if self.first_sequence.is_some() && files.len() > 1 {
+        let reader = self.reader(client).await?;
+        if self.first_sequence.is_some() && reader.files.len() > 1 {
             let hint = "push the files one at a time, or use --producer without --first-sequence";
             return Err(CliError::usage(
                 "--first-sequence numbers the batches of one file",
@@ -116,14 +124,12 @@ impl Push {
             ));
         }
         if self.check_first {
-            let reader = self.reader(files.clone(), columns.clone(), keys.clone());
-            self.check(reader, output).await?;
+            self.check(reader.clone(), output).await?;
         }
-        let bar = match files.rows(&columns).await? {
+        let bar = match reader.files.rows(&reader.columns, &reader.options).await? {
             Some(rows) => progress::bar(rows, "rows"),
             None => progress::counter("rows"),
         };
-        let reader = self.reader(files, columns, keys);
         if !self.replace {
             return self
                 .send_all(client, (reader, bar), 0)
@@ -142,21 +148,25 @@ impl Push {
         (reader, bar): (Reader, ProgressBar),
         load: u32,
     ) -> Result<Tally, CliError> {
-        let (mut tally, mut copies) = (Tally::default(), DuplicateCounter::default());
+        let (mut tally, mut copies) = (
+            Tally::new(reader.files.skipped(), self.strict),
+            DuplicateCounter::default(),
+        );
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
         let mut batches = reader.start();
         while let Some(read) = batches.recv().await {
+            let Some(read) = tally.record_read(read?) else {
+                continue;
+            };
             let FileBatch {
                 file,
                 filtered: FilteredBatch { batch, rejected },
                 sequence,
                 notices: new,
-            } = read?;
+            } = read;
             notices.extend(new);
             bar.inc(rejected.len() as u64);
-            rejected
-                .into_iter()
-                .for_each(|(position, reason)| tally.reject(position, file.annotate(reason)));
+            tally.reject_all(&file, rejected);
             let CopyNumbers {
                 copies,
                 repeats_earlier: follows,
@@ -187,38 +197,40 @@ impl Push {
         Ok(tally)
     }
 
-    /// Builds the file reader.
-    fn reader(&self, files: Files, columns: ColumnSelection, keys: Vec<String>) -> Reader {
-        let rows_per_batch = match (self.batch_size, &self.producer) {
+    /// Finds the files and builds their reader.
+    async fn reader(&self, client: &Client) -> Result<Reader, CliError> {
+        let format = self.format.options()?;
+        let (columns, keys) = self.view_schema(&super::catalog(client).await?)?;
+        let mut options = ReadOptions::new(match (self.batch_size, &self.producer) {
             (Some(rows), _) => rows as usize,
             (None, Some(_)) => batch_size::NUMBERED_ROWS,
             (None, None) => batch_size::for_columns(&columns.types, &keys),
-        };
-        Reader {
-            files,
+        });
+        options.format = format;
+        if self.first_sequence.is_some() {
+            options.batch_bytes = NUMBERED_BATCH_BYTES;
+        }
+        Ok(Reader {
+            files: Files::find(&self.file).await?,
             columns,
             keys,
             view: self.view.clone(),
             event_time: self.event_time,
-            rows_per_batch,
+            options,
             producer: self.producer.clone(),
             first_sequence: self.first_sequence,
-        }
+        })
     }
 
     /// Reads all rows without pushing any. Fails if a row cannot be read.
     async fn check(&self, reader: Reader, output: Output) -> Result<(), CliError> {
-        let (mut tally, mut batches) = (Tally::default(), reader.start());
+        let (mut tally, mut batches) = (Tally::new(reader.files.skipped(), self.strict), reader.start());
         while let Some(read) = batches.recv().await {
-            let FileBatch {
-                file,
-                filtered: sifted,
-                ..
-            } = read?;
-            let FilteredBatch { batch, rejected } = sifted;
-            rejected
-                .into_iter()
-                .for_each(|(position, reason)| tally.reject(position, file.annotate(reason)));
+            let Some(FileBatch { file, filtered, .. }) = tally.record_read(read?) else {
+                continue;
+            };
+            let FilteredBatch { batch, rejected } = filtered;
+            tally.reject_all(&file, rejected);
             for (row, position) in batch.locations.iter().enumerate() {
                 if let Some(reason) = batch.row_error(row) {
                     tally.reject(*position, file.annotate(reason));

@@ -5,15 +5,18 @@ use std::str::FromStr;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
-use covey_files::{Batch, ColumnSelection, ColumnTypes, TableFile};
+use covey_files::{Batch, ColumnSelection, ColumnTypes, ReadOptions};
 use covey_proto::v1;
 use covey_state::Timestamp;
 
 use crate::cell;
+use crate::commands::input::FormatFlags;
 use crate::consistency::consistency;
 
 /// The maximum number of rows in a file for a single request.
 const ROWS_MAX: usize = 1_000;
+/// The maximum size of their strings and lists.
+const BYTES_MAX: usize = 64 << 20;
 
 /// The point in time at which rows are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +46,7 @@ pub(crate) struct Rows {
     /// Single input row, as NAME=VALUE pairs
     #[arg(long, visible_alias = "entity", value_name = "NAME=VALUE", num_args = 1.., value_parser = cell::parse_pair)]
     pub(crate) row: Vec<(String, String)>,
-    /// File of input rows: .parquet, .csv, .tsv, .json or .jsonl, optionally gzipped
+    /// File of input rows (Parquet, CSV, JSON or .xlsx), or `-` for standard input
     #[arg(long, conflicts_with = "row", value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
     /// Read features as of this timestamp, or as of each row's timestamp in this column, instead of now
@@ -52,6 +55,8 @@ pub(crate) struct Rows {
     /// Read consistency: linearizable, local, bounded=LENGTH or at-least=GROUP:INDEX,… [default: local]
     #[arg(long, value_name = "HOW", value_parser = consistency)]
     pub(crate) consistency: Option<v1::Consistency>,
+    #[command(flatten)]
+    pub(crate) format: FormatFlags,
 }
 
 impl Rows {
@@ -59,14 +64,20 @@ impl Rows {
     pub(crate) fn read(&self, types: ColumnTypes) -> Result<Batch, CliError> {
         let batch = match &self.file {
             Some(file) => {
-                let mut file = TableFile::open(file, ColumnSelection::with_undeclared(types), ROWS_MAX)?;
+                let options = ReadOptions {
+                    batch_bytes: BYTES_MAX,
+                    ..ReadOptions::new(ROWS_MAX)
+                };
+                let mut file = self
+                    .format
+                    .read(file, ColumnSelection::with_undeclared(types), options)?;
                 let batch = file.next_batch()?;
                 let batch = batch.ok_or_else(|| {
                     CliError::rejected("the file has no rows", "pass a file with at least one row")
                 })?;
                 if file.next_batch()?.is_some() {
                     return Err(CliError::rejected(
-                        format!("the file has more than {ROWS_MAX} rows"),
+                        format!("the file has more than {ROWS_MAX} rows or {BYTES_MAX} bytes"),
                         "split it, or build a training set with `covey dataset build`",
                     ));
                 }
@@ -109,6 +120,7 @@ impl Rows {
         Ok(Batch::from_pairs(
             &self.row,
             &ColumnSelection::with_undeclared(types),
+            &self.format.options()?,
         )?)
     }
 }

@@ -9,7 +9,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
 use covey_client::Client;
 use covey_client::with_long_timeout;
-use covey_files::{ColumnSelection, ColumnTypes};
+use covey_files::{ColumnSelection, ColumnTypes, FormatOptions};
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction;
 use covey_state::{DataType, Timestamp};
@@ -45,8 +45,8 @@ pub(crate) struct BatchPrediction {
 pub(crate) enum RowSource {
     /// A training set.
     Dataset(VersionedName),
-    /// A local file.
-    File(PathBuf),
+    /// A local file, and how it is written.
+    File(PathBuf, FormatOptions),
 }
 
 /// The rows in a form that the cluster can read.
@@ -118,16 +118,21 @@ impl BatchPrediction {
     }
 
     async fn rows(&self, client: &Client) -> Result<Rows, CliError> {
-        let path = match &self.rows {
+        let (path, format) = match &self.rows {
             RowSource::Dataset(dataset) => return Ok(Rows::Dataset(dataset.clone())),
-            RowSource::File(path) => path,
+            RowSource::File(path, format) => (path, format),
         };
         // Codes such as `007` must stay strings. Other columns keep their own types, so that a bad value fails only its row.
         let inputs = Inputs::for_deployment(client, &self.deployment, self.raw, None, None).await?;
-        let strings = inputs.types.into_iter();
-        let strings: ColumnTypes = strings.filter(|(_, kind)| *kind == DataType::String).collect();
-        let file = ParquetFile::open_or_convert(path, ColumnSelection::with_undeclared(strings))?
-            .with_small_row_groups()?;
+        let types = inputs.types.into_iter();
+        let (strings, mut others): (ColumnTypes, ColumnTypes) =
+            types.partition(|(_, kind)| *kind == DataType::String);
+        if let Some(AsOf::Column(name)) = &self.as_of {
+            others.insert(name.clone(), DataType::Timestamp);
+        }
+        let file =
+            ParquetFile::open_or_convert(path, ColumnSelection::with_undeclared(strings), format, others)?
+                .with_small_row_groups()?;
         let digests = artifact::digests(file.path())?;
         Ok(Rows::File(file, digests))
     }

@@ -2,8 +2,11 @@
 
 use arrow_array::types::{Int32Type, Int64Type};
 use arrow_array::{
-    DictionaryArray, LargeStringArray, ListArray, TimestampNanosecondArray, UInt8Array, UInt64Array,
+    DictionaryArray, Int32Array, LargeStringArray, ListArray, StringArray, StringViewArray,
+    TimestampNanosecondArray, UInt8Array, UInt64Array,
 };
+use arrow_ipc::CompressionType;
+use arrow_ipc::writer::IpcWriteOptions;
 use covey_proto::v1::value::Kind;
 use covey_runtime::error::chain;
 
@@ -111,19 +114,84 @@ fn data_frame_types_are_converted_to_api_types() {
     assert!(kinds.eq(expected.map(Some)));
 }
 
+fn compressed(array: ArrayRef, codec: CompressionType) -> Vec<u8> {
+    let batch = RecordBatch::try_from_iter([("x", array)]).unwrap();
+    let options = IpcWriteOptions::default()
+        .try_with_compression(Some(codec))
+        .unwrap();
+    let mut writer = StreamWriter::try_new_with_options(Vec::new(), &batch.schema(), options).unwrap();
+    writer.write(&batch).unwrap();
+    writer.into_inner().unwrap()
+}
+
+fn unpacked_bytes(arrow: Vec<u8>) -> Result<v1::Table, String> {
+    unpacked(v1::Table {
+        arrow: arrow.into(),
+        ..v1::Table::default()
+    })
+}
+
+#[test]
+fn dictionaries_views_and_compression_give_the_same_values() {
+    let long = "Zürich ".repeat(100);
+    let strings = [Some(long.as_str()), None, Some("a"), Some(long.as_str())];
+    let plain: ArrayRef = Arc::new(StringArray::from(strings.to_vec()));
+    let expected = unpacked(table_from_arrays(vec![("x", Arc::clone(&plain))])).unwrap();
+    let views: ArrayRef = Arc::new(StringViewArray::from(strings.to_vec()));
+    let keys = Int32Array::from(vec![Some(3), Some(1), Some(2), Some(0)]);
+    let arrays: [ArrayRef; 4] = [
+        Arc::new(DictionaryArray::<Int32Type>::from_iter(strings)),
+        Arc::new(DictionaryArray::new(keys, Arc::clone(&views))),
+        views,
+        plain,
+    ];
+    for array in arrays {
+        for codec in [CompressionType::LZ4_FRAME, CompressionType::ZSTD] {
+            let found = unpacked_bytes(compressed(Arc::clone(&array), codec));
+            assert_eq!(
+                found.as_ref(),
+                Ok(&expected),
+                "{} with {codec:?}",
+                array.data_type()
+            );
+        }
+    }
+}
+
+#[test]
+fn decoded_size_is_checked_before_values_are_expanded() {
+    let repeated = |rows: usize| -> ArrayRef {
+        let values = Arc::new(StringArray::from(vec!["x".repeat(60_000)]));
+        Arc::new(DictionaryArray::new(Int32Array::from(vec![0; rows]), values))
+    };
+    let error = unpacked(table_from_arrays(vec![("x", repeated(2_000))])).unwrap_err();
+    assert!(
+        error.contains("send smaller batches: this batch of 120000000 decoded bytes"),
+        "{error}"
+    );
+    let error = unpacked(table_from_arrays(vec![("x", repeated(100))])).unwrap_err();
+    assert!(error.contains("reading these Arrow rows"), "{error}");
+
+    let wide: ArrayRef = Arc::new(StringArray::from(vec!["x".repeat(2_000_000)]));
+    let error = unpacked_bytes(compressed(Arc::clone(&wide), CompressionType::ZSTD)).unwrap_err();
+    assert!(error.contains("reading these Arrow rows"), "{error}");
+    let mut understated = compressed(wide, CompressionType::LZ4_FRAME);
+    let stated = 2_000_000_i64.to_le_bytes();
+    let prefix = understated.windows(8).rposition(|bytes| bytes == stated).unwrap();
+    understated[prefix..prefix + 8].copy_from_slice(&10_i64.to_le_bytes());
+    let error = unpacked_bytes(understated).unwrap_err();
+    assert!(error.contains("a compressed buffer is malformed"), "{error}");
+}
+
 #[test]
 fn unsupported_input_is_rejected_with_a_reason() {
     let lists = ListArray::from_iter_primitive::<Int64Type, _, _>([Some(vec![]), Some(vec![None])]);
-    let cases: [(ArrayRef, &str); 5] = [
+    let cases: [(ArrayRef, &str); 4] = [
         (
             Arc::new(UInt64Array::from(vec![u64::MAX])),
             "column `x`: Cast error",
         ),
         (Arc::new(lists), "column `x`: the list in row 1 has a null"),
-        (
-            Arc::new(DictionaryArray::<Int32Type>::from_iter(["a"])),
-            "it has dictionaries",
-        ),
         // A null array takes no bytes, regardless of its length.
         (Arc::new(NullArray::new(1 << 30)), "it has 1073741824 rows"),
         (Arc::new(NullArray::new(100_000)), "reading these Arrow rows"),

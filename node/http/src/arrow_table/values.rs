@@ -2,6 +2,8 @@
 //!
 //! Invariant: values are preserved, except that nanoseconds are truncated to microseconds.
 
+use std::sync::Arc;
+
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::{
     Date32Type, Float32Type, Float64Type, Int32Type, Int64Type, TimestampMicrosecondType,
@@ -19,7 +21,7 @@ pub(super) fn check(field: &Field) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "column `{}` is {}; cast it to numbers, strings, bytes, timestamps, booleans or lists of these, without dictionaries and views",
+        "column `{}` is {}; cast it to numbers, strings, bytes, timestamps, booleans or lists of these",
         field.name(),
         field.data_type()
     ))
@@ -44,22 +46,69 @@ fn canonical_scalar_type(data_type: &ArrowType) -> Option<ArrowType> {
         ArrowType::Null | ArrowType::Boolean | ArrowType::Int32 | ArrowType::Date32 => data_type.clone(),
         ArrowType::Float16 | ArrowType::Float32 => ArrowType::Float32,
         ArrowType::Float64 => ArrowType::Float64,
-        ArrowType::Utf8 | ArrowType::LargeUtf8 => ArrowType::Utf8,
-        ArrowType::Binary | ArrowType::LargeBinary => ArrowType::Binary,
+        ArrowType::Utf8 | ArrowType::LargeUtf8 | ArrowType::Utf8View => ArrowType::Utf8,
+        ArrowType::Binary | ArrowType::LargeBinary | ArrowType::BinaryView => ArrowType::Binary,
+        ArrowType::Dictionary(_, values) => canonical_scalar_type(values)?,
         ArrowType::Timestamp(_, zone) => ArrowType::Timestamp(TimeUnit::Microsecond, zone.clone()),
         integer if integer.is_integer() => ArrowType::Int64,
         _ => return None,
     })
 }
 
-/// Adds the values of an array that has passed [`check`] to those of its column.
-pub(super) fn append(array: &ArrayRef, values: &mut Vec<v1::Value>) -> Result<(), String> {
+/// A field with binary views in place of its string views.
+pub(super) fn with_binary_views(field: &Field) -> Field {
+    fn convert(data_type: &ArrowType) -> ArrowType {
+        match data_type {
+            ArrowType::Utf8View => ArrowType::BinaryView,
+            ArrowType::Dictionary(keys, values) => {
+                ArrowType::Dictionary(keys.clone(), Box::new(convert(values)))
+            }
+            other => other.clone(),
+        }
+    }
+    field
+        .clone()
+        .with_data_type(map_scalar_type(field.data_type(), convert))
+}
+
+/// Changes the type of a column, or of its list items.
+fn map_scalar_type(data_type: &ArrowType, change: fn(&ArrowType) -> ArrowType) -> ArrowType {
+    let changed = |item: &Field| Arc::new(item.clone().with_data_type(change(item.data_type())));
+    match data_type {
+        ArrowType::List(item) => ArrowType::List(changed(item)),
+        ArrowType::LargeList(item) => ArrowType::LargeList(changed(item)),
+        scalar => change(scalar),
+    }
+}
+
+/// The size of the strings and bytes that an array's dictionary keys and views refer to.
+pub(super) fn referenced_bytes(array: &dyn Array) -> u64 {
+    match array.data_type() {
+        ArrowType::List(_) => referenced_bytes(array.as_list::<i32>().values()),
+        ArrowType::LargeList(_) => referenced_bytes(array.as_list::<i64>().values()),
+        ArrowType::Dictionary(..) | ArrowType::BinaryView => {
+            let payloads = covey_files::row_payloads(array).unwrap_or_default();
+            payloads.into_iter().map(|bytes| bytes as u64).sum()
+        }
+        _ => 0,
+    }
+}
+
+/// Adds the values of an array, whose `field` has passed [`check`], to those of its column.
+pub(super) fn append(field: &Field, array: &ArrayRef, values: &mut Vec<v1::Value>) -> Result<(), String> {
     let exact = CastOptions {
         safe: false,
         ..CastOptions::default()
     };
-    let canonical = canonical_type(array.data_type()).ok_or("unsupported type")?;
-    let array = cast_with_options(array, &canonical, &exact).map_err(|error| error.to_string())?;
+    let canonical = canonical_type(field.data_type()).ok_or("unsupported type")?;
+    // Unpack dictionaries first, because a direct cast would convert their unused values too.
+    let unpacked = map_scalar_type(array.data_type(), |scalar| match scalar {
+        ArrowType::Dictionary(_, values) => values.as_ref().clone(),
+        other => other.clone(),
+    });
+    let array = cast_with_options(array, &unpacked, &exact)
+        .and_then(|array| cast_with_options(&array, &canonical, &exact))
+        .map_err(|error| error.to_string())?;
     values.reserve(array.len());
     let mut add = |kind: &dyn Fn(usize) -> Option<Kind>| {
         for row in 0..array.len() {

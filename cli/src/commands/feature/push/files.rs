@@ -1,22 +1,31 @@
-//! The input of a push: one local file, or a directory or table on disk or in an object store.
+//! The input of a push: one local file or standard input, or a directory or table on disk or in an object store.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use covey_cli_core::error::CliError;
-use covey_files::{ColumnSelection, FileReadError, TableFile};
-use covey_sources::{Address, DataFile, StorageLocation, Table};
+use covey_files::{ColumnSelection, FileReadError, ReadOptions, TableFile, partition_values, skip_reason};
+use covey_sources::{Access, Address, DataFile, Listing, SkippedFile, StorageLocation, Table};
+
+use crate::commands::input::InputFile;
+
+/// The hint for a directory without data files.
+pub(super) const NO_DATA_HINT: &str = "specify a directory with Parquet, CSV, JSON or .xlsx files";
 
 /// Data files, addressed by index.
 #[derive(Debug, Clone)]
 pub(super) enum Files {
-    One(PathBuf),
-    Many {
-        table: Arc<Table>,
-        files: Vec<DataFile>,
-        is_local: bool,
-    },
+    One(Arc<InputFile>),
+    Many { listing: Arc<Listing>, is_local: bool },
+}
+
+/// The outcome of opening a file.
+pub(super) enum Opened {
+    /// Its rows, and its bytes.
+    Rows(Box<TableFile>, File),
+    /// Why it is not a data file.
+    Skipped(String),
 }
 
 impl Files {
@@ -24,9 +33,9 @@ impl Files {
     pub(super) async fn find(path: &Path) -> Result<Self, CliError> {
         let directory = match path.to_str().filter(|text| text.contains("://")).map(str::parse) {
             None if path.is_dir() => StorageLocation::Local(path.to_owned()),
-            None => return Ok(Self::One(path.to_owned())),
+            None => return Self::one(path),
             Some(Ok(Address::Directory(StorageLocation::Local(path)))) if !path.is_dir() => {
-                return Ok(Self::One(path));
+                return Self::one(&path);
             }
             Some(Ok(Address::Directory(directory))) => directory,
             Some(Ok(Address::Topic(_))) => {
@@ -35,83 +44,109 @@ impl Files {
                     "declare it as `kind: Source`",
                 ));
             }
+            Some(Ok(Address::Http(_))) => {
+                return Err(CliError::usage(
+                    "cannot push from an HTTP address",
+                    "download the file, or pipe it to `--file -`",
+                ));
+            }
             Some(Err(reason)) => return Err(CliError::usage(reason, "correct --file")),
         };
         let is_local = matches!(directory, StorageLocation::Local(_));
-        let table = Arc::new(Table::open(directory)?);
-        let files = table.files().await?;
-        if files.is_empty() {
-            let message = format!("directory `{}` has no data files", path.display());
-            let hint = "specify a directory with .parquet, .csv, .tsv, .json or .jsonl files";
-            return Err(CliError::rejected(message, hint));
+        let listing = Table::open(directory, Access::Any)?.list().await?;
+        if listing.files.is_empty() {
+            let skipped = listing.skipped.first();
+            let skipped = skipped.map(|file| format!(" (`{}` is skipped: {})", file.name, file.reason));
+            let message = format!(
+                "directory `{}` has no data files{}",
+                path.display(),
+                skipped.unwrap_or_default()
+            );
+            return Err(CliError::rejected(message, NO_DATA_HINT));
         }
-        Ok(Self::Many {
-            table,
-            files,
-            is_local,
-        })
+        let listing = Arc::new(listing);
+        Ok(Self::Many { listing, is_local })
+    }
+
+    fn one(path: &Path) -> Result<Self, CliError> {
+        Ok(Self::One(Arc::new(InputFile::open(path)?)))
     }
 
     pub(super) fn len(&self) -> usize {
         match self {
             Self::One(_) => 1,
-            Self::Many { files, .. } => files.len(),
+            Self::Many { listing, .. } => listing.files.len(),
+        }
+    }
+
+    /// The files that are skipped by their name alone.
+    pub(super) fn skipped(&self) -> &[SkippedFile] {
+        match self {
+            Self::One(_) => &[],
+            Self::Many { listing, .. } => &listing.skipped,
         }
     }
 
     pub(super) fn name(&self, position: usize) -> String {
         match self {
-            Self::One(path) => path.display().to_string(),
-            Self::Many { table, files, .. } => table.display_name(&files[position]),
+            Self::One(input) => input.name().display().to_string(),
+            Self::Many { listing, .. } => listing.files[position].name(),
         }
     }
 
-    /// Constant column values that are not stored in the file itself.
-    pub(super) fn constants(&self, position: usize) -> &[(String, String)] {
+    /// The listing's entry for a file.
+    pub(super) fn entry(&self, position: usize) -> Option<&DataFile> {
         match self {
-            Self::One(_) => &[],
-            Self::Many { files, .. } => &files[position].constants,
+            Self::One(_) => None,
+            Self::Many { listing, .. } => listing.files.get(position),
         }
     }
 
-    /// Fetches a file. Local symlinks are followed, because they are read with the user's own permissions.
-    pub(super) async fn fetch(&self, position: usize) -> Result<File, FileReadError> {
-        let path = match self {
-            Self::One(path) => path.clone(),
-            Self::Many { is_local: true, .. } => self.name(position).into(),
-            Self::Many { table, files, .. } => return table.fetch(&files[position]).await,
-        };
-        File::open(&path).map_err(|error| FileReadError::unreadable(&path, &error))
-    }
-
-    /// Opens a reader over a fetched file.
-    pub(super) fn open(
+    /// Fetches and opens a file. Local symlinks are followed, because they are read with the user's own permissions.
+    pub(super) async fn open(
         &self,
-        (position, fetched): (usize, File),
-        columns: ColumnSelection,
-        rows_per_batch: usize,
-    ) -> Result<TableFile, FileReadError> {
-        match self {
-            Self::One(path) => TableFile::from_file(fetched, path, columns, rows_per_batch),
-            Self::Many { table, files, .. } => {
-                table.rows((&files[position], fetched), columns, rows_per_batch)
+        position: usize,
+        columns: &ColumnSelection,
+        options: &ReadOptions,
+    ) -> Result<Opened, FileReadError> {
+        let name = self.name(position);
+        let file = match self {
+            Self::Many { listing, .. } => &listing.files[position],
+            Self::One(input) => {
+                let options = ReadOptions {
+                    constants: partition_values(&name),
+                    ..options.clone()
+                };
+                let rows = input.rows(columns.clone(), options)?;
+                return Ok(Opened::Rows(Box::new(rows), input.file()?));
             }
+        };
+        let (fetched, path) = (file.fetch().await?, Path::new(&name));
+        if file.needs_check()
+            && let Some(reason) = skip_reason(fetched.file(), path, columns, &options.format)
+        {
+            return Ok(Opened::Skipped(reason));
         }
+        let bytes = fetched.file().try_clone();
+        let bytes = bytes.map_err(|error| FileReadError::unreadable(path, &error))?;
+        let rows = fetched.rows(columns.clone(), options.clone())?;
+        Ok(Opened::Rows(Box::new(rows), bytes))
     }
 
     /// The total row count, if every file is local and records its own.
-    pub(super) async fn rows(&self, columns: &ColumnSelection) -> Result<Option<u64>, FileReadError> {
+    pub(super) async fn rows(
+        &self,
+        columns: &ColumnSelection,
+        options: &ReadOptions,
+    ) -> Result<Option<u64>, FileReadError> {
         if matches!(self, Self::Many { is_local: false, .. }) {
             return Ok(None);
         }
         let mut total = 0;
         for position in 0..self.len() {
-            match self
-                .open((position, self.fetch(position).await?), columns.clone(), 1)?
-                .rows()
-            {
-                Some(rows) => total += rows,
-                None => return Ok(None),
+            if let Opened::Rows(file, _) = self.open(position, columns, options).await? {
+                let Some(rows) = file.rows() else { return Ok(None) };
+                total += rows;
             }
         }
         Ok(Some(total))

@@ -45,7 +45,7 @@ impl<'a> Load<'a> {
             return Err(match tally.is_clean() {
                 true => CliError::rejected(format!("there are no rows; {unchanged}"), "check --file"),
                 false => CliError::rejected(
-                    format!("rows were rejected; {unchanged}"),
+                    format!("{}; {unchanged}", tally.fault()),
                     "fix the errors listed above",
                 ),
             });

@@ -7,14 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use covey_cli_core::error::CliError;
-use covey_files::{ColumnSelection, EVENT_TIME, FilteredBatch, IngestFilter};
+use covey_files::{
+    Batch, ColumnSelection, EVENT_TIME, FilteredBatch, FormatOptions, IngestFilter, ReadOptions, TableFile,
+    partition_values,
+};
 use covey_state::Timestamp;
 use covey_state::producer::UPLOAD_DIGITS;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::files::Files;
+use super::files::{Files, Opened};
 
 /// Files that are read at the same time.
 const READERS_MAX: usize = 4;
@@ -22,6 +25,7 @@ const READERS_MAX: usize = 4;
 const QUEUED_BATCHES_MAX: usize = 4;
 
 /// The input files and read options.
+#[derive(Clone)]
 pub(super) struct Reader {
     pub(super) files: Files,
     pub(super) columns: ColumnSelection,
@@ -30,7 +34,7 @@ pub(super) struct Reader {
     pub(super) view: String,
     /// The event time for files that have none.
     pub(super) event_time: Option<Timestamp>,
-    pub(super) rows_per_batch: usize,
+    pub(super) options: ReadOptions,
     /// See the options of the same names.
     pub(super) producer: Option<String>,
     pub(super) first_sequence: Option<u64>,
@@ -65,11 +69,27 @@ pub(super) struct FileBatch {
     pub(super) notices: Vec<String>,
 }
 
-type BatchSender = mpsc::Sender<Result<FileBatch, CliError>>;
+/// The next thing that was read.
+pub(super) enum ReadEvent {
+    /// Rows. Every data file ends with an empty batch.
+    Batch(Box<FileBatch>),
+    /// A file that is not read: its name and the reason.
+    Skipped(String, String),
+}
+
+type BatchSender = mpsc::Sender<Result<ReadEvent, CliError>>;
+
+/// The producer names under which the batches of a file are numbered.
+#[derive(Default)]
+struct ProducerNames {
+    whole: Option<String>,
+    /// The name from the first batch that is cut short by its size. Releases up to 0.2 gave those numbers to other rows.
+    cut: Option<String>,
+}
 
 impl Reader {
     /// Starts reading. Batches are ordered within a file, but not across files.
-    pub(super) fn start(self) -> mpsc::Receiver<Result<FileBatch, CliError>> {
+    pub(super) fn start(self) -> mpsc::Receiver<Result<ReadEvent, CliError>> {
         let (sender, receiver) = mpsc::channel(QUEUED_BATCHES_MAX);
         let (reader, next) = (Arc::new(self), Arc::new(AtomicUsize::new(0)));
         for _ in 0..reader.files.len().min(READERS_MAX) {
@@ -91,81 +111,124 @@ impl Reader {
     /// Sends a file's batches until the receiver is dropped.
     fn read(&self, position: usize, sender: &BatchSender) -> Result<(), CliError> {
         let name = self.files.name(position);
-        let (path, mut fetched) = (
-            Path::new(&name),
-            Handle::current().block_on(self.files.fetch(position))?,
-        );
-        let source = Arc::new(Source {
-            name: (self.files.len() > 1).then(|| name.clone()),
-            producer: self.producer_name((position, path), &mut fetched)?,
+        let opened = self.files.open(position, &self.columns, &self.options);
+        let (mut file, bytes) = match Handle::current().block_on(opened)? {
+            Opened::Rows(file, bytes) => (file, bytes),
+            Opened::Skipped(reason) => {
+                // The receiver is gone if another file has failed.
+                let _ = sender.blocking_send(Ok(ReadEvent::Skipped(name, reason)));
+                return Ok(());
+            }
+        };
+        let ProducerNames { whole, cut } = self.producer_names(position, &file, bytes)?;
+        let [mut source, cut_source] = [whole, cut].map(|producer| {
+            let name = (self.files.len() > 1).then(|| name.clone());
+            Arc::new(Source { name, producer })
         });
-        let mut file = self
-            .files
-            .open((position, fetched), self.columns.clone(), self.rows_per_batch)?;
         let mut filter = IngestFilter::new(self.keys.clone(), self.event_time);
         let mut sequence = self.first_sequence.unwrap_or(1);
-        let send = |filtered, sequence, notices| {
+        let send = |source: &Arc<Source>, filtered, sequence, notices| {
             let read = FileBatch {
-                file: Arc::clone(&source),
+                file: Arc::clone(source),
                 filtered,
                 sequence,
                 notices,
             };
-            sender.blocking_send(Ok(read)).is_ok()
+            sender.blocking_send(Ok(ReadEvent::Batch(Box::new(read)))).is_ok()
         };
         let mut is_first = true;
         while let Some(batch) = file.next_batch()? {
-            let mut notices = Vec::new();
-            if std::mem::take(&mut is_first) {
-                let ignored = file.ignored_columns();
-                if self.event_time.is_none() && batch.column(EVENT_TIME).is_none() {
-                    return Err(no_event_time(path, &ignored));
+            let notices = match std::mem::take(&mut is_first) {
+                true => self.check_columns(Path::new(&name), &file, &batch)?,
+                false => Vec::new(),
+            };
+            if file.is_cut() {
+                if self.first_sequence.is_some() {
+                    let message = format!("batch {sequence} of file `{name}` is too large for one request");
+                    return Err(CliError::rejected(message, "use a smaller --batch-size"));
                 }
-                if !ignored.is_empty() {
-                    let ignored = ignored.join(", ");
-                    notices.push(format!(
-                        "columns that view `{}` does not have are ignored: {ignored}",
-                        self.view
-                    ));
-                }
+                source = Arc::clone(&cut_source);
             }
-            if !send(filter.apply(batch), sequence, notices) {
+            if !send(&source, filter.apply(batch), sequence, notices) {
                 return Ok(());
             }
             sequence += 1;
         }
         let notices = file.notes().into_iter().chain(filter.skipped_note());
         let notices: Vec<String> = notices.map(|text| source.annotate(text)).collect();
-        if !notices.is_empty() {
-            send(FilteredBatch::default(), sequence, notices);
-        }
+        send(&source, FilteredBatch::default(), sequence, notices);
         Ok(())
     }
 
-    /// The producer under which the batches of a file are numbered. Unless the caller numbers the batches, the name includes a hash of
-    /// the file and of how it is split, so that each file has its own numbering.
-    fn producer_name(
+    /// Fails if a file's first batch has no event time. Returns a notice about the ignored columns, if there are any.
+    fn check_columns(&self, path: &Path, file: &TableFile, first: &Batch) -> Result<Vec<String>, CliError> {
+        let ignored = file.ignored_columns();
+        if self.event_time.is_none() && first.column(EVENT_TIME).is_none() {
+            return Err(no_event_time(path, &ignored));
+        }
+        let (view, names) = (&self.view, ignored.join(", "));
+        let notice = format!("columns that view `{view}` does not have are ignored: {names}");
+        Ok(Vec::from_iter((!ignored.is_empty()).then_some(notice)))
+    }
+
+    /// Unless the caller numbers the batches, the names include a hash of the file and of how it is read and split, so that each
+    /// file has its own numbering.
+    fn producer_names(
         &self,
-        (position, path): (usize, &Path),
-        file: &mut File,
-    ) -> Result<Option<String>, CliError> {
+        position: usize,
+        rows: &TableFile,
+        mut bytes: File,
+    ) -> Result<ProducerNames, CliError> {
         let (Some(producer), None) = (&self.producer, self.first_sequence) else {
-            return Ok(self.producer.clone());
+            return Ok(ProducerNames {
+                whole: self.producer.clone(),
+                cut: None,
+            });
         };
-        let read_error = |error: std::io::Error| CliError::file(path, &error);
         let mut hash = Sha256::new();
-        let batch_size = u32::try_from(self.rows_per_batch).unwrap_or(u32::MAX);
+        let batch_size = u32::try_from(self.options.batch_rows).unwrap_or(u32::MAX);
         // The `Debug` output hashed here must stay stable, or a push repeated after an upgrade is not deduplicated.
         let batching = (&self.view, batch_size, &self.columns.renames, self.event_time);
         hash.update(format!("{batching:?}"));
-        self.files
-            .constants(position)
-            .iter()
-            .for_each(|pair| hash.update(format!("{pair:?}")));
-        std::io::copy(file, &mut hash).map_err(read_error)?;
-        file.rewind().map_err(read_error)?;
-        let digest = hex::encode(hash.finalize());
-        Ok(Some(format!("{producer}/{}", &digest[..UPLOAD_DIGITS])))
+        for part in self.row_context(position, rows)? {
+            hash.update(part);
+        }
+        let hashed = bytes.rewind().and_then(|()| std::io::copy(&mut bytes, &mut hash));
+        hashed.map_err(|error| CliError::file(Path::new(&self.files.name(position)), &error))?;
+        let name = |hash: Sha256| {
+            Some(format!(
+                "{producer}/{}",
+                &hex::encode(hash.finalize())[..UPLOAD_DIGITS]
+            ))
+        };
+        Ok(ProducerNames {
+            whole: name(hash.clone()),
+            cut: name(hash.chain_update(self.options.batch_bytes.to_string())),
+        })
+    }
+
+    /// Everything besides its bytes that determines a file's rows.
+    fn row_context(&self, position: usize, rows: &TableFile) -> Result<Vec<String>, CliError> {
+        let entry = self.files.entry(position);
+        let logged = entry.map(|entry| entry.constants.as_slice()).unwrap_or_default();
+        let mut parts: Vec<String> = logged.iter().map(|pair| format!("{pair:?}")).collect();
+        let (names, values): (Vec<String>, Vec<_>) =
+            partition_values(&self.files.name(position)).into_iter().unzip();
+        for ((name, value), selected) in names.iter().zip(values).zip(self.columns.names(&names)?) {
+            if selected.is_some() && !logged.iter().any(|(known, _)| known == name) {
+                parts.push(format!("{name}={value}"));
+            }
+        }
+        let has_deleted_rows = rows.is_parquet() && rows.rows().is_none();
+        parts.extend(
+            entry
+                .filter(|_| has_deleted_rows)
+                .map(|entry| entry.version.clone()),
+        );
+        if self.options.format != FormatOptions::default() {
+            parts.push(format!("{:?}", self.options.format));
+        }
+        Ok(parts)
     }
 }
 

@@ -5,15 +5,19 @@ use std::sync::Arc;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, warn};
-use covey_files::{Batch, RowLocation};
+use covey_files::{BadRow, Batch, RowLocation};
 use covey_proto::v1;
+use covey_sources::SkippedFile;
 
 use super::BatchResult;
-use super::reader::Source;
+use super::files::NO_DATA_HINT;
+use super::reader::{FileBatch, ReadEvent, Source};
 use crate::consistency::format_positions;
 
 /// The maximum number of reasons listed. Rows rejected for other reasons are only counted.
 const REASONS_MAX: usize = 20;
+/// The maximum number of skipped files listed. The others are only counted.
+const SKIPPED_FILES_MAX: usize = 100;
 
 /// Row metadata retained until the node responds to a batch.
 pub(super) struct InFlightBatch {
@@ -71,17 +75,72 @@ pub(super) struct Tally {
     warnings: BTreeMap<String, (u64, u64)>,
     /// For each group the highest log position of an accepted row.
     positions: BTreeMap<u64, u64>,
+    /// The number of files that were not read, and a message for each of the first ones.
+    skipped: (u64, Vec<String>),
+    /// Whether any file was read.
+    has_data_files: bool,
+    /// Whether a rejected row or a skipped file fails the push.
+    is_strict: bool,
 }
 
 impl Tally {
-    /// Whether no row was rejected.
-    pub(super) fn is_clean(&self) -> bool {
-        self.rejected == 0
+    /// A tally that starts with the files that are skipped by name.
+    pub(super) fn new(skipped: &[SkippedFile], is_strict: bool) -> Self {
+        let mut tally = Self {
+            is_strict,
+            ..Self::default()
+        };
+        for file in skipped {
+            tally.skip(&file.name, &file.reason);
+        }
+        tally
     }
 
-    /// Whether there were rows and all were accepted.
+    /// Whether no row was rejected and, in a strict push, no file was skipped.
+    pub(super) const fn is_clean(&self) -> bool {
+        self.rejected == 0 && !(self.is_strict && self.skipped.0 > 0)
+    }
+
+    /// Whether there were rows and the push is clean.
     pub(super) const fn all_accepted(&self) -> bool {
-        self.rejected == 0 && self.accepted > 0
+        self.is_clean() && self.accepted > 0
+    }
+
+    /// Why the push is not clean.
+    pub(super) const fn fault(&self) -> &'static str {
+        match self.rejected {
+            0 => "files were skipped",
+            _ => "rows were rejected",
+        }
+    }
+
+    /// Returns a batch, or counts a skipped file.
+    pub(super) fn record_read(&mut self, event: ReadEvent) -> Option<FileBatch> {
+        match event {
+            ReadEvent::Batch(batch) => {
+                self.has_data_files = true;
+                Some(*batch)
+            }
+            ReadEvent::Skipped(name, reason) => {
+                self.skip(&name, &reason);
+                None
+            }
+        }
+    }
+
+    fn skip(&mut self, name: &str, reason: &str) {
+        let (count, messages) = &mut self.skipped;
+        *count += 1;
+        if messages.len() < SKIPPED_FILES_MAX {
+            messages.push(format!("file `{name}` is skipped: {reason}"));
+        }
+    }
+
+    /// Counts the rows of a file that are not sent.
+    pub(super) fn reject_all(&mut self, file: &Source, rows: Vec<BadRow>) {
+        for row in rows {
+            self.reject(row.location, file.annotate(row.reason));
+        }
     }
 
     /// Counts a rejected row.
@@ -143,6 +202,8 @@ impl Tally {
 
     /// Prints the counts and rejection reasons.
     pub(super) fn show(&self, output: Output) {
+        let (skipped, messages) = &self.skipped;
+        messages.iter().for_each(|message| print_notice(message));
         let mut reasons = Listing::new(&["rows", "first row", "first line", "reason"]);
         for (reason, (count, first)) in self.reasons.iter().take(REASONS_MAX) {
             reasons.row([
@@ -152,11 +213,14 @@ impl Tally {
                 reason.clone().into(),
             ]);
         }
-        let card = Card::default()
+        let mut card = Card::default()
             .with("accepted", self.accepted)
             .with("present", self.present)
             .with("refused", self.rejected)
             .with("positions", format_positions(&self.positions));
+        if *skipped > 0 || matches!(output, Output::Json) {
+            card = card.with("skipped files", *skipped);
+        }
         match output {
             Output::Json => card.with("reasons", reasons.json()).print(output),
             Output::Table => {
@@ -187,6 +251,9 @@ impl Tally {
     }
 
     fn check(&self) -> Result<(), CliError> {
+        if !self.has_data_files {
+            return Err(CliError::rejected("there are no data files", NO_DATA_HINT));
+        }
         match self.accepted + self.present == 0 && self.rejected > 0 {
             true => Err(CliError::rejected(
                 "no row was accepted",
@@ -196,7 +263,7 @@ impl Tally {
         }
     }
 
-    /// Prints the result. Fails if rows were rejected and none was accepted.
+    /// Prints the result. Fails if rows were rejected and none was accepted, or if a strict push is not clean.
     pub(super) fn print(&self, view: &str, output: Output) -> Result<(), CliError> {
         self.show(output);
         if self.dead_letters > 0 {
@@ -215,6 +282,17 @@ impl Tally {
                      the others are stored, and pushing them again would count them twice in aggregates"
                 }
             });
+        }
+        if self.is_strict && !self.is_clean() {
+            let message = format!(
+                "{}; {} rows are stored",
+                self.fault(),
+                self.accepted + self.present
+            );
+            return Err(CliError::rejected(
+                message,
+                "fix the errors listed above, or omit --strict",
+            ));
         }
         Ok(())
     }
