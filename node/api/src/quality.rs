@@ -16,6 +16,11 @@ pub(crate) async fn performance(
     request: v1::ListDriftRequest,
     pii_policy: &PiiPolicy,
 ) -> Result<v1::GetPerformanceReply, Failure> {
+    let has_range = request.from_micros.is_some() || request.until_micros.is_some();
+    if has_range || request.limit > 0 || !request.segment.is_empty() {
+        let reason = "`from_micros`, `until_micros`, `limit` and `segment` select drift reports: use the fields of `quality`";
+        return Err(Failure::invalid("request", reason));
+    }
     let query = request.quality.unwrap_or_default();
     let mut reply = covey_drift::performance(context, caller, &request.deployment, &query).await?;
     if pii_policy.is_unrestricted() {
