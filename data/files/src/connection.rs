@@ -111,7 +111,10 @@ impl Credentials {
             return Ok(anonymous);
         };
         let name = setting("MECHANISM").unwrap_or_else(|| "PLAIN".to_owned());
-        let mechanism = name.parse().ok().filter(|it| *it != Mechanism::OAuthBearer);
+        let mechanism = name
+            .parse::<Mechanism>()
+            .ok()
+            .filter(|it| *it != Mechanism::OAuthBearer);
         let mechanism = mechanism.ok_or_else(|| {
             format!("COVEY_KAFKA_MECHANISM is `{name}`, not PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
         })?;
@@ -162,7 +165,9 @@ impl Credentials {
         }
         let mut take = |name: &str| settings.remove(name);
         let credentials = Self {
-            mechanism: take("mechanism").map(|name| name.parse()).transpose()?,
+            mechanism: take("mechanism")
+                .map(|name| name.parse::<Mechanism>())
+                .transpose()?,
             username: take("username"),
             password: take("password").map(Secret),
             token: take("token").map(Secret),

@@ -7,22 +7,19 @@
 mod bucket;
 #[cfg(feature = "lake")]
 mod delta;
-#[cfg(feature = "lake")]
+#[cfg(any(feature = "kafka", feature = "lake"))]
 mod http;
 #[cfg_attr(not(feature = "lake"), path = "iceberg_disabled.rs")]
 mod iceberg;
-mod message;
+#[cfg(feature = "kafka")]
+pub mod kafka;
 mod store;
 mod table;
-#[cfg_attr(not(feature = "kafka"), path = "topic_disabled.rs")]
-mod topic;
 
 pub use bucket::{Bucket, ObjectReader, ObjectWriter};
 pub use covey_files::address::{Address, StorageLocation, TopicName};
-pub use message::Message;
 pub use store::Access;
 pub use table::{
     COMMITS_MAX, Commit, CommitKind, DataFile, FetchedFile, Listing, SkippedFile, Snapshot, Table,
     TableVersion,
 };
-pub use topic::{Partition, Topic};

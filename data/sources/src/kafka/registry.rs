@@ -1,10 +1,9 @@
 //! A client for Confluent-compatible schema registries, with a bounded cache.
 //!
 //! Invariants: only the registry's own statement that it has no such schema, or a schema that cannot be compiled, makes a message
-//! invalid. Every other failure is an error, after which the same messages are read again. Redirects are not followed.
+//! invalid. Every other failure is an error, after which the same messages are read again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::error::Error;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,12 +12,12 @@ use covey_files::FileReadError;
 use covey_files::connection::Credentials;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::StatusCode;
-use reqwest::redirect::Policy;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::avro::AvroSchema;
 use super::protobuf::ProtobufSchema;
+use crate::http;
 
 /// The timeout of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -97,25 +96,10 @@ impl SchemaRegistry {
                 "`client_id` is not supported; use `username`, `token` or `token_file`",
             ));
         }
-        covey_tls::external::install_crypto_provider();
-        let builder = reqwest::Client::builder()
-            .redirect(Policy::none())
-            .no_proxy()
-            .timeout(REQUEST_TIMEOUT);
-        let builder = match url.starts_with("https://") {
-            true => {
-                let own = credentials.cert.as_deref().zip(credentials.key.as_deref());
-                let tls = covey_tls::external::client_with_certificate(credentials.ca.as_deref(), own);
-                builder.tls_backend_preconfigured(tls.map_err(|error| registry_error(url, causes(&error)))?)
-            }
-            // Plain HTTP must work without a system trust store.
-            false => builder.tls_certs_only([]),
-        };
+        let client = http::client(url.starts_with("https://"), &credentials, REQUEST_TIMEOUT);
         Ok(Self {
             url: url.to_owned(),
-            client: builder
-                .build()
-                .map_err(|error| registry_error(url, causes(&error)))?,
+            client: client.map_err(|reason| registry_error(url, reason))?,
             credentials,
             cache: Mutex::default(),
             loading: tokio::sync::Mutex::default(),
@@ -234,21 +218,9 @@ impl SchemaRegistry {
 
     /// Fetches a schema's document; `None` if the registry does not have it.
     async fn get(&self, resource: &str) -> Result<Option<Document>, String> {
-        let mut request = self.client.get(format!("{}/{resource}", self.url));
-        if let Some(username) = &self.credentials.username {
-            request = request.basic_auth(username, self.credentials.password.as_ref().map(|it| it.expose()));
-        }
-        if let Some(token) = self.credentials.bearer_token()? {
-            request = request.bearer_auth(token.expose());
-        }
-        let describe = |error: reqwest::Error| format!("{resource}: {}", causes(&error.without_url()));
-        let (mut response, mut body) = (request.send().await.map_err(describe)?, Vec::new());
-        while let Some(chunk) = response.chunk().await.map_err(describe)? {
-            if body.len() + chunk.len() > SCHEMA_BYTES_MAX {
-                return Err(format!("{resource} has more than {SCHEMA_BYTES_MAX} bytes"));
-            }
-            body.extend_from_slice(&chunk);
-        }
+        let request = self.client.get(format!("{}/{resource}", self.url));
+        let sent = http::send(http::authorize(request, &self.credentials)?, SCHEMA_BYTES_MAX).await;
+        let (response, body) = sent.map_err(|reason| format!("{resource}: {reason}"))?;
         let status = response.status();
         if status == StatusCode::OK {
             return serde_json::from_slice(&body)
@@ -276,12 +248,6 @@ fn compile(document: &Document, references: &[(String, String)]) -> Result<Schem
         "JSON" => Ok(Schema::Json(None)),
         other => Err(format!("its type `{other}` is not AVRO, PROTOBUF or JSON")),
     }
-}
-
-/// An error and its causes.
-fn causes(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |&error| error.source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 fn registry_error(url: &str, reason: impl fmt::Display) -> FileReadError {

@@ -264,12 +264,9 @@ async fn supervise(poll: &Poll<'_>, until: Instant, group_mark: Option<Mark>) ->
         report_publishing(poll, group_mark).await;
     }
     loop {
+        let now = Instant::now();
         // sleep: the writers run meanwhile, also if connecting took the whole poll.
-        sleep_until(until.clamp(
-            Instant::now() + STATUS_INTERVAL / 5,
-            Instant::now() + STATUS_INTERVAL,
-        ))
-        .await;
+        sleep_until(until.clamp(now + STATUS_INTERVAL / 5, now + STATUS_INTERVAL)).await;
         if Instant::now() >= until || !session.is_current() {
             poll.end.cancel();
             return Ok(());

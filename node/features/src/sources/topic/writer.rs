@@ -107,12 +107,8 @@ impl PartitionWriter {
         while !poll.end.is_cancelled() && is_own(poll.session, self.number, &self.checkpoint) {
             let Some(fetcher) = &mut self.fetcher else {
                 // sleep: the pause after an error.
-                if poll
-                    .end
-                    .run_until_cancelled(sleep_until(self.retry.0))
-                    .await
-                    .is_some()
-                {
+                let pause = sleep_until(self.retry.0);
+                if poll.end.run_until_cancelled(pause).await.is_some() {
                     let (shared, end) = (Arc::clone(poll.fetching), Arc::clone(&self.end));
                     self.fetcher = Some(Fetcher::start(shared, self.number, self.checkpoint.clone(), end));
                 }
