@@ -37,8 +37,8 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 	@cargo nextest run $(WORKSPACE) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, fuzzing, lifecycle test and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka test, fuzzing, lifecycle test and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle kafka-test jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -178,6 +178,13 @@ lifecycle: release python-environment ## check SEQUENCES=500 random lifecycle se
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@cd python && COVEY_LIFECYCLE_SEQUENCES=$(SEQUENCES) COVEY_LIFECYCLE_SEED=$(FIRST) \
 		$(PYTHON)/environment/bin/python -m pytest tests/test_lifecycle.py
+
+.PHONY: kafka-test
+kafka-test: build python-environment ## run the Kafka tests against Tansu, or against the brokers in BROKERS=HOST:PORT
+	@$(if $(BROKERS),,deploy/prerequisites.sh --tansu)
+	@$(MAKE) --no-print-directory python-install
+	@cd python && $(if $(BROKERS),COVEY_TEST_KAFKA_BROKERS=$(BROKERS),../deploy/with-tansu.sh $(CACHE)/tansu/bin/tansu) \
+		$(PYTHON)/environment/bin/python -m pytest tests/test_kafka.py tests/test_kafka_formats.py
 
 .PHONY: zoo
 zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original

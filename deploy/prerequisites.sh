@@ -6,6 +6,7 @@
 #   --python   Python's venv module
 #   --nextest  cargo-nextest
 #   --jepsen   network and clock fault injection tools, venv, Chromium, and Helm if micromamba can install it
+#   --tansu    the Tansu broker, built with Cargo
 #   --bench    etcd, Redis, libfaketime and the other benchmark baselines
 set -euo pipefail
 
@@ -15,6 +16,8 @@ rustup_url="https://static.rust-lang.org/rustup/rustup-init.sh"
 export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 helm_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/helm"
 nextest_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/nextest"
+tansu_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/tansu"
+tansu_wanted=0.6.0
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -37,6 +40,12 @@ has_libclang() {
         { any_file '/usr/lib/llvm-*/lib/clang/*/include/stddef.h' || any_file '/usr/lib*/clang/*/include/stddef.h'; }
 }
 
+# librdkafka is linked with OpenSSL's static libraries, which pkg-config locates.
+has_static_openssl() {
+    [ -z "${OPENSSL_DIR:-}${OPENSSL_LIB_DIR:-}" ] || return 0
+    [ -e /usr/include/openssl/ssl.h ] && { any_file '/usr/lib/*/libssl.a' || any_file '/usr/lib*/libssl.a'; }
+}
+
 # True when version $1 is at least version $2.
 at_least() { [ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n 1)" = "$2" ]; }
 
@@ -51,6 +60,8 @@ rust_is_ready() {
 missing_packages() {
     if ! { has gcc && has g++ && has make; }; then echo build-essential; fi
     has_libclang || echo libclang-dev
+    has_static_openssl || echo libssl-dev
+    has pkg-config || echo pkg-config
     if [ "$against" = --python ]; then has_venv || echo python3-venv; fi
     if [ "$against" = --bench ]; then
         has etcd || echo etcd-server
@@ -134,6 +145,11 @@ install_nextest() {
     cargo install --locked --debug --force --root "$nextest_prefix" "cargo-nextest@$wanted" </dev/null
 }
 
+# Debian and conda-forge have no Kafka broker. Cargo does nothing if this version is installed.
+install_tansu() {
+    cargo install --locked --root "$tansu_prefix" --features libsql "tansu@$tansu_wanted" </dev/null
+}
+
 # Other servers, from PyPI. Each has an environment of its own, because they need different versions of the same libraries. Covey is
 # not compared with one that cannot be installed.
 install_peer() {
@@ -183,6 +199,7 @@ main() {
     if lacks_browser; then say "The web UI tests are skipped without Chromium. As root: apt-get install -y chromium"; fi
     if [ "$against" = --jepsen ]; then install_helm; fi
     if [ "$against" = --nextest ]; then install_nextest; fi
+    if [ "$against" = --tansu ]; then install_tansu; fi
     if [ "$against" = --bench ]; then
         install_peer mlserver
         install_peer feast

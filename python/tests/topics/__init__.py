@@ -1,0 +1,1 @@
+"""Brokers, a schema registry and a node for the Kafka tests."""
