@@ -2,24 +2,26 @@
 //! model version. Serving nodes count into the same bins, so counts merge exactly.
 //!
 //! Invariants: edges ascend strictly; a bin is `[edge, next edge)`, the last one closed; categories are
-//! sorted; the reference counts have the shape of the profile.
+//! sorted; the reference counts have the shape of the profile. Earlier releases can read a profile and count into its bins.
 
 pub mod counts;
+pub(crate) mod edges;
+mod json_only;
+pub mod segments;
+pub mod tail;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::algorithm::Output;
 use crate::error::{Error, Result};
 use crate::feature::FeatureSpec;
 use crate::frame::Frame;
 use crate::preprocess::CATEGORIES_MAX;
 use crate::preprocess::sums::{CategoricalSums, FeatureSums, NumericSums, PreprocessSums};
+use crate::training::TrainingSpec;
 use counts::ProfileCounts;
-
-/// Maximum bins for a numeric feature.
-pub const NUMERIC_BINS_MAX: usize = 32;
-/// Number of bins for a probability.
-pub const PROBABILITY_BINS: u32 = 20;
+use tail::{Tail, TailSurvey};
 
 /// The frozen shape of a numeric distribution.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -39,9 +41,10 @@ pub struct NumericShape {
 }
 
 impl NumericShape {
-    fn of(sums: &NumericSums, edges: Vec<f64>) -> NumericShape {
+    /// Freezes the bins of a feature or of the predictions.
+    pub(crate) fn of(sums: &NumericSums) -> NumericShape {
         NumericShape {
-            edges,
+            edges: edges::choose(sums),
             count: sums.count,
             mean: sums.mean,
             standard_deviation: sums.variance().sqrt(),
@@ -63,10 +66,6 @@ impl NumericShape {
         }
         Ok(())
     }
-
-    fn by_quantiles(sums: &NumericSums) -> NumericShape {
-        NumericShape::of(sums, sums.sketch.edges(NUMERIC_BINS_MAX, sums.min, sums.max))
-    }
 }
 
 /// The frozen shape of a categorical distribution.
@@ -74,8 +73,11 @@ impl NumericShape {
 pub struct CategoricalShape {
     /// The retained categories, sorted by bytes.
     pub categories: Vec<String>,
-    /// Whether training categories were dropped. If so, a dropped category is indistinguishable from a new one.
+    /// Whether training had more categories.
     pub cut: bool,
+    /// Those categories. Without it, as in profiles before release 0.3, they are indistinguishable from new ones.
+    #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
+    pub tail: Option<Box<Tail>>,
 }
 
 impl CategoricalShape {
@@ -84,6 +86,7 @@ impl CategoricalShape {
         CategoricalShape {
             cut: sums.others(&retained, rows) > 0,
             categories: retained.into_keys().collect(),
+            tail: None,
         }
     }
 }
@@ -106,6 +109,15 @@ pub struct FeatureProfile {
     pub shape: FeatureShape,
 }
 
+/// The training run behind a profile, from which the reference of a segment can be counted later.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TrainingSource {
+    /// Selects the reference rows.
+    pub spec: TrainingSpec,
+    /// The SHA-256 of the training set, in hexadecimal.
+    pub dataset_sha256: String,
+}
+
 /// The bins of each feature and the training row counts in them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReferenceProfile {
@@ -113,8 +125,17 @@ pub struct ReferenceProfile {
     pub features: Vec<FeatureProfile>,
     /// The bins of the predictions.
     pub prediction: NumericShape,
-    /// The counts of the training rows.
+    /// The counts of the training rows. The predictions can be those of other, held-out rows.
     pub reference: ProfileCounts,
+    /// Whether the predictions are known to be for rows that the model was not fitted to.
+    #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
+    pub held_out: bool,
+    /// The training run, for a model trained by Covey since release 0.3.
+    #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
+    pub training: Option<Box<TrainingSource>>,
+    /// The counts of segments by name, for a model whose reference rows are not kept.
+    #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
+    pub segments: BTreeMap<String, ProfileCounts>,
 }
 
 impl ReferenceProfile {
@@ -125,9 +146,17 @@ impl ReferenceProfile {
             features,
             prediction,
             reference,
+            held_out: false,
+            training: None,
+            segments: BTreeMap::new(),
         };
         profile.reference = ProfileCounts::zero(&profile);
         profile
+    }
+
+    /// The position of a feature.
+    pub fn position(&self, name: &str) -> Option<usize> {
+        self.features.iter().position(|feature| feature.name == name)
     }
 
     /// Adds the counts of the reference rows.
@@ -168,19 +197,18 @@ impl ReferenceProfile {
         ProfileCounts::zero(self).check_compatible(&self.reference)
     }
 
-    /// Profiles a single frame, for a model that was trained elsewhere.
-    pub fn build(
-        features: &[FeatureSpec],
-        frame: &Frame,
-        output: Output,
-        predictions: &[f64],
-    ) -> Result<ReferenceProfile> {
+    /// Profiles a single frame. The predictions are taken to be held out; clear [`ReferenceProfile::held_out`] otherwise.
+    pub fn build(features: &[FeatureSpec], frame: &Frame, predictions: &[f64]) -> Result<ReferenceProfile> {
         let shapes = shape_features(features, &PreprocessSums::of(features, frame)?);
-        let prediction = prediction_shape(output, &NumericSums::of(predictions));
-        let mut profile = ReferenceProfile::new(shapes, prediction);
+        let mut profile = ReferenceProfile::new(shapes, NumericShape::of(&NumericSums::of(predictions)));
         let mut counts = ProfileCounts::zero(&profile);
         counts.observe(&profile, frame, predictions)?;
         profile.seal(counts)?;
+        if let Some(mut survey) = TailSurvey::new(&profile) {
+            survey.add(&profile, frame)?;
+            survey.finish(&mut profile);
+        }
+        profile.held_out = true;
         Ok(profile)
     }
 }
@@ -198,7 +226,7 @@ impl FeatureProfile {
         FeatureProfile {
             name: spec.name.clone(),
             shape: match sums {
-                FeatureSums::Numeric(sums) => FeatureShape::Numeric(NumericShape::by_quantiles(sums)),
+                FeatureSums::Numeric(sums) => FeatureShape::Numeric(NumericShape::of(sums)),
                 FeatureSums::Categorical(sums) => FeatureShape::Categorical(CategoricalShape::of(sums, rows)),
             },
         }
@@ -209,15 +237,4 @@ impl FeatureProfile {
 pub fn shape_features(features: &[FeatureSpec], sums: &PreprocessSums) -> Vec<FeatureProfile> {
     let shape = |(spec, feature_sums)| FeatureProfile::of(spec, feature_sums, sums.rows);
     features.iter().zip(&sums.features).map(shape).collect()
-}
-
-/// Freezes the bins of the predictions: equal-width for probabilities, otherwise quantiles.
-pub fn prediction_shape(output: Output, predictions: &NumericSums) -> NumericShape {
-    match output {
-        Output::Probability => {
-            let edges = (0..=PROBABILITY_BINS).map(|edge| f64::from(edge) / f64::from(PROBABILITY_BINS));
-            NumericShape::of(predictions, edges.collect())
-        }
-        Output::Number | Output::Cluster | Output::Class => NumericShape::by_quantiles(predictions),
-    }
 }

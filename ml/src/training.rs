@@ -13,6 +13,7 @@ pub mod fold;
 pub mod growing;
 pub mod holdout;
 mod reduce;
+mod reference;
 pub mod task;
 pub mod trainer;
 

@@ -2,6 +2,8 @@
 //!
 //! G1 to G4 are numeric samples given by formula, C1 and C2 categorical ones given by counts.
 
+mod rates;
+
 use covey_ml::drift::{binning, distance, proportion, sample};
 
 #[track_caller]

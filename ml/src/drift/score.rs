@@ -1,9 +1,7 @@
-//! Scores the drift of a window of counts against a model's reference profile.
+//! Decides which features of a window have drifted from a reference.
 //!
-//! The PSI of two samples of one distribution is not 0 but about (bins − 1)(1/n + 1/m), and the square of their Jensen-Shannon
-//! distance about an eighth of that. These expectations are subtracted before thresholds are applied, and an empty bin then
-//! counts as half a row, so small windows raise no false alarms. The Kolmogorov-Smirnov gap is read at the bin edges, so it is
-//! never above that of the raw values.
+//! A feature has drifted if its change is both significant and material. The significance level holds for the window as a whole,
+//! whatever the number of features. Thresholds apply to distances less their expectation without drift.
 //!
 //! Invariants: counts must use the profile's bins. Below `rows_min` rows, statistics are reported without a verdict.
 
@@ -11,34 +9,49 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::evidence::{Excess, Reason, Test, run_tests};
+use super::raw::Distances;
+use super::reference::{Counts, Reference};
+use super::table::{Cell, Table};
 use crate::error::Result;
-use crate::profile::counts::{CategoricalCounts, FeatureCounts, NumericCounts, ProfileCounts};
-use crate::profile::{FeatureShape, NumericShape, ReferenceProfile};
-
-use super::distance::{hellinger, jensen_shannon, psi, shares};
-use super::proportion::{chi_squared_p, two_proportion_p};
-use super::sample::asymptotic_p;
+use crate::profile::ReferenceProfile;
+use crate::profile::counts::ProfileCounts;
 
 /// The name under which the prediction is scored.
 pub const PREDICTION: &str = "prediction";
+/// The largest adjusted p-value of a drifted feature. It bounds the probability that a window without drift has any.
+pub const SIGNIFICANCE_LEVEL: f64 = 0.004;
+/// The smallest part of the significance level that is spent on the prediction. The features share the rest.
+const PREDICTION_WEIGHT_MIN: f64 = 0.1;
+/// The expected square of the Kolmogorov-Smirnov statistic without drift, per unit of 1/n + 1/m.
+const KOLMOGOROV_SQUARE: f64 = std::f64::consts::PI * std::f64::consts::PI / 12.0;
 
-/// Drift thresholds for features and for the dataset. Unset thresholds are not applied.
+/// What makes a significant change material, and a window drifted. Unset thresholds are not applied. The default is that of a
+/// monitor without settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Thresholds {
     /// Minimum population stability index above its expectation without drift.
     pub psi: Option<f64>,
     /// Minimum Jensen-Shannon distance above its expectation without drift.
     pub jensen_shannon: Option<f64>,
-    /// Minimum Kolmogorov-Smirnov statistic, for numeric features.
+    /// Minimum Kolmogorov-Smirnov statistic above its expectation without drift, for numeric features.
     pub kolmogorov_smirnov: Option<f64>,
-    /// Minimum fraction of rows with a category not seen in training.
+    /// Minimum fraction of rows with a category not seen in training, above its expectation without drift.
     pub new_category_share: Option<f64>,
+    /// Whether a twofold change in the share of a tail, a value, missing values or unseen categories is material. Unseen categories
+    /// then follow only `new_category_share`, if that is set.
+    pub twofold_shares: bool,
     /// Minimum fraction of drifted features for dataset drift.
     pub drift_share: f64,
+    /// Whether a drifted prediction, or a rise in missing values or unseen categories, makes the dataset drifted. If the reference
+    /// predictions may be in-sample, the prediction counts only together with a drifted feature.
+    pub critical_changes: bool,
     /// Features (or `prediction`) whose drift alone makes the dataset drifted.
     pub watched: BTreeSet<String>,
     /// Minimum rows for a verdict.
     pub rows_min: u64,
+    /// The part of the significance level that this comparison may spend. The parts of a window and its segments sum to 1.
+    pub weight: f64,
 }
 
 impl Default for Thresholds {
@@ -47,10 +60,13 @@ impl Default for Thresholds {
             psi: Some(0.1),
             jensen_shannon: None,
             kolmogorov_smirnov: None,
-            new_category_share: Some(0.05),
+            new_category_share: None,
+            twofold_shares: true,
             drift_share: 0.5,
+            critical_changes: true,
             watched: BTreeSet::new(),
-            rows_min: 500,
+            rows_min: 200,
+            weight: 1.0,
         }
     }
 }
@@ -62,34 +78,41 @@ pub struct FeatureDrift {
     pub feature: String,
     /// Population stability index over all bins, missing values included.
     pub psi: f64,
-    /// The expected PSI without drift.
-    pub psi_expected: f64,
-    /// The index above that expectation, with an empty bin counted as half a row. The threshold applies to this value.
+    /// The index over pooled bins, above its expectation without drift.
     pub psi_surplus: f64,
-    /// Jensen-Shannon distance over the same bins.
+    /// Jensen-Shannon distance over all bins.
     pub jensen_shannon: f64,
-    /// Hellinger distance over the same bins.
+    /// Hellinger distance over all bins.
     pub hellinger: f64,
     /// Kolmogorov-Smirnov statistic of the non-missing values, for numeric features.
     pub kolmogorov_smirnov: Option<f64>,
-    /// Its p-value.
-    pub kolmogorov_smirnov_p: Option<f64>,
     /// Binned Wasserstein distance divided by the reference's standard deviation. Values are clamped to the outer edges.
     pub wasserstein: Option<f64>,
-    /// Chi-squared p-value, for categorical features.
-    pub chi_squared_p: Option<f64>,
     /// Fraction of rows with a category not seen in training.
     pub new_category_share: f64,
     /// Examples of unseen categories.
     pub new_categories: Vec<String>,
-    /// Fraction of missing values in training.
+    /// Fraction of missing values in the reference.
     pub missing_share_reference: f64,
     /// Fraction of missing values in the window.
     pub missing_share: f64,
-    /// p-value of the hypothesis that both missing rates are equal.
-    pub missing_p: f64,
-    /// Whether a threshold is reached.
+    /// The p-value of the hypothesis that nothing has changed, adjusted for all tests, features and segments.
+    pub p_value: f64,
+    /// Why the feature has drifted, if it has.
+    pub reason: Option<Reason>,
+    /// Whether the change is significant and material.
     pub drifted: bool,
+}
+
+impl FeatureDrift {
+    /// Whether the change points to broken or outdated input data.
+    fn is_critical(&self) -> bool {
+        match self.reason {
+            Some(Reason::NewCategories) => true,
+            Some(Reason::Missing) => self.missing_share > self.missing_share_reference,
+            Some(Reason::Distribution | Reason::Tail | Reason::Value) | None => false,
+        }
+    }
 }
 
 /// The verdict on the whole dataset in one window.
@@ -120,48 +143,55 @@ pub struct DriftReport {
     pub verdict: Verdict,
 }
 
-/// Scores a window.
+/// Compares a window with the training data.
+///
+/// # Errors
+/// If the counts are not over the profile's bins.
 pub fn score(
     profile: &ReferenceProfile,
     counts: &ProfileCounts,
     thresholds: &Thresholds,
 ) -> Result<DriftReport> {
-    profile.reference.check_compatible(counts)?;
-    let pairs = profile.reference.features.iter().zip(&counts.features);
-    let mut features = Vec::with_capacity(profile.features.len());
-    for (feature, pair) in profile.features.iter().zip(pairs) {
-        let mut drift = match (&feature.shape, pair) {
-            (
-                FeatureShape::Numeric(shape),
-                (FeatureCounts::Numeric(baseline), FeatureCounts::Numeric(window)),
-            ) => numeric_drift(&feature.name, shape, baseline, window),
-            (_, (FeatureCounts::Categorical(baseline), FeatureCounts::Categorical(window))) => {
-                categorical_drift(&feature.name, baseline, window)?
-            }
-            (FeatureShape::Categorical(_), (FeatureCounts::Numeric(_), _))
-            | (_, (FeatureCounts::Numeric(_), FeatureCounts::Categorical(_)))
-            | (_, (FeatureCounts::Categorical(_), FeatureCounts::Numeric(_))) => {
-                unreachable!("feature kinds were checked against the profile")
-            }
-        };
-        drift.drifted = is_drifted(&drift, thresholds);
-        features.push(drift);
-    }
-    let mut prediction = numeric_drift(
-        PREDICTION,
-        &profile.prediction,
-        &profile.reference.prediction,
-        &counts.prediction,
-    );
-    prediction.drifted = is_drifted(&prediction, thresholds);
+    compare(
+        profile,
+        Reference::Training(&profile.reference),
+        counts,
+        thresholds,
+    )
+}
+
+/// Compares a window with any reference.
+///
+/// # Errors
+/// As [`score`].
+pub fn compare(
+    profile: &ReferenceProfile,
+    reference: Reference<'_>,
+    counts: &ProfileCounts,
+    thresholds: &Thresholds,
+) -> Result<DriftReport> {
+    let (inputs, outputs) = reference.pair(profile, counts)?;
+    let prediction_weight = PREDICTION_WEIGHT_MIN.max(1.0 / (inputs.len() + 1) as f64);
+    let feature_weight = (1.0 - prediction_weight) / inputs.len().max(1) as f64;
+    let named = profile.features.iter().zip(&inputs);
+    let features: Vec<FeatureDrift> = named
+        .map(|(feature, pair)| feature_drift(&feature.name, pair, thresholds, feature_weight))
+        .collect();
+    let prediction = feature_drift(PREDICTION, &outputs, thresholds, prediction_weight);
     let drifted = features.iter().filter(|drift| drift.drifted).count();
     let drifted_share = drifted as f64 / features.len().max(1) as f64;
     let alarming = |drift: &&FeatureDrift| drift.drifted && thresholds.watched.contains(&drift.feature);
     let named = features.iter().chain([&prediction]).filter(alarming);
     let watched_drifted: Vec<String> = named.map(|drift| drift.feature.clone()).collect();
+    let is_held_out = profile.held_out || matches!(reference, Reference::Served(_));
+    let is_critical = (prediction.drifted && (is_held_out || drifted > 0))
+        || features.iter().any(FeatureDrift::is_critical);
+    let is_drifted = drifted_share >= thresholds.drift_share
+        || !watched_drifted.is_empty()
+        || (thresholds.critical_changes && is_critical);
     let verdict = if counts.rows < thresholds.rows_min {
         Verdict::TooFewRows
-    } else if drifted_share >= thresholds.drift_share || !watched_drifted.is_empty() {
+    } else if is_drifted {
         Verdict::Drifted
     } else {
         Verdict::Stable
@@ -176,149 +206,85 @@ pub fn score(
     })
 }
 
-fn is_drifted(drift: &FeatureDrift, thresholds: &Thresholds) -> bool {
-    let reached = |value: f64, threshold: Option<f64>| threshold.is_some_and(|min| value >= min);
-    let distance = drift.jensen_shannon * drift.jensen_shannon - drift.psi_expected / 8.0;
-    reached(drift.psi_surplus, thresholds.psi)
-        || reached(distance.max(0.0).sqrt(), thresholds.jensen_shannon)
-        || drift
-            .kolmogorov_smirnov
-            .is_some_and(|gap| reached(gap, thresholds.kolmogorov_smirnov))
-        || reached(drift.new_category_share, thresholds.new_category_share)
-}
-
-fn numeric_drift(
-    name: &str,
-    shape: &NumericShape,
-    baseline: &NumericCounts,
-    window: &NumericCounts,
-) -> FeatureDrift {
-    let cells =
-        |counts: &NumericCounts| [&[counts.under], &counts.bins[..], &[counts.over, counts.missing]].concat();
-    let mut drift = binned_drift(
-        name,
-        &cells(baseline),
-        &cells(window),
-        baseline.missing,
-        window.missing,
-    );
-    let present = |counts: &NumericCounts| counts.under + counts.over + counts.bins.iter().sum::<u64>();
-    let (rows, window_rows) = (present(baseline), present(window));
-    if rows == 0 || window_rows == 0 {
-        return drift;
-    }
-    let (mut cumulative, mut window_cumulative) = (baseline.under, window.under);
-    let (mut gap_max, mut area): (f64, f64) = (
-        (window_cumulative as f64 / window_rows as f64 - cumulative as f64 / rows as f64).abs(),
-        0.0,
-    );
-    for (bin, edges) in shape.edges.windows(2).enumerate() {
-        let gap_before = cumulative as f64 / rows as f64 - window_cumulative as f64 / window_rows as f64;
-        cumulative += baseline.bins[bin];
-        window_cumulative += window.bins[bin];
-        let gap = cumulative as f64 / rows as f64 - window_cumulative as f64 / window_rows as f64;
-        gap_max = gap_max.max(gap.abs());
-        area += trapezium(gap_before, gap) * (edges[1] - edges[0]);
-    }
-    drift.kolmogorov_smirnov = Some(gap_max);
-    drift.kolmogorov_smirnov_p = Some(asymptotic_p(rows, window_rows, gap_max));
-    drift.wasserstein = Some(area / shape.standard_deviation.max(0.001));
-    drift
-}
-
-/// Mean absolute value of a gap that changes linearly from one value to another.
-fn trapezium(from: f64, to: f64) -> f64 {
-    if from * to >= 0.0 {
-        return (from.abs() + to.abs()) / 2.0;
-    }
-    (from * from + to * to) / (from.abs() + to.abs()) / 2.0
-}
-
-fn categorical_drift(
-    name: &str,
-    baseline: &CategoricalCounts,
-    window: &CategoricalCounts,
-) -> Result<FeatureDrift> {
-    let cells = |counts: &CategoricalCounts| {
-        [
-            &counts.categories[..],
-            &[counts.other, counts.new, counts.missing],
-        ]
-        .concat()
+/// Scores one feature, which may spend `weight` of the comparison's significance level.
+fn feature_drift(name: &str, counts: &Counts<'_>, thresholds: &Thresholds, weight: f64) -> FeatureDrift {
+    let (table, raw, new_categories) = match counts {
+        Counts::Numeric(shape, reference, current) => (
+            Table::numeric(shape, reference, current),
+            Distances::numeric(shape, reference, current),
+            Vec::new(),
+        ),
+        Counts::Categorical(counts) => (
+            Table::categorical(counts),
+            Distances::categorical(counts.reference, counts.current),
+            counts.current.new_examples.iter().cloned().collect(),
+        ),
     };
-    let (reference, current) = (cells(baseline), cells(window));
-    let mut drift = binned_drift(name, &reference, &current, baseline.missing, window.missing);
-    drift.chi_squared_p = Some(chi_squared_p(&reference, &current)?);
-    let rows: u64 = current.iter().sum();
-    drift.new_category_share = if rows == 0 {
-        0.0
-    } else {
-        window.new as f64 / rows as f64
-    };
-    drift.new_categories = window.new_examples.iter().cloned().collect();
-    Ok(drift)
-}
-
-/// Raises each proportion to at least half a row: an empty bin shows that its proportion is small, but not how small.
-fn floor_at_half_row(shares: &[f64], rows: u64) -> Vec<f64> {
-    shares.iter().map(|share| share.max(0.5 / rows as f64)).collect()
-}
-
-/// The statistics common to numeric and categorical features, over their bins and missing values. Bins that are empty on both
-/// sides are skipped.
-fn binned_drift(
-    name: &str,
-    baseline: &[u64],
-    window: &[u64],
-    baseline_missing: u64,
-    window_missing: u64,
-) -> FeatureDrift {
-    let used = || {
-        baseline
-            .iter()
-            .zip(window)
-            .filter(|(left, right)| **left + **right > 0)
-    };
-    let reference: Vec<u64> = used().map(|(count, _)| *count).collect();
-    let current: Vec<u64> = used().map(|(_, count)| *count).collect();
-    let (rows, window_rows): (u64, u64) = (reference.iter().sum(), current.iter().sum());
-    let share = |count: u64, rows: u64| {
-        if rows == 0 {
-            0.0
-        } else {
-            count as f64 / rows as f64
-        }
-    };
-    let comparable = rows > 0 && window_rows > 0;
-    let (left, right) = (shares(&reference), shares(&current));
-    let statistic =
-        |distance: fn(&[f64], &[f64]) -> f64| if comparable { distance(&left, &right) } else { 0.0 };
-    let dof = reference.len().saturating_sub(1) as f64;
-    let (mut psi_expected, mut psi_surplus) = (0.0, 0.0);
-    if comparable {
-        psi_expected = dof * (1.0 / rows as f64 + 1.0 / window_rows as f64);
-        psi_surplus = psi(
-            &floor_at_half_row(&left, rows),
-            &floor_at_half_row(&right, window_rows),
-        );
-        psi_surplus -= psi_expected;
+    let pooled = table.pooled();
+    let mut tests = run_tests(&table, &pooled);
+    for test in &mut tests {
+        test.p_value = (test.p_value / (weight * thresholds.weight)).min(1.0);
     }
+    let p_value = tests.iter().map(|test| test.p_value).fold(1.0, f64::min);
+    tests.retain(|test| test.p_value <= SIGNIFICANCE_LEVEL);
+    let mut excess = Excess::of(&pooled);
+    if !(thresholds.twofold_shares && thresholds.new_category_share.is_some()) {
+        let unseen = Excess::of_unseen(&table);
+        excess.psi += unseen.psi;
+        excess.divergence += unseen.divergence;
+    }
+    let is_distant = reaches(excess.psi, thresholds.psi)
+        || reaches(excess.divergence.sqrt(), thresholds.jensen_shannon)
+        || reaches(excess_gap(&table, &raw), thresholds.kolmogorov_smirnov);
+    let reason = reason(&table, &tests, is_distant, thresholds);
     FeatureDrift {
         feature: name.to_owned(),
-        psi: statistic(psi),
-        psi_expected,
-        psi_surplus,
-        jensen_shannon: statistic(jensen_shannon),
-        hellinger: statistic(hellinger),
-        kolmogorov_smirnov: None,
-        kolmogorov_smirnov_p: None,
-        wasserstein: None,
-        chi_squared_p: None,
-        new_category_share: 0.0,
-        new_categories: Vec::new(),
-        missing_share_reference: share(baseline_missing, rows),
-        missing_share: share(window_missing, window_rows),
-        missing_p: two_proportion_p(baseline_missing, rows, window_missing, window_rows),
-        drifted: false,
+        psi: raw.psi,
+        psi_surplus: excess.psi,
+        jensen_shannon: raw.jensen_shannon,
+        hellinger: raw.hellinger,
+        kolmogorov_smirnov: raw.kolmogorov_smirnov,
+        wasserstein: raw.wasserstein,
+        new_category_share: table
+            .unseen
+            .map_or(0.0, |share| (share.current() * table.unseen_scale).min(1.0)),
+        new_categories,
+        missing_share_reference: table.missing.reference(),
+        missing_share: table.missing.current(),
+        p_value,
+        reason,
+        drifted: reason.is_some(),
     }
+}
+
+/// Why a feature has drifted, if it has, given its significant tests and whether a distance reaches its threshold.
+fn reason(table: &Table, significant: &[Test], is_distant: bool, thresholds: &Thresholds) -> Option<Reason> {
+    let new_share = table
+        .unseen
+        .map_or(0.0, |share| share.change() * table.unseen_scale);
+    // With explicit thresholds, a twofold change only explains a distance.
+    let shares_count = thresholds.twofold_shares || is_distant;
+    let is_material = |test: &&Test| match (test.reason, thresholds.new_category_share) {
+        (Reason::NewCategories, Some(min)) => new_share >= min,
+        _ => test.is_material && shares_count,
+    };
+    let is_about_values = |test: &Test| !matches!(test.reason, Reason::Missing | Reason::NewCategories);
+    let best = significant.iter().filter(is_material).min_by(|one, other| {
+        let by_kind = is_about_values(one).cmp(&is_about_values(other));
+        by_kind.then(one.p_value.total_cmp(&other.p_value))
+    });
+    let by_distance = (is_distant && !significant.is_empty()).then_some(Reason::Distribution);
+    best.map(|test| test.reason).or(by_distance)
+}
+
+/// The Kolmogorov-Smirnov statistic without the part that chance explains; 0 if there is none.
+fn excess_gap(table: &Table, raw: &Distances) -> f64 {
+    let rows = Cell::sum(&table.cells);
+    let expected = KOLMOGOROV_SQUARE * (1.0 / rows.reference as f64 + 1.0 / rows.current as f64);
+    raw.kolmogorov_smirnov
+        .map_or(0.0, |gap| (gap * gap - expected).max(0.0).sqrt())
+}
+
+fn reaches(value: f64, threshold: Option<f64>) -> bool {
+    threshold.is_some_and(|min| value >= min)
 }

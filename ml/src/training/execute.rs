@@ -75,7 +75,11 @@ impl PreparedTask {
         (partition, span): (&Frame, &PartitionSpan),
         cache: &mut PartitionCache,
     ) -> Result<Partial> {
-        if matches!(self.task, Task::Report { .. }) {
+        // These tasks select their rows themselves, because they also read the test rows.
+        if matches!(
+            self.task,
+            Task::Evaluate { .. } | Task::Profile { .. } | Task::Report { .. }
+        ) {
             return self.compute((partition, span), cache);
         }
         let (training, span) = without_test_rows(&self.task.spec().algorithm, partition, span)?;
@@ -136,8 +140,8 @@ impl PreparedTask {
                 expected: "shard",
                 actual: "partition",
             }),
-            Task::Evaluate { spec, artifact } => self.evaluate(spec, artifact, partition),
-            Task::Profile { spec, profile, .. } => self.profile(spec, profile, partition),
+            Task::Evaluate { spec, artifact } => self.evaluate(spec, artifact, (partition, span)),
+            Task::Profile { spec, profile, .. } => self.profile(spec, profile, (partition, span)),
             Task::Report { spec, profile, .. } => {
                 let rows = report_rows(spec, partition, span)?;
                 ReportSums::partial((spec, &rows), (self.model(), profile), span.partitions)
@@ -146,21 +150,48 @@ impl PreparedTask {
         }
     }
 
-    fn evaluate(&self, spec: &TrainingSpec, artifact: &Artifact, partition: &Frame) -> Result<Partial> {
-        let rows = spec.evaluation_rows(partition)?;
+    fn evaluate(
+        &self,
+        spec: &TrainingSpec,
+        artifact: &Artifact,
+        (partition, span): (&Frame, &PartitionSpan),
+    ) -> Result<Partial> {
+        let (training, _) = without_test_rows(&spec.algorithm, partition, span)?;
+        let rows = spec.evaluation_rows(&training)?;
         let outputs = self.model().predict_with_probabilities(&rows.frame)?;
+        // A search trial ends before its profile is built.
+        let is_trial = matches!(spec.algorithm, Algorithm::Tried { .. });
+        let predictions = if spec.has_held_out_rows(span.total_rows) && !is_trial {
+            NumericSums::of(&self.reference_predictions(spec, (partition, span))?)
+        } else {
+            NumericSums::of(&outputs.predictions)
+        };
         Ok(Partial::Evaluate {
             sums: EvaluationSums::of(artifact.output, &rows.labels, &outputs)?,
-            predictions: NumericSums::of(&outputs.predictions),
+            predictions,
         })
     }
 
-    fn profile(&self, spec: &TrainingSpec, profile: &ReferenceProfile, partition: &Frame) -> Result<Partial> {
-        let rows = spec.rows(partition)?;
-        let predictions = self.model().predict(&rows.frame)?;
+    fn profile(
+        &self,
+        spec: &TrainingSpec,
+        profile: &ReferenceProfile,
+        (partition, span): (&Frame, &PartitionSpan),
+    ) -> Result<Partial> {
         let mut counts = ProfileCounts::zero(profile);
-        counts.observe(profile, &rows.frame, &predictions)?;
+        let inputs = spec.reference_inputs(partition, span)?;
+        counts.observe_inputs(profile, &inputs)?;
+        counts.observe_predictions(profile, &self.reference_predictions(spec, (partition, span))?);
         Ok(Partial::Profile(counts))
+    }
+
+    fn reference_predictions(
+        &self,
+        spec: &TrainingSpec,
+        (partition, span): (&Frame, &PartitionSpan),
+    ) -> Result<Vec<f64>> {
+        let rows = spec.reference_predictions(partition, span)?;
+        self.model().predict(&rows)
     }
 
     fn model(&self) -> &Model {

@@ -9,7 +9,7 @@ use crate::evaluation::EvaluationSums;
 use crate::model::Artifact;
 use crate::preprocess::sums::NumericSums;
 use crate::profile::counts::ProfileCounts;
-use crate::profile::{FeatureProfile, NumericShape, ReferenceProfile, prediction_shape};
+use crate::profile::{FeatureProfile, NumericShape, ReferenceProfile};
 
 /// Adds the metrics to the model, and freezes the bins of its predictions.
 pub(super) fn after_evaluate(
@@ -35,10 +35,9 @@ pub(super) fn after_evaluate(
         measured.retain(|name, _| name == "rows");
     }
     artifact.metrics.extend(measured);
-    let prediction: NumericShape = prediction_shape(artifact.output, &predictions);
     Ok(Stage::Profile {
         artifact,
-        profile: ReferenceProfile::new(shapes, prediction),
+        profile: ReferenceProfile::new(shapes, NumericShape::of(&predictions)),
     })
 }
 

@@ -352,8 +352,12 @@ async fn profile(
     let build = move || {
         let frame = select(&file.read_all()?, &specs)?;
         let predictions = scorer.predict(&frame)?.predictions;
-        let profile = ReferenceProfile::build(&specs, &frame, scorer.output(), &predictions);
-        let bytes = profile.and_then(|profile| profile.to_bytes());
+        let bytes = ReferenceProfile::build(&specs, &frame, &predictions).and_then(|mut profile| {
+            // The rows are not kept, and may be those that the model was fitted to.
+            profile.store_segments(&frame, &predictions)?;
+            profile.held_out = false;
+            profile.to_bytes()
+        });
         bytes
             .map(Bytes::from)
             .map_err(|error| Failure::invalid("reference", error.to_string()))

@@ -4,6 +4,7 @@
 use covey_ml::search::Search;
 use covey_ml::training::TrainingSpec;
 use covey_ml::training::trainer::Trainer;
+use covey_registry::registry::reference;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -289,11 +290,17 @@ impl ClaimedJob {
             holdout = evaluate::holdout_metrics(context, &self.dataset, model) => holdout?,
             () = self.claim.revoked() => return Ok(()),
         };
+        let spec = self.trainer.spec();
+        let profile = tokio::select! {
+            profile = reference::complete(context, &self.dataset, spec, trained.profile.clone()) => profile?,
+            () = self.claim.revoked() => return Ok(()),
+        };
         let metadata = TrainingMetadata {
             holdout,
             search,
             report,
             classes,
+            profile,
         };
         let lineage = (job, &self.dataset);
         let (version, metrics) = finish::register(context, &caller, lineage, (trained, metadata)).await?;

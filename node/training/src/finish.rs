@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use covey_ml::ReferenceProfile;
 use covey_ml::search::Search;
 use covey_ml::training::TrainedModel;
 use covey_proto::metadata::{CHOSEN, HOLDOUT, VALUES_KEPT};
@@ -36,6 +37,8 @@ pub(super) struct TrainingMetadata<'a> {
     pub(super) report: Option<ModelReport>,
     /// The names of its classes, if they have any.
     pub(super) classes: Vec<String>,
+    /// The completed reference profile.
+    pub(super) profile: ReferenceProfile,
 }
 
 /// Registers the result of a job. Returns the version and its metrics.
@@ -47,7 +50,7 @@ pub(super) async fn register(
 ) -> Result<(ModelVersion, BTreeMap<String, f64>), Failure> {
     let failed = |error: covey_ml::Error| Failure::internal("writing the model", error);
     let model = Bytes::from(trained.artifact.to_bytes().map_err(failed)?);
-    let profile = serde_json::to_vec(&trained.profile)
+    let profile = serde_json::to_vec(&metadata.profile)
         .map_err(|error| Failure::internal("writing the profile", error))?;
     let model = context.artifacts.store(MODEL_FILE, model).await?;
     let profile = context

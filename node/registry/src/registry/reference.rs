@@ -1,0 +1,184 @@
+//! Reads a version's training set for the parts of its drift reference that the training rounds do not produce: the long tails of
+//! categorical features, and segments.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use covey_features::dataset;
+use covey_features::frames::DatasetFile;
+use covey_ml::profile::TrainingSource;
+use covey_ml::profile::segments::SegmentCounts;
+use covey_ml::profile::tail::TailSurvey;
+use covey_ml::training::growing::PartitionSpan;
+use covey_ml::{Frame, ProfileCounts, ReferenceProfile, TrainingSpec};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{LeaseOwner, Purpose};
+use covey_state::ClusterVersion;
+use covey_state::dataset::DatasetManifest;
+use covey_state::registry::ModelVersion;
+use tokio::time::Instant;
+
+use crate::scorer::Scorer;
+
+/// The purpose of the reserved memory, for error messages.
+const READING: Purpose = Purpose {
+    what: "reading the drift reference from a training set",
+    hint: "train on fewer features",
+};
+/// How long to wait for that memory.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of rows read at once.
+const PART_ROWS_MAX: usize = 65_536;
+/// The number of rows read for segments. A larger training set is sampled evenly.
+const SEGMENT_ROWS_MAX: usize = 1 << 20;
+
+/// Completes the profile of a newly trained model. The training set is read only if a feature has a long tail.
+pub async fn complete(
+    context: &Context,
+    dataset: &DatasetManifest,
+    spec: &TrainingSpec,
+    mut profile: ReferenceProfile,
+) -> Result<ReferenceProfile, Failure> {
+    // Workers of earlier releases count the predictions for training rows.
+    let is_upgraded = context.control.current().version() >= ClusterVersion::V3;
+    profile.held_out = is_upgraded && spec.has_held_out_rows(dataset.rows as usize);
+    profile.training = Some(Box::new(TrainingSource {
+        spec: spec.clone(),
+        dataset_sha256: dataset.content.to_string(),
+    }));
+    let Some(survey) = TailSurvey::new(&profile) else {
+        return Ok(profile);
+    };
+    let state = (survey, profile, spec.clone());
+    let (survey, mut profile, _) = read(context, (dataset, usize::MAX), state, |state, part, span| {
+        let (survey, profile, spec) = state;
+        let inputs = spec.reference_inputs(part, span).map_err(count_error)?;
+        survey.add(profile, &inputs).map_err(count_error)
+    })
+    .await?;
+    survey.finish(&mut profile);
+    Ok(profile)
+}
+
+/// The training set of a version that Covey trained, unless it was deleted or erased, or is in another cluster.
+pub async fn training_set(
+    context: &Context,
+    caller: &Caller,
+    version: &ModelVersion,
+    profile: &ReferenceProfile,
+) -> Result<Option<DatasetManifest>, Failure> {
+    let Some((name, number)) = &version.spec.lineage.dataset else {
+        return Ok(None);
+    };
+    let manifest = match dataset::manifest(context, caller, name, Some(*number)).await {
+        Ok(manifest) => manifest,
+        Err(Failure::NotFound { .. } | Failure::Rejected(_)) => return Ok(None),
+        Err(failure) => return Err(failure),
+    };
+    let is_same = match &profile.training {
+        Some(training) => training.dataset_sha256 == manifest.content.to_string(),
+        None => profile
+            .features
+            .iter()
+            .all(|it| manifest.columns.contains(&it.name)),
+    };
+    Ok(is_same.then_some(manifest))
+}
+
+/// The reference counts of each segment of a column, by name: those stored in the profile, or else those of the training set. Empty
+/// if there are neither.
+pub async fn segments(
+    context: &Context,
+    caller: &Caller,
+    (version, profile): (&ModelVersion, &Arc<ReferenceProfile>),
+    column: &str,
+) -> Result<BTreeMap<String, ProfileCounts>, Failure> {
+    let mut stored = profile.segments.clone();
+    stored.retain(|segment, _| covey_state::monitor::segment_column(segment) == column);
+    let Some(counts) = SegmentCounts::new(profile, column).filter(|_| stored.is_empty()) else {
+        return Ok(stored);
+    };
+    let Some(dataset) = training_set(context, caller, version, profile).await? else {
+        return Ok(stored);
+    };
+    let Some(model @ Scorer::Native(_)) = in_process_model(context, version).await? else {
+        return Ok(stored);
+    };
+    let state = (counts, Arc::clone(profile), model);
+    let (counts, ..) = read(context, (&dataset, SEGMENT_ROWS_MAX), state, count_segments).await?;
+    Ok(counts.into_counts().collect())
+}
+
+/// Reads a version's model, unless it needs a process of its own.
+pub async fn in_process_model(context: &Context, version: &ModelVersion) -> Result<Option<Scorer>, Failure> {
+    let name = format!(
+        "version {} of model `{}` for drift monitoring",
+        version.number, version.model
+    );
+    let model = super::load::read(context, &name, &version.spec).await?;
+    Ok(Some(model).filter(|model| !matches!(model, Scorer::External(_))))
+}
+
+/// Counts one part of a training set. A profile of an earlier release does not say which rows it describes, so all are counted.
+fn count_segments(
+    (counts, profile, model): &mut (SegmentCounts, Arc<ReferenceProfile>, Scorer),
+    part: &Frame,
+    span: &PartitionSpan,
+) -> Result<(), Failure> {
+    let spec = profile.training.as_ref().map(|training| &training.spec);
+    let inputs = spec.map(|spec| spec.reference_inputs(part, span));
+    let inputs = inputs.transpose().map_err(count_error)?;
+    let inputs = inputs.as_deref().unwrap_or(part);
+    counts.observe_reference(profile, inputs).map_err(count_error)?;
+    let scored = spec.map(|spec| spec.reference_predictions(part, span));
+    let scored = scored.transpose().map_err(count_error)?;
+    let scored = scored.as_deref().unwrap_or(part);
+    let predictions = model.predict(scored)?.predictions;
+    counts
+        .observe_predictions(profile, scored, &predictions)
+        .map_err(count_error)
+}
+
+/// Visits evenly spaced parts of a training set, with at most about `rows_max` rows. The last one is always included,
+/// because it usually has the held-out rows.
+async fn read<T: Send + 'static>(
+    context: &Context,
+    (dataset, rows_max): (&DatasetManifest, usize),
+    mut state: T,
+    visit: fn(&mut T, &Frame, &PartitionSpan) -> Result<(), Failure>,
+) -> Result<T, Failure> {
+    let file = context.artifacts.open_verified(&dataset.artifact).await?;
+    let largest = dataset.partitions.iter().max().map_or(1, |rows| *rows as usize);
+    let (rows, size) = (dataset.rows as usize, largest.clamp(1, PART_ROWS_MAX));
+    let sizes: Vec<usize> = (0..rows)
+        .step_by(size)
+        .map(|first| size.min(rows - first))
+        .collect();
+    let spans = PartitionSpan::from_sizes(sizes);
+    let stride = rows.div_ceil(rows_max).max(1);
+    for span in spans.into_iter().rev().step_by(stride) {
+        let file = file.clone();
+        let data = context.compute.run(move || DatasetFile::open(file)).await?;
+        let bytes = data.memory_bytes() / dataset.rows * span.rows as u64;
+        let (owner, deadline) = (
+            LeaseOwner::unique("drift reference"),
+            Instant::now() + WAIT_TIMEOUT,
+        );
+        let budget = &context.memory.requests;
+        let _memory = budget.reserve_or_wait(owner, READING, bytes, deadline).await?;
+        let work = move || -> Result<T, Failure> {
+            let part = data.range(span.first as u64..(span.first + span.rows) as u64)?;
+            visit(&mut state, &part, &span)?;
+            Ok(state)
+        };
+        state = context.compute.run(work).await?;
+    }
+    Ok(state)
+}
+
+fn count_error(error: covey_ml::Error) -> Failure {
+    Failure::internal("counting the drift reference", error)
+}
