@@ -3,14 +3,30 @@
 //! Invariant: a window's counters are the sum over sources of the deltas with distinct sequence numbers, so a flush that
 //! is sent twice counts once.
 
+mod details;
+
 use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+pub use self::details::{
+    DriftReason, DriftReference, DriftStatus, MonitorDefaults, ReportDetails, SEGMENT_COLUMNS_MAX,
+    ScoreEvidence, UNSEEN_HASHES_MAX, WINDOW_SEGMENTS_MAX, WindowDetails, segment_column,
+};
 use crate::id::{NodeId, Timestamp};
 use crate::prediction_log::{EarlyLabels, ServedPrediction};
 use crate::registry::VersionId;
+use crate::version::ClusterVersion;
+
+/// The value of [`Monitor::rows_min`] if a definition omits it.
+pub const ROWS_MIN_DEFAULT: u64 = 200;
+/// The value of [`Monitor::psi_threshold`] if a definition omits it.
+pub const PSI_THRESHOLD_DEFAULT: f64 = 0.25;
+/// The value of [`Monitor::js_threshold`] if a definition omits it.
+pub const JS_THRESHOLD_DEFAULT: f64 = 0.2;
+/// The value of [`Monitor::drift_share`] if a definition omits it.
+pub const DRIFT_SHARE_DEFAULT: f64 = 0.5;
 
 /// A drift monitor's declaration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -27,16 +43,16 @@ pub struct Monitor {
     /// Minimum rows for a window to be scored.
     #[n(3)]
     pub rows_min: u64,
-    /// A feature has drifted when its population stability index reaches this.
+    /// A significant change is drift when its population stability index reaches this.
     #[n(4)]
     pub psi_threshold: f64,
-    /// A feature has drifted when its Jensen-Shannon distance reaches this.
+    /// A significant change is drift when its Jensen-Shannon distance reaches this.
     #[n(5)]
     pub js_threshold: f64,
-    /// A numeric feature has drifted when its Kolmogorov-Smirnov statistic reaches this; `None`: no threshold.
+    /// A significant change is drift when its Kolmogorov-Smirnov statistic reaches this; `None`: no threshold.
     #[n(6)]
     pub ks_threshold: Option<f64>,
-    /// A categorical feature has drifted when this fraction of rows has values unseen in training; `None`: no threshold.
+    /// A significant rise in categories unseen in training is drift when it reaches this fraction of rows; `None`: no threshold.
     #[n(7)]
     pub new_category_share: Option<f64>,
     /// The window has drifted when this fraction of the features has.
@@ -48,6 +64,35 @@ pub struct Monitor {
     /// The pipeline that an alert starts, if any.
     #[n(10)]
     pub pipeline: Option<String>,
+    /// Model inputs by whose values the rows are also evaluated separately.
+    #[n(11)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub segments: Vec<String>,
+    /// What windows are compared with; `None`: the training data.
+    #[n(12)]
+    #[serde(skip)]
+    pub reference: Option<DriftReference>,
+    /// The settings that the definition leaves out.
+    #[n(13)]
+    #[cbor(skip_if = "MonitorDefaults::is_empty")]
+    #[serde(skip)]
+    pub defaults: MonitorDefaults,
+}
+
+impl Monitor {
+    /// Whether it has drift settings that need cluster version 3.
+    pub(crate) const fn has_v3_drift_settings(&self) -> bool {
+        !self.segments.is_empty() || self.reference.is_some() || !self.defaults.is_empty()
+    }
+
+    /// The monitor as a cluster at `version` stores it. Before version 3, the numeric defaults apply.
+    pub fn for_cluster(mut self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V3 {
+            self.defaults = MonitorDefaults::default();
+        }
+        self
+    }
 }
 
 /// Counters of one feature, or of the predictions, on the version's fixed bin edges.
@@ -74,6 +119,8 @@ pub struct WindowCounts {
 
 /// Maximum distinct categories counted per feature and window.
 pub const TRACKED_CATEGORIES_MAX: usize = 1_000;
+/// Maximum names of unseen categories stored per feature and window, since cluster version 3.
+pub const NAMED_CATEGORIES_MAX: usize = 16;
 
 impl WindowCounts {
     /// Adds every counter of `delta`.
@@ -85,6 +132,15 @@ impl WindowCounts {
         }
         for (total, added) in self.features.iter_mut().zip(&delta.features) {
             total.merge(added);
+        }
+    }
+
+    /// Keeps the first category names in byte order, which do not depend on the order of the deltas.
+    pub(crate) fn trim_names(&mut self) {
+        for feature in &mut self.features {
+            while feature.named.len() > NAMED_CATEGORIES_MAX {
+                feature.named.pop_last();
+            }
         }
     }
 }
@@ -169,6 +225,17 @@ pub struct DriftWindow {
     /// Rows that the last report covers. A window with more rows is open: it is scored again.
     #[n(1)]
     pub scored_rows: u64,
+    /// Its length and segments; `None` if all rows were counted before cluster version 3.
+    #[n(2)]
+    #[serde(skip)]
+    pub details: Option<Box<WindowDetails>>,
+}
+
+impl DriftWindow {
+    /// The length of the window, if it was recorded.
+    pub fn window_micros(&self) -> Option<i64> {
+        self.details.as_ref().map(|details| details.window_micros)
+    }
 }
 
 /// The score of one feature in one window against the version's reference profile.
@@ -189,9 +256,13 @@ pub struct FeatureScore {
     /// Fraction of rows whose category is not in the reference.
     #[n(4)]
     pub new_categories: f64,
-    /// Whether a threshold was reached.
+    /// Whether the change is both significant and material.
     #[n(5)]
     pub drifted: bool,
+    /// The basis of that decision, since cluster version 3.
+    #[n(6)]
+    #[serde(skip)]
+    pub evidence: Option<ScoreEvidence>,
 }
 
 /// A drift statistic.
@@ -244,7 +315,7 @@ pub struct DriftReport {
     /// Per feature.
     #[n(1)]
     pub scores: Vec<FeatureScore>,
-    /// Whether the window as a whole has drifted.
+    /// Whether the window as a whole, or one of its segments, has drifted.
     #[n(2)]
     pub drifted: bool,
     /// When it was scored.
@@ -254,12 +325,39 @@ pub struct DriftReport {
     #[n(4)]
     #[serde(skip)]
     pub preliminary: Option<bool>,
+    /// Its status, ranking and segments, since cluster version 3.
+    #[n(5)]
+    #[serde(skip)]
+    pub details: Option<Box<ReportDetails>>,
 }
 
 impl DriftReport {
     /// Whether the window had not ended yet.
     pub fn is_preliminary(&self) -> bool {
         self.preliminary.unwrap_or_default()
+    }
+
+    /// The reports of its segments.
+    pub fn segments(&self) -> &[(String, Self)] {
+        match &self.details {
+            Some(details) => &details.segments,
+            None => &[],
+        }
+    }
+
+    /// The drifted features, most important first.
+    pub fn drifted_features(&self) -> Vec<String> {
+        if let Some(details) = &self.details {
+            return details.features.clone();
+        }
+        let mut drifted: Vec<&FeatureScore> = self.scores.iter().filter(|score| score.drifted).collect();
+        drifted.sort_by(|left, right| right.psi.total_cmp(&left.psi));
+        drifted.into_iter().map(|score| score.feature.clone()).collect()
+    }
+
+    /// Whether it has results that need cluster version 3.
+    pub(crate) fn has_v3_results(&self) -> bool {
+        self.details.is_some() || self.scores.iter().any(|score| score.evidence.is_some())
     }
 }
 
@@ -275,12 +373,17 @@ pub struct Alert {
     /// Start of the window.
     #[n(2)]
     pub window: Timestamp,
-    /// The features that drifted, worst first.
+    /// The features that drifted in the window or in a segment, most important first.
     #[n(3)]
     pub features: Vec<String>,
     /// When it was raised.
     #[n(4)]
     pub at: Timestamp,
+    /// The segments that drifted, each with its drifted features.
+    #[n(5)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub segments: Vec<(String, Vec<String>)>,
 }
 
 /// A prediction kept until its label arrives.

@@ -1,23 +1,26 @@
 //! The gRPC service `covey.v1.Monitoring`: converts requests and replies for drift monitoring and pipelines.
 
+mod pii;
+
 use std::pin::Pin;
 use std::sync::Arc;
 
 use covey_batch::export;
 use covey_http::admission::Guard;
-use covey_http::masking;
 use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::Timestamp;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
+use covey_state::{ClusterVersion, Timestamp};
 use covey_training::{custom_jobs, pipelines};
 use futures::{Stream, TryStreamExt};
 use tonic::{Request, Response, Status};
+
+use self::pii::DriftMask;
 
 /// The implementation of the service.
 pub struct MonitoringApi {
@@ -29,6 +32,15 @@ impl MonitoringApi {
     pub fn new(context: Context) -> Self {
         Self { context }
     }
+
+    /// Converts a stored monitor. Clients can tell by the absence of `defaults` that the cluster does not store it.
+    fn monitor_to_wire(&self, monitor: Monitor) -> v1::Monitor {
+        let mut wire = v1::Monitor::from(monitor);
+        if self.context.control.current().version() < ClusterVersion::V3 {
+            wire.defaults = None;
+        }
+        wire
+    }
 }
 
 impl Monitoring for MonitoringApi {
@@ -39,7 +51,7 @@ impl Monitoring for MonitoringApi {
         let caller = Caller::of(&request);
         let monitor = Monitor::from(request.into_inner().monitor.unwrap_or_default());
         let monitor = covey_drift::apply_monitor(&self.context, &caller, monitor).await?;
-        Ok(Response::new(monitor.into()))
+        Ok(Response::new(self.monitor_to_wire(monitor)))
     }
 
     async fn list_monitors(
@@ -48,7 +60,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::ListMonitorsReply>, Status> {
         let monitors = covey_drift::monitors(&self.context)
             .into_iter()
-            .map(v1::Monitor::from)
+            .map(|monitor| self.monitor_to_wire(monitor))
             .collect();
         Ok(Response::new(v1::ListMonitorsReply { monitors }))
     }
@@ -58,8 +70,13 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListDriftReply>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let reports = covey_drift::reports(&self.context, &caller, &request.into_inner().deployment).await?;
-        let reports = masking::drift(&self.context, &caller, reports, &pii_policy).await?;
+        let (request, mut mask) = (
+            request.into_inner(),
+            DriftMask::new(&self.context, &caller, &pii_policy),
+        );
+        mask.check_filter(&request.deployment, &request.segment).await?;
+        let mut reports = covey_drift::reports(&self.context, &caller, &request).await?;
+        mask.reports(&mut reports).await?;
         Ok(Response::new(v1::ListDriftReply { reports }))
     }
 
@@ -67,9 +84,30 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListAlertsReply>, Status> {
-        let caller = Caller::of(&request);
-        let alerts = covey_drift::alerts(&self.context, &caller, &request.into_inner().deployment).await?;
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (request, mut mask) = (
+            request.into_inner(),
+            DriftMask::new(&self.context, &caller, &pii_policy),
+        );
+        mask.check_filter(&request.deployment, &request.segment).await?;
+        let mut alerts = covey_drift::alerts(&self.context, &caller, &request).await?;
+        mask.alerts(&mut alerts).await?;
         Ok(Response::new(v1::ListAlertsReply { alerts }))
+    }
+
+    async fn get_drift_distribution(
+        &self,
+        request: Request<v1::GetDriftDistributionRequest>,
+    ) -> Result<Response<v1::DriftDistribution>, Status> {
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (request, mut mask) = (
+            request.into_inner(),
+            DriftMask::new(&self.context, &caller, &pii_policy),
+        );
+        mask.check_filter(&request.deployment, &request.segment).await?;
+        let mut distribution = covey_drift::distribution(&self.context, &caller, &request).await?;
+        mask.distribution(&mut distribution).await?;
+        Ok(Response::new(distribution))
     }
 
     async fn flush_drift(

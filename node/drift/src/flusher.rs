@@ -136,11 +136,12 @@ impl FlusherState {
                         .inc_by(lost);
                 }
             }
+            let version = self.context.control.current().version();
             let next = || {
                 tallies
                     .iter()
                     .filter(|(served, _)| *served == name)
-                    .find_map(|(_, tally)| tally.take())
+                    .find_map(|(_, tally)| tally.take(version))
             };
             match self.flush_one(&name, next).await {
                 Ok(flushed) => rows += flushed,
@@ -185,6 +186,7 @@ impl FlusherState {
             windows: delta.windows.clone(),
             predictions: if is_recorded { Vec::new() } else { delta.logged() },
             served: Some(served).filter(|served| is_recorded && !served.rows.is_empty()),
+            details: delta.details.clone(),
         };
         let caller = Caller::internal("drift").with_deadline(Instant::now() + COMMAND_TIMEOUT);
         let groups = &self.context.groups;

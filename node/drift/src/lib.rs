@@ -1,13 +1,19 @@
 //! Drift monitoring: served rows are counted in the fixed bins of their model version, sent through the log window by window,
-//! scored against the training data, and reported in alerts. Labels that arrive later show how good the predictions were.
+//! scored against the training data or earlier windows, and reported in alerts. Labels that arrive later show how good the
+//! predictions were.
 //!
 //! Invariant: a served row is in exactly one window of the log once it has been flushed, however often a flush is sent;
 //! rows that a node had served and not yet flushed when it was killed are in none.
 
 mod counts;
+mod diagnosis;
+mod distribution;
+mod evaluation;
 mod flusher;
+mod listing;
 mod outcomes;
 mod prediction_buffer;
+mod references;
 mod scorer;
 mod tallies;
 mod tally;
@@ -18,7 +24,6 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_proto::node::v1 as node_v1;
-use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
@@ -29,11 +34,14 @@ use covey_runtime::supervisor;
 use covey_state::monitor::{DriftReport, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::topology::NodeState;
-use covey_state::{Command, GroupId, Key, NodeId, Record, Timestamp};
+use covey_state::{Command, GroupId, Key, NodeId, Record};
 use futures::future::join_all;
 use ractor::{ActorRef, call, cast};
 use tokio::time::Instant;
 
+pub use diagnosis::{describe_drift, ineffective_drift_settings};
+pub use distribution::distribution;
+pub use listing::{alerts, reports};
 pub use outcomes::{newest_performance, performance, record_labels};
 pub use prediction_buffer::LoggedColumns;
 pub use tallies::Tallies;
@@ -71,6 +79,7 @@ pub async fn flush_before_stop(context: &Context) {
 
 /// Creates or updates a monitor.
 pub async fn apply_monitor(context: &Context, caller: &Caller, monitor: Monitor) -> Result<Monitor, Failure> {
+    let monitor = monitor.for_cluster(context.control.current().version());
     let command = Command::PutMonitor(monitor.clone());
     context
         .groups
@@ -84,23 +93,6 @@ pub async fn apply_monitor(context: &Context, caller: &Caller, monitor: Monitor)
 /// All monitors.
 pub fn monitors(context: &Context) -> Vec<Monitor> {
     context.control.current().monitors.values().cloned().collect()
-}
-
-/// The verdicts on a deployment's windows, oldest window first.
-pub async fn reports(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-) -> Result<Vec<v1::DriftReport>, Failure> {
-    let from = Key::DriftReport(deployment.to_owned(), Timestamp::MIN, VersionId::default());
-    let found = context.groups.list(caller, from).await?.into_iter();
-    let report = |(key, record)| match (key, record) {
-        (Key::DriftReport(_, start, version), Record::DriftReport(report)) => {
-            Some(v1::DriftReport::from((version, start, report)))
-        }
-        _ => None,
-    };
-    Ok(found.filter_map(report).collect())
 }
 
 /// The newest final verdict on a deployment, if there is one.
@@ -127,17 +119,6 @@ pub async fn newest_verdict(
         _ => None,
     });
     Ok(reports.next())
-}
-
-/// The alerts on a deployment, oldest window first.
-pub async fn alerts(context: &Context, caller: &Caller, deployment: &str) -> Result<Vec<v1::Alert>, Failure> {
-    let from = Key::Alert(deployment.to_owned(), Timestamp::MIN, VersionId::default());
-    let found = context.groups.list(caller, from).await?.into_iter();
-    let alert = |(_, record)| match record {
-        Record::Alert(alert) => Some(v1::Alert::from(alert)),
-        _ => None,
-    };
-    Ok(found.filter_map(alert).collect())
 }
 
 /// Flushes the counters of every responsive node and then scores the windows; returns the number of flushed rows.
@@ -216,6 +197,18 @@ pub(crate) fn monitor_of<'a>(catalog: &'a ControlState, deployment: &str) -> Opt
 /// The length of a deployment's windows.
 pub fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 {
     monitor_of(catalog, deployment).map_or(WINDOW_MICROS_DEFAULT, |monitor| monitor.window_micros)
+}
+
+/// The columns by which a deployment's rows are also counted separately.
+pub fn segments_of<'a>(catalog: &'a ControlState, deployment: &str) -> &'a [String] {
+    monitor_of(catalog, deployment).map_or(&[][..], |monitor| &monitor.segments[..])
+}
+
+/// This node's cache of references, which its scorer owns.
+async fn cached_references(context: &Context) -> Result<references::References, Failure> {
+    let scorer: ActorRef<scorer::Message> = find(scorer_name(context))?;
+    let cached = call!(scorer, scorer::Message::References);
+    cached.map_err(|error| Failure::internal("calling the drift scorer", error.to_string()))
 }
 
 async fn flush(context: &Context, deployment: Option<String>) -> Result<u64, Failure> {

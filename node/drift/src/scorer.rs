@@ -7,12 +7,9 @@
 //! pipeline thus starts exactly once, despite crashes and leader changes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_ml::ReferenceProfile;
-use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -24,15 +21,15 @@ use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
 use tokio::time::Instant;
 
+use super::evaluation::Evaluation;
+use super::references::References;
 use super::window_close::{Due, FlushTracker, is_over};
-use super::{counts, monitor_of, verdict, window_micros_of};
+use super::{monitor_of, verdict, window_micros_of};
 
 /// How often the actor checks whether anything has been flushed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Open windows per page.
 const PAGE_SIZE: usize = 100;
-/// The maximum number of cached profiles.
-const PROFILES_MAX: usize = 32;
 
 /// The actor.
 pub(super) struct Scorer;
@@ -43,6 +40,8 @@ pub(super) enum Message {
     Poll,
     /// Score the open windows of a deployment as they are now; replies with the number of verdicts.
     Score(String, RpcReplyPort<Result<usize, Failure>>),
+    /// Reply with this node's cache of references.
+    References(RpcReplyPort<References>),
 }
 
 /// The state of the actor.
@@ -50,7 +49,7 @@ pub(super) struct ScorerState {
     context: Context,
     /// One for each deployment whose group this node leads.
     trackers: BTreeMap<String, FlushTracker>,
-    profiles: BTreeMap<VersionId, Arc<ReferenceProfile>>,
+    references: References,
 }
 
 /// The version and the start of a window.
@@ -70,7 +69,7 @@ impl Actor for Scorer {
         Ok(ScorerState {
             context,
             trackers: BTreeMap::new(),
-            profiles: BTreeMap::new(),
+            references: References::default(),
         })
     }
 
@@ -90,6 +89,10 @@ impl Actor for Scorer {
                 let scored = state.score(&deployment, Due::All).await;
                 // An error means that the caller has stopped waiting.
                 let _ = reply.send(scored.map(|scored| scored.verdicts));
+            }
+            Message::References(reply) => {
+                // An error means that the caller has stopped waiting.
+                let _ = reply.send(state.references.clone());
             }
         }
         Ok(())
@@ -180,7 +183,7 @@ impl ScorerState {
     }
 
     /// Scores the open windows that are due. One that cannot be scored does not hold up the others.
-    async fn score(&mut self, name: &str, due: Due) -> Result<ScoreSummary, Failure> {
+    async fn score(&self, name: &str, due: Due) -> Result<ScoreSummary, Failure> {
         let catalog = self.context.control.current();
         if !catalog.deployments.contains_key(name) {
             return Ok(ScoreSummary::default());
@@ -189,6 +192,7 @@ impl ScorerState {
         let window_micros = window_micros_of(&catalog, name);
         // Cluster version 1 has no preliminary verdicts, so a request gets a final one.
         let supports_preliminary = catalog.version() >= ClusterVersion::V2;
+        let mut evaluation = Evaluation::new(&self.context, &self.references, name, monitor);
         let (mut scored, mut last) = (ScoreSummary::default(), None);
         loop {
             let (windows, next) = self.open_windows(name, last).await?;
@@ -204,7 +208,14 @@ impl ScorerState {
                     continue;
                 }
                 let (version, start) = (window_id.0.clone(), window_id.1);
-                match self.score_window(name, monitor, (window_id, is_final)).await {
+                let result = match evaluation.report(&version, start).await {
+                    Ok(Some(mut report)) => {
+                        report.preliminary = (!is_final).then_some(true);
+                        self.record(name, monitor, window_id, report).await.map(|()| true)
+                    }
+                    unscored => unscored.map(|_| false),
+                };
+                match result {
                     Ok(is_scored) => scored.verdicts += usize::from(is_scored),
                     Err(failure) if failure.is_transient() => return Err(failure),
                     Err(failure) => tracing::error!(
@@ -223,58 +234,53 @@ impl ScorerState {
         }
     }
 
-    /// Scores a window and records the verdict; only a final one raises an alert. False if its version has no profile to compare
-    /// it with.
-    async fn score_window(
-        &mut self,
+    /// Records the verdict on a window. Only a final one raises an alert.
+    async fn record(
+        &self,
         name: &str,
         monitor: Option<&Monitor>,
-        ((version, start), is_final): (WindowId, bool),
-    ) -> Result<bool, Failure> {
-        let (caller, groups) = (Caller::internal("drift"), self.context.groups.clone());
-        let group = groups.group_of_name(name);
-        let Some(profile) = self.profile(&version).await? else {
-            return Ok(false);
-        };
-        let key = Key::DriftWindow(name.to_owned(), start, version.clone());
-        let found = groups.get(&caller, group, key, Consistency::Local).await?;
-        let Some(Record::DriftWindow(window)) = found else {
-            return Ok(false);
-        };
-        let counts = counts::from_log(&profile, &window.counts)?;
-        let thresholds = verdict::thresholds(monitor);
-        let scored = self
-            .context
-            .compute
-            .run(move || covey_ml::score(&profile, &counts, &thresholds))
-            .await;
-        let scored = scored.map_err(|error| Failure::internal("scoring a drift window", error))?;
-        let alert = monitor.filter(|_| is_final);
-        let alert = alert.and_then(|monitor| verdict::alert(monitor, (version.clone(), start), &scored));
+        (version, start): WindowId,
+        mut report: DriftReport,
+    ) -> Result<(), Failure> {
+        let alert = monitor.filter(|_| !report.is_preliminary());
+        let alert = alert.and_then(|monitor| verdict::alert(monitor, (version.clone(), start), &report));
         if let (Some(monitor), Some(alert)) = (monitor, &alert) {
-            self.raise(name, monitor, alert).await?;
+            let length = report
+                .details
+                .as_ref()
+                .map_or(monitor.window_micros, |it| it.window_micros);
+            self.raise(name, monitor, (alert, length)).await?;
+        }
+        if self.context.control.current().version() < ClusterVersion::V3 {
+            verdict::remove_v3_results(&mut report);
         }
         let command = Command::ReportDrift {
             deployment: name.to_owned(),
             version,
             window: start,
-            report: DriftReport {
-                preliminary: (!is_final).then_some(true),
-                ..verdict::report(&scored)
-            },
+            report,
             alert,
         };
-        groups.propose_unique(&caller, group, command).await.map(|_| true)
+        let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
+        groups
+            .propose_unique(&caller, groups.group_of_name(name), command)
+            .await
+            .map(drop)
     }
 
     /// Starts the monitor's pipeline, as of the end of the window. A pipeline that is running or cooling down is not started
     /// again.
-    async fn raise(&self, name: &str, monitor: &Monitor, alert: &Alert) -> Result<(), Failure> {
+    async fn raise(
+        &self,
+        name: &str,
+        monitor: &Monitor,
+        (alert, window_micros): (&Alert, i64),
+    ) -> Result<(), Failure> {
         tracing::warn!(deployment = name, monitor = monitor.name, features = ?alert.features, "drift alert");
         let Some(pipeline) = &monitor.pipeline else {
             return Ok(());
         };
-        let as_of = alert.window.plus_micros(monitor.window_micros);
+        let as_of = alert.window.plus_micros(window_micros);
         let identity = format!(
             "alert {}/{}/{}",
             monitor.name,
@@ -294,22 +300,5 @@ impl ScorerState {
             Err(failure) => return Err(failure),
         }
         Ok(())
-    }
-
-    async fn profile(&mut self, version: &VersionId) -> Result<Option<Arc<ReferenceProfile>>, Failure> {
-        if let Some(profile) = self.profiles.get(version) {
-            return Ok(Some(Arc::clone(profile)));
-        }
-        let caller = Caller::internal("drift");
-        let found = registry::version(&self.context, &caller, &version.model, version.number).await?;
-        let Some(profile) = registry::profile(&self.context, &found).await? else {
-            return Ok(None);
-        };
-        if self.profiles.len() >= PROFILES_MAX {
-            self.profiles.clear();
-        }
-        let profile = Arc::new(profile);
-        self.profiles.insert(version.clone(), Arc::clone(&profile));
-        Ok(Some(profile))
     }
 }

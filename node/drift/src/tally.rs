@@ -8,19 +8,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use covey_ml::frame::Frame;
+use covey_ml::profile::segments::SegmentCounts;
 use covey_ml::{ProfileCounts, ReferenceProfile};
-use covey_state::Timestamp;
-use covey_state::monitor::{LoggedPrediction, WindowCounts};
+use covey_state::monitor::{LoggedPrediction, WindowCounts, WindowDetails};
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
+use covey_state::{ClusterVersion, Timestamp};
 
-use super::counts;
+use super::counts::{self, SegmentedCounts};
 use super::prediction_buffer::{LoggedColumns, PredictionBuffer, PredictionEntry};
 
 /// The maximum number of windows per flush. The rest wait for the next.
 pub(super) const WINDOWS_PER_FLUSH_MAX: usize = 100;
 /// The maximum number of buffered windows. Rows for further windows are dropped.
 const BUFFERED_WINDOWS_MAX: usize = 1_000;
+/// A flush takes no further window once it has this many segment counters.
+const SEGMENT_COUNTERS_PER_FLUSH_MAX: usize = 1 << 20;
+/// The maximum number of buffered segment counters. Further rows are counted in their window, but in no segment.
+const BUFFERED_SEGMENT_COUNTERS_MAX: usize = 1 << 24;
 
 /// Rows that were served together.
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +53,8 @@ pub struct ScoredBatch<'a> {
 pub(super) struct Delta {
     pub(super) rows: u64,
     pub(super) windows: Vec<(VersionId, Timestamp, WindowCounts)>,
+    /// One for each window, or none before cluster version 3.
+    pub(super) details: Vec<WindowDetails>,
     pub(super) served: Vec<ServedRows>,
 }
 
@@ -77,35 +84,89 @@ pub struct Tally {
 
 #[derive(Debug, Default)]
 struct TallyState {
-    windows: BTreeMap<(VersionId, Timestamp), ProfileCounts>,
+    /// By version, start and length.
+    windows: BTreeMap<(VersionId, Timestamp, i64), BufferedWindow>,
+    /// The counters of all segments.
+    segment_counters: usize,
     predictions: PredictionBuffer,
     lost: u64,
 }
 
+#[derive(Debug)]
+struct BufferedWindow {
+    counts: ProfileCounts,
+    /// The number of counters in `counts`, and in each segment.
+    counters: usize,
+    /// The segments of each column; `None` if the version has none for it.
+    columns: BTreeMap<String, Option<SegmentCounts>>,
+}
+
+impl BufferedWindow {
+    fn segment_counters(&self) -> usize {
+        let segments = self.columns.values().flatten().map(SegmentCounts::occupied);
+        segments.sum::<usize>() * self.counters
+    }
+
+    fn count_segments(
+        &mut self,
+        (profile, columns): (&ReferenceProfile, &[String]),
+        (inputs, predictions): (&Frame, &[f64]),
+    ) -> covey_ml::Result<()> {
+        for column in columns {
+            if !self.columns.contains_key(column) {
+                self.columns
+                    .insert(column.clone(), SegmentCounts::new(profile, column));
+            }
+            if let Some(Some(segments)) = self.columns.get_mut(column) {
+                segments.observe(profile, inputs, predictions)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn into_counts(self) -> SegmentedCounts {
+        let columns = self.columns.into_values().flatten();
+        SegmentedCounts {
+            whole: self.counts,
+            segments: columns.flat_map(SegmentCounts::into_counts).collect(),
+        }
+    }
+}
+
 impl Tally {
-    /// Counts served rows. Returns true if the buffer should be flushed immediately.
-    pub fn count(&self, served: &ScoredBatch<'_>) -> bool {
+    /// Counts served rows, in total and by each column in `segments`. Returns true if the buffer should be flushed immediately.
+    pub fn count(&self, served: &ScoredBatch<'_>, segments: &[String]) -> bool {
         let mut state = self.lock();
         if let Some(profile) = served.profile {
-            state.count(served, profile);
+            state.count(served, (profile, segments));
         }
         state.log(served);
-        let full = state.predictions.should_flush() || state.windows.len() >= WINDOWS_PER_FLUSH_MAX;
+        let full = state.predictions.should_flush()
+            || state.windows.len() >= WINDOWS_PER_FLUSH_MAX
+            || state.segment_counters >= BUFFERED_SEGMENT_COUNTERS_MAX / 4;
         full && !self.is_full.swap(true, Ordering::Relaxed)
     }
 
-    /// Removes one flush's worth of data, if there is any.
-    pub(super) fn take(&self) -> Option<Delta> {
+    /// Removes one flush's worth of data for a cluster at `cluster`, if there is any.
+    pub(super) fn take(&self, cluster: ClusterVersion) -> Option<Delta> {
         let mut state = self.lock();
         self.is_full.store(false, Ordering::Relaxed);
-        let mut delta = Delta::default();
-        while delta.windows.len() < WINDOWS_PER_FLUSH_MAX {
-            let Some(((version, start), counts)) = state.windows.pop_first() else {
+        let (mut delta, mut counters) = (Delta::default(), 0);
+        while delta.windows.len() < WINDOWS_PER_FLUSH_MAX && counters < SEGMENT_COUNTERS_PER_FLUSH_MAX {
+            let Some(((version, start, length), window)) = state.windows.pop_first() else {
                 break;
             };
-            delta.rows += counts.rows;
-            delta.windows.push((version, start, counts::to_log(&counts)));
+            counters += window.segment_counters();
+            let window = window.into_counts();
+            delta.rows += window.whole.rows;
+            delta
+                .windows
+                .push((version, start, counts::to_log(&window.whole, cluster)));
+            if cluster >= ClusterVersion::V3 {
+                delta.details.push(window.details(length));
+            }
         }
+        state.segment_counters -= counters;
         delta.served = state.predictions.take();
         (delta != Delta::default()).then_some(delta)
     }
@@ -128,7 +189,7 @@ impl Tally {
 }
 
 impl TallyState {
-    fn count(&mut self, served: &ScoredBatch<'_>, profile: &ReferenceProfile) {
+    fn count(&mut self, served: &ScoredBatch<'_>, layout: (&ReferenceProfile, &[String])) {
         let start = |row: usize| at(served, row).floor_to(served.window_micros);
         let rows = served.inputs.rows();
         let is_predicted = |row: usize| !served.predictions[row].is_nan();
@@ -143,8 +204,8 @@ impl TallyState {
         for window in &starts {
             if starts.len() == 1 && all_predicted {
                 self.add(
-                    (served.version.clone(), *window),
-                    profile,
+                    (served.version.clone(), *window, served.window_micros),
+                    layout,
                     (served.inputs, served.predictions),
                 );
                 continue;
@@ -158,8 +219,8 @@ impl TallyState {
             let predictions: Vec<f64> = predictions.map(|(prediction, _)| *prediction).collect();
             match served.inputs.filter(&mask) {
                 Ok(inputs) => self.add(
-                    (served.version.clone(), *window),
-                    profile,
+                    (served.version.clone(), *window, served.window_micros),
+                    layout,
                     (inputs.as_ref(), &predictions),
                 ),
                 Err(error) => tracing::error!(%error, "served rows not counted"),
@@ -169,19 +230,30 @@ impl TallyState {
 
     fn add(
         &mut self,
-        window: (VersionId, Timestamp),
-        profile: &ReferenceProfile,
+        window: (VersionId, Timestamp, i64),
+        (profile, columns): (&ReferenceProfile, &[String]),
         (inputs, predictions): (&Frame, &[f64]),
     ) {
         if self.windows.len() >= BUFFERED_WINDOWS_MAX && !self.windows.contains_key(&window) {
             self.lost += inputs.rows() as u64;
             return;
         }
-        let counts = self
-            .windows
-            .entry(window)
-            .or_insert_with(|| ProfileCounts::zero(profile));
-        if let Err(error) = counts.observe(profile, inputs, predictions) {
+        let window = self.windows.entry(window).or_insert_with(|| BufferedWindow {
+            counts: ProfileCounts::zero(profile),
+            counters: profile.reference.counters(),
+            columns: BTreeMap::new(),
+        });
+        let mut result = window.counts.observe(profile, inputs, predictions);
+        if result.is_ok() && !columns.is_empty() {
+            if self.segment_counters >= BUFFERED_SEGMENT_COUNTERS_MAX {
+                self.lost += inputs.rows() as u64;
+                return;
+            }
+            let before = window.segment_counters();
+            result = window.count_segments((profile, columns), (inputs, predictions));
+            self.segment_counters += window.segment_counters() - before;
+        }
+        if let Err(error) = result {
             tracing::error!(%error, "served rows do not fit the profile of their version");
             self.lost += inputs.rows() as u64;
         }
@@ -246,7 +318,7 @@ mod tests {
             columns: &LoggedColumns::default(),
             window_micros: HOUR,
         };
-        assert!(!tally.count(&served));
+        assert!(!tally.count(&served, &[]));
     }
 
     #[test]
@@ -254,7 +326,7 @@ mod tests {
         let tally = Tally::default();
         count_rows(&tally, &[at(1), at(2), at(1), at(3)], &[]);
         count_rows(&tally, &[at(2)], &[]);
-        let delta = tally.take().unwrap();
+        let delta = tally.take(ClusterVersion::V3).unwrap();
         let found: Vec<(i64, u64)> = delta
             .windows
             .iter()
@@ -262,7 +334,7 @@ mod tests {
             .collect();
         assert_eq!(found, [(1, 2), (2, 5), (3, 1)]);
         assert_eq!(delta.rows, 8);
-        assert!(tally.is_empty() && tally.take().is_none());
+        assert!(tally.is_empty() && tally.take(ClusterVersion::V3).is_none());
     }
 
     #[test]
@@ -270,7 +342,7 @@ mod tests {
         let (tally, profile, inputs) = (Tally::default(), profile(), rows(4, "EWR"));
         let ids = ["a", "b", "c", "d"].map(str::to_owned);
         for predictions in [[0.1, f64::NAN, 0.3, 0.4], [f64::NAN; 4]] {
-            tally.count(&ScoredBatch {
+            let served = ScoredBatch {
                 version: &VersionId::default(),
                 profile: Some(&profile),
                 inputs: &inputs,
@@ -279,12 +351,41 @@ mod tests {
                 ids: &ids,
                 columns: &LoggedColumns::default(),
                 window_micros: HOUR,
-            });
+            };
+            tally.count(&served, &[]);
         }
-        let delta = tally.take().unwrap();
+        let delta = tally.take(ClusterVersion::V3).unwrap();
         assert_eq!((delta.rows, delta.windows.len()), (3, 1));
         let logged: Vec<String> = delta.logged().into_iter().map(|logged| logged.id).collect();
         assert_eq!(logged, ["a", "c", "d"]);
+    }
+
+    #[test]
+    fn rows_are_counted_by_segment_and_window_lengths_are_kept_apart() {
+        let (tally, profile, inputs) = (Tally::default(), profile(), rows(4, "EWR"));
+        for (window_micros, columns) in [(HOUR, &["origin", "unknown"][..]), (2 * HOUR, &[][..])] {
+            let served = ScoredBatch {
+                version: &VersionId::default(),
+                profile: Some(&profile),
+                inputs: &inputs,
+                predictions: &[0.1, 0.2, 0.3, f64::NAN],
+                at: &[at(2)],
+                ids: &[],
+                columns: &LoggedColumns::default(),
+                window_micros,
+            };
+            let columns: Vec<String> = columns.iter().map(|column| (*column).to_owned()).collect();
+            tally.count(&served, &columns);
+        }
+        let details = tally.take(ClusterVersion::V3).unwrap().details;
+        let lengths: Vec<i64> = details.iter().map(|details| details.window_micros).collect();
+        assert_eq!(lengths, [HOUR, 2 * HOUR]);
+        let segments = details.iter().flat_map(|details| &details.segments);
+        let found: Vec<(&str, u64)> = segments
+            .map(|(name, counts)| (name.as_str(), counts.rows))
+            .collect();
+        assert_eq!(found, [("origin=(missing)", 1), ("origin=EWR", 2)]);
+        assert_eq!(tally.lock().segment_counters, 0);
     }
 
     #[test]
@@ -292,7 +393,7 @@ mod tests {
         let tally = Tally::default();
         let ids = ["a", "", &"x".repeat(TEXT_BYTES_MAX + 1), "b"].map(str::to_owned);
         count_rows(&tally, &[at(1)], &ids);
-        let logged = tally.take().unwrap().logged();
+        let logged = tally.take(ClusterVersion::V3).unwrap().logged();
         let logged: Vec<&str> = logged.iter().map(|logged| logged.id.as_str()).collect();
         assert_eq!(logged, ["a", "b"]);
     }
@@ -302,7 +403,7 @@ mod tests {
         let tally = Tally::default();
         count_rows_for("before", &tally, &[at(1)], &[]);
         count_rows_for("after", &tally, &[at(1)], &[]);
-        let windows = tally.take().unwrap().windows;
+        let windows = tally.take(ClusterVersion::V3).unwrap().windows;
         let found: Vec<(&str, u64)> = windows
             .iter()
             .map(|(version, _, counts)| (version.model.as_str(), counts.rows))
@@ -315,7 +416,7 @@ mod tests {
         let tally = Tally::default();
         let ids = ["a", "", "c", "d"].map(str::to_owned);
         count_rows(&tally, &[at(1)], &ids);
-        let logged = tally.take().unwrap().logged();
+        let logged = tally.take(ClusterVersion::V3).unwrap().logged();
         let logged: Vec<(&str, f64)> = logged
             .iter()
             .map(|logged| (logged.id.as_str(), logged.score))

@@ -1,72 +1,289 @@
-//! Converts a monitor's thresholds for scoring, and a window's scores into a verdict and an alert. Pure.
+//! Turns a window and its reference into a report and an alert. Pure.
 
-use covey_ml::{DriftReport as Scored, Thresholds, Verdict};
+use covey_ml::drift::effect::effects;
+use covey_ml::drift::evidence::Reason;
+use covey_ml::drift::reference::Reference;
+use covey_ml::drift::score::{PREDICTION, compare};
+use covey_ml::profile::segments::Segmenter;
+use covey_ml::{FeatureDrift, Frame, ReferenceProfile, Thresholds, Verdict};
+use covey_registry::scorer::Scorer;
 use covey_state::Timestamp;
-use covey_state::monitor::{Alert, DriftReport, FeatureScore, Monitor};
+use covey_state::monitor::{
+    Alert, DriftReason, DriftReport, DriftStatus, FeatureScore, Monitor, ReportDetails, ScoreEvidence,
+    segment_column,
+};
 use covey_state::registry::VersionId;
 
-/// A monitor's thresholds, or the defaults without a monitor.
-pub(super) fn thresholds(monitor: Option<&Monitor>) -> Thresholds {
-    let Some(monitor) = monitor else {
-        return Thresholds::default();
-    };
-    Thresholds {
-        psi: Some(monitor.psi_threshold),
-        jensen_shannon: Some(monitor.js_threshold),
-        kolmogorov_smirnov: monitor.ks_threshold,
-        new_category_share: monitor.new_category_share,
-        drift_share: monitor.drift_share,
-        watched: monitor.watch.iter().cloned().collect(),
-        rows_min: monitor.rows_min,
+use super::counts::SegmentedCounts;
+use super::references::Baseline;
+
+/// The maximum number of drifted features whose effect is estimated, in a window and its segments together.
+const EFFECTS_MAX: usize = 256;
+/// The value reported for a segment column that the version cannot be divided by.
+const UNAVAILABLE: &str = "(unavailable)";
+
+/// A window with everything needed to score it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Comparison<'a> {
+    pub(super) profile: &'a ReferenceProfile,
+    pub(super) monitor: Option<&'a Monitor>,
+    pub(super) baseline: &'a Baseline,
+    pub(super) counts: &'a SegmentedCounts,
+    pub(super) window_micros: i64,
+}
+
+impl Comparison<'_> {
+    /// The report of the window and its segments. Half of the significance level goes to the segments, if any can be compared.
+    pub(super) fn report(&self) -> covey_ml::Result<DriftReport> {
+        let mut thresholds = thresholds(self.monitor);
+        let columns = self.monitor.map_or(&[][..], |monitor| &monitor.segments[..]);
+        let mut segments: Vec<String> = self.counts.segments.keys().cloned().collect();
+        segments.retain(|segment| columns.iter().any(|column| column == segment_column(segment)));
+        let unavailable = columns
+            .iter()
+            .filter(|it| Segmenter::new(self.profile, it).is_none());
+        segments.extend(unavailable.map(|column| format!("{column}={UNAVAILABLE}")));
+        let statuses = segments
+            .iter()
+            .map(|it| self.status(Some(it), thresholds.rows_min));
+        let compared = statuses.filter(|status| *status == DriftStatus::Compared).count();
+        thresholds.weight = if compared == 0 { 1.0 } else { 0.5 };
+        let mut report = self.part(None, &thresholds)?;
+        thresholds.weight /= compared.max(1) as f64;
+        for segment in segments {
+            let part = self.part(Some(&segment), &thresholds)?;
+            report.drifted |= part.drifted;
+            if let Some(details) = &mut report.details {
+                details.segments.push((segment, part));
+            }
+        }
+        Ok(report)
+    }
+
+    /// Estimates the effects of the drifted features in a report, and ranks them by it.
+    pub(super) fn add_effects(&self, report: &mut DriftReport, model: &Scorer) {
+        let mut budget = EFFECTS_MAX;
+        self.add_part_effects((None, &mut *report), model, &mut budget);
+        for (segment, part) in report
+            .details
+            .iter_mut()
+            .flat_map(|details| &mut details.segments)
+        {
+            self.add_part_effects((Some(segment.as_str()), part), model, &mut budget);
+        }
+    }
+
+    fn add_part_effects(
+        &self,
+        (segment, report): (Option<&str>, &mut DriftReport),
+        model: &Scorer,
+        budget: &mut usize,
+    ) {
+        let (Some(reference), Some(counts)) = (self.baseline.of(segment), self.counts.of(segment)) else {
+            return;
+        };
+        let inputs = report.scores.iter().take(self.profile.features.len()).enumerate();
+        let drifted = inputs
+            .filter(|(_, score)| score.drifted)
+            .map(|(position, _)| position);
+        let positions: Vec<usize> = drifted.take(*budget).collect();
+        if positions.is_empty() {
+            return;
+        }
+        *budget -= positions.len();
+        let predict = |rows: &Frame| model.predict(rows).ok().map(|scores| scores.predictions);
+        let found = effects(
+            self.profile,
+            (reference.counts(), counts),
+            &positions,
+            model.output(),
+            predict,
+        );
+        for (position, effect) in positions.into_iter().zip(found) {
+            if let Some(evidence) = &mut report.scores[position].evidence {
+                evidence.effect = effect;
+            }
+        }
+        if let Some(details) = &mut report.details {
+            details.features = ranking(&report.scores);
+        }
+    }
+
+    fn status(&self, segment: Option<&str>, rows_min: u64) -> DriftStatus {
+        let has_reference = match self.baseline.of(segment) {
+            // A model was fitted to these rows, however few they are.
+            Some(Reference::Training(_)) if segment.is_none() => true,
+            Some(reference) => reference.counts().rows >= rows_min,
+            None => false,
+        };
+        if !has_reference {
+            DriftStatus::NoReference
+        } else if self.rows(segment) < rows_min {
+            DriftStatus::TooFewRows
+        } else {
+            DriftStatus::Compared
+        }
+    }
+
+    fn rows(&self, segment: Option<&str>) -> u64 {
+        self.counts.of(segment).map_or(0, |counts| counts.rows)
+    }
+
+    /// The report of one segment, or of all rows: the features in signature order, then the prediction. A window with too few rows
+    /// has scores, but such a segment has none.
+    fn part(&self, segment: Option<&str>, thresholds: &Thresholds) -> covey_ml::Result<DriftReport> {
+        let (status, reference) = (
+            self.status(segment, thresholds.rows_min),
+            self.baseline.of(segment),
+        );
+        let is_scored = match status {
+            DriftStatus::Compared => true,
+            DriftStatus::TooFewRows => segment.is_none(),
+            DriftStatus::NoReference => false,
+        };
+        let (mut scores, mut drifted) = (Vec::new(), false);
+        if let (true, Some(reference), Some(counts)) = (is_scored, reference, self.counts.of(segment)) {
+            let scored = compare(self.profile, reference, counts, thresholds)?;
+            scores.extend(
+                scored
+                    .features
+                    .iter()
+                    .chain([&scored.prediction])
+                    .map(feature_score),
+            );
+            drifted = scored.verdict == Verdict::Drifted;
+        }
+        let details = ReportDetails {
+            window_micros: self.window_micros,
+            status,
+            reference_rows: reference.map_or(0, |reference| reference.counts().rows),
+            period: self.baseline.period,
+            features: ranking(&scores),
+            segments: Vec::new(),
+        };
+        Ok(DriftReport {
+            rows: self.rows(segment),
+            scores,
+            drifted,
+            // The state machine sets the time.
+            scored_at: Timestamp::default(),
+            preliminary: None,
+            details: Some(Box::new(details)),
+        })
     }
 }
 
-/// The verdict in the log format: the features in signature order, then the prediction.
-pub(super) fn report(scored: &Scored) -> DriftReport {
-    let all = scored.features.iter().chain([&scored.prediction]);
-    let scores = all.map(|drift| FeatureScore {
-        feature: drift.feature.clone(),
-        psi: drift.psi,
-        js: drift.jensen_shannon,
-        ks: drift.kolmogorov_smirnov,
-        new_categories: drift.new_category_share,
-        drifted: drift.drifted,
-    });
-    DriftReport {
-        rows: scored.rows,
-        scores: scores.collect(),
-        drifted: scored.verdict == Verdict::Drifted,
-        // The state machine sets the time.
-        scored_at: Timestamp::default(),
-        preliminary: None,
-    }
+/// Whether any input has drifted in the window or in a segment.
+pub(super) fn has_drifted_inputs(report: &DriftReport) -> bool {
+    let parts = report.segments().iter().map(|(_, part)| part);
+    let mut scores = parts.chain([report]).flat_map(|part| &part.scores);
+    scores.any(|score| score.drifted && score.feature != PREDICTION)
 }
 
-/// The alert that a monitor raises on a verdict, if it does: the drifted features, worst first.
+/// The alert that a monitor raises on a report, if it does.
 pub(super) fn alert(
     monitor: &Monitor,
     (version, window): (VersionId, Timestamp),
-    scored: &Scored,
+    report: &DriftReport,
 ) -> Option<Alert> {
-    if scored.verdict != Verdict::Drifted {
+    if !report.drifted {
         return None;
     }
-    let all = scored.features.iter().chain([&scored.prediction]);
-    let mut drifted: Vec<_> = all.filter(|drift| drift.drifted).collect();
-    drifted.sort_by(|left, right| right.psi.total_cmp(&left.psi));
-    let features = drifted.into_iter().map(|drift| drift.feature.clone()).collect();
+    let drifted = report.segments().iter().filter(|(_, part)| part.drifted);
+    let segments: Vec<(String, Vec<String>)> = drifted
+        .map(|(segment, part)| (segment.clone(), part.drifted_features()))
+        .collect();
+    let mut features = report.drifted_features();
+    for feature in segments.iter().flat_map(|(_, features)| features) {
+        if !features.contains(feature) {
+            features.push(feature.clone());
+        }
+    }
     Some(Alert {
         monitor: monitor.name.clone(),
         version,
         window,
         features,
         at: Timestamp::default(),
+        segments,
     })
+}
+
+/// Removes the results that a cluster before version 3 cannot store.
+pub(super) fn remove_v3_results(report: &mut DriftReport) {
+    report.details = None;
+    report.scores.iter_mut().for_each(|score| score.evidence = None);
+}
+
+/// A monitor's thresholds, or the defaults without a monitor.
+fn thresholds(monitor: Option<&Monitor>) -> Thresholds {
+    let defaults = Thresholds::default();
+    let Some(monitor) = monitor else {
+        return defaults;
+    };
+    let (psi, jensen_shannon) = if monitor.defaults.thresholds {
+        (defaults.psi, defaults.jensen_shannon)
+    } else {
+        (Some(monitor.psi_threshold), Some(monitor.js_threshold))
+    };
+    Thresholds {
+        psi,
+        jensen_shannon,
+        kolmogorov_smirnov: monitor.ks_threshold,
+        new_category_share: monitor.new_category_share,
+        twofold_shares: monitor.defaults.thresholds,
+        drift_share: monitor.drift_share,
+        critical_changes: monitor.defaults.drift_share,
+        watched: monitor.watch.iter().cloned().collect(),
+        rows_min: monitor.rows_min,
+        weight: defaults.weight,
+    }
+}
+
+fn feature_score(drift: &FeatureDrift) -> FeatureScore {
+    let reason = drift.reason.map(|reason| match reason {
+        Reason::Distribution => DriftReason::Distribution,
+        Reason::Tail => DriftReason::Tail,
+        Reason::Value => DriftReason::Value,
+        Reason::Missing => DriftReason::Missing,
+        Reason::NewCategories => DriftReason::NewCategories,
+    });
+    FeatureScore {
+        feature: drift.feature.clone(),
+        psi: drift.psi,
+        js: drift.jensen_shannon,
+        ks: drift.kolmogorov_smirnov,
+        new_categories: drift.new_category_share,
+        drifted: drift.drifted,
+        evidence: Some(ScoreEvidence {
+            p_value: drift.p_value,
+            excess_psi: drift.psi_surplus,
+            reason,
+            effect: None,
+        }),
+    }
+}
+
+/// The drifted features: the prediction, then the inputs by the size of their effect, and then of their change.
+fn ranking(scores: &[FeatureScore]) -> Vec<String> {
+    let effect = |score: &FeatureScore| score.evidence.and_then(|it| it.effect).map_or(0.0, f64::abs);
+    let change = |score: &FeatureScore| score.evidence.map_or(0.0, |it| it.excess_psi);
+    let mut drifted: Vec<&FeatureScore> = scores.iter().filter(|score| score.drifted).collect();
+    drifted.sort_by(|one, other| {
+        (one.feature != PREDICTION)
+            .cmp(&(other.feature != PREDICTION))
+            .then(effect(other).total_cmp(&effect(one)))
+            .then(change(other).total_cmp(&change(one)))
+    });
+    drifted.into_iter().map(|score| score.feature.clone()).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use covey_ml::{ProfileCounts, score};
+    use std::collections::BTreeMap;
+
+    use covey_ml::ProfileCounts;
+    use covey_state::monitor::{MonitorDefaults, ROWS_MIN_DEFAULT};
 
     use super::*;
     use crate::counts::tests::{profile, rows};
@@ -74,30 +291,51 @@ mod tests {
     fn monitor() -> Monitor {
         Monitor {
             name: "watch".to_owned(),
-            deployment: "d".to_owned(),
             window_micros: 60_000_000,
             rows_min: 50,
             psi_threshold: 0.2,
             js_threshold: 0.9,
-            ks_threshold: None,
-            new_category_share: None,
             drift_share: 0.5,
-            watch: Vec::new(),
-            pipeline: None,
+            ..Monitor::from(covey_proto::v1::Monitor::default())
         }
     }
 
-    fn scored(count: u32, origin: &str) -> Scored {
-        scored_by(&monitor(), count, origin)
-    }
-
-    fn scored_by(monitor: &Monitor, count: u32, origin: &str) -> Scored {
+    fn counts(count: u32, origin: &str) -> SegmentedCounts {
         let profile = profile();
-        let mut counts = ProfileCounts::zero(&profile);
-        counts
+        let mut whole = ProfileCounts::zero(&profile);
+        whole
             .observe(&profile, &rows(count, origin), &vec![0.5; count as usize])
             .unwrap();
-        score(&profile, &counts, &thresholds(Some(monitor))).unwrap()
+        SegmentedCounts {
+            whole,
+            segments: BTreeMap::new(),
+        }
+    }
+
+    fn compared(monitor: &Monitor, baseline: &Baseline, counts: &SegmentedCounts) -> DriftReport {
+        let comparison = Comparison {
+            profile: &profile(),
+            monitor: Some(monitor),
+            baseline,
+            counts,
+            window_micros: monitor.window_micros,
+        };
+        comparison.report().unwrap()
+    }
+
+    fn scored(monitor: &Monitor, count: u32, origin: &str) -> DriftReport {
+        let training = Baseline {
+            period: None,
+            counts: SegmentedCounts {
+                whole: profile().reference,
+                segments: BTreeMap::new(),
+            },
+        };
+        compared(monitor, &training, &counts(count, origin))
+    }
+
+    fn status(report: &DriftReport) -> DriftStatus {
+        report.details.as_ref().unwrap().status
     }
 
     #[test]
@@ -107,14 +345,16 @@ mod tests {
             number: 3,
         };
         let window = (version, Timestamp::from_micros(60));
-        let drifted = scored(100, "ORD");
-        let alert = alert(&monitor(), window.clone(), &drifted).expect("every origin is new");
+        let report = scored(&monitor(), 100, "ORD");
+        let alert = alert(&monitor(), window.clone(), &report).expect("every origin is new");
         assert!(alert.features.contains(&"origin".to_owned()), "{alert:?}");
         assert_eq!((alert.version, alert.window), window);
-        let logged = report(&drifted);
-        assert_eq!(logged.scores.len(), 3);
-        assert!(logged.drifted && logged.scores[1].new_categories > 0.4);
-        assert_eq!(super::alert(&monitor(), window, &scored(100, "EWR")), None);
+        assert_eq!(report.scores.len(), 3);
+        assert!(report.drifted && report.scores[1].new_categories > 0.4);
+        assert_eq!(
+            super::alert(&monitor(), window, &scored(&monitor(), 100, "EWR")),
+            None
+        );
     }
 
     #[test]
@@ -135,12 +375,12 @@ mod tests {
         };
         // Sixty rows contain only the lower part of the values of `wind`.
         let alerted = |monitor: &Monitor, count, origin: &str| {
-            let scored = scored_by(monitor, count, origin);
-            let alert = alert(monitor, (VersionId::default(), Timestamp::default()), &scored);
+            let report = scored(monitor, count, origin);
+            let alert = alert(monitor, (VersionId::default(), Timestamp::default()), &report);
             alert.map(|alert| alert.features)
         };
         assert_eq!(alerted(&without_psi, 60, "ORD"), None);
-        // The model's prediction is always watched, and here it is constant.
+        // The prediction is constant here, so it has drifted too.
         let both = ["prediction", "wind"].map(str::to_owned).to_vec();
         assert_eq!(alerted(&by_ks, 60, "EWR"), Some(both));
         assert_eq!(alerted(&by_ks, 100, "ORD"), None);
@@ -153,11 +393,47 @@ mod tests {
 
     #[test]
     fn too_few_rows_raise_no_alert() {
-        let few = scored(20, "ORD");
+        let few = scored(&monitor(), 20, "ORD");
         assert_eq!(
             alert(&monitor(), (VersionId::default(), Timestamp::default()), &few),
             None
         );
-        assert!(!report(&few).drifted);
+        assert_eq!((few.drifted, status(&few)), (false, DriftStatus::TooFewRows));
+    }
+
+    #[test]
+    fn a_monitor_without_settings_has_the_default_thresholds() {
+        let unset = Monitor {
+            rows_min: ROWS_MIN_DEFAULT,
+            defaults: MonitorDefaults {
+                thresholds: true,
+                drift_share: true,
+            },
+            ..monitor()
+        };
+        assert_eq!(thresholds(Some(&unset)), Thresholds::default());
+    }
+
+    #[test]
+    fn a_small_reference_period_and_an_unknown_segment_column_are_reported() {
+        let monitor = Monitor {
+            segments: vec!["orign".to_owned()],
+            ..monitor()
+        };
+        for (rows, expected) in [(49, DriftStatus::NoReference), (100, DriftStatus::Compared)] {
+            let earlier = Baseline {
+                period: Some((Timestamp::MIN, Timestamp::MAX)),
+                counts: counts(rows, "ORD"),
+            };
+            let report = compared(&monitor, &earlier, &counts(100, "ORD"));
+            assert_eq!((report.drifted, status(&report)), (false, expected));
+            let [(segment, part)] = report.segments() else {
+                panic!("{report:?}")
+            };
+            assert_eq!(
+                (segment.as_str(), status(part)),
+                ("orign=(unavailable)", DriftStatus::NoReference)
+            );
+        }
     }
 }

@@ -1,14 +1,30 @@
 //! Drift monitors, their reports and alerts.
 
 use covey_state::Timestamp;
-use covey_state::monitor::{Alert, DriftReport, FeatureScore, Monitor};
+use covey_state::monitor::{
+    Alert, DriftReason, DriftReference, DriftReport, DriftStatus, FeatureScore, Monitor, MonitorDefaults,
+    ScoreEvidence,
+};
 use covey_state::registry::VersionId;
 
 use super::{convert_all, non_empty};
 use crate::v1;
+use crate::v1::drift_reference::Kind;
+
+/// The name of each reason in the API.
+const REASONS: [(DriftReason, &str); 5] = [
+    (DriftReason::Distribution, "distribution"),
+    (DriftReason::Tail, "tail"),
+    (DriftReason::Value, "value"),
+    (DriftReason::Missing, "missing"),
+    (DriftReason::NewCategories, "new_categories"),
+];
+/// The status of a drifted window or segment.
+const DRIFTED: &str = "drifted";
 
 impl From<v1::Monitor> for Monitor {
     fn from(monitor: v1::Monitor) -> Self {
+        let defaults = monitor.defaults.unwrap_or_default();
         Self {
             name: monitor.name,
             deployment: monitor.deployment,
@@ -21,6 +37,12 @@ impl From<v1::Monitor> for Monitor {
             drift_share: monitor.drift_share,
             watch: monitor.watch,
             pipeline: non_empty(monitor.pipeline),
+            segments: monitor.segments,
+            reference: monitor.reference.and_then(|it| it.kind).map(DriftReference::from),
+            defaults: MonitorDefaults {
+                thresholds: defaults.thresholds,
+                drift_share: defaults.drift_share,
+            },
         }
     }
 }
@@ -39,12 +61,42 @@ impl From<Monitor> for v1::Monitor {
             drift_share: monitor.drift_share,
             watch: monitor.watch,
             pipeline: monitor.pipeline.unwrap_or_default(),
+            segments: monitor.segments,
+            reference: monitor.reference.map(v1::DriftReference::from),
+            defaults: Some(v1::MonitorDefaults {
+                thresholds: monitor.defaults.thresholds,
+                drift_share: monitor.defaults.drift_share,
+            }),
         }
+    }
+}
+
+impl From<Kind> for DriftReference {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Period(period) => Self::Period {
+                from: Timestamp::from_micros(period.from_micros),
+                until: Timestamp::from_micros(period.until_micros),
+            },
+            Kind::PreviousMicros(offset_micros) => Self::Previous { offset_micros },
+        }
+    }
+}
+
+impl From<DriftReference> for v1::DriftReference {
+    fn from(reference: DriftReference) -> Self {
+        let kind = match reference {
+            DriftReference::Period { from, until } => Kind::Period(period((from, until))),
+            DriftReference::Previous { offset_micros } => Kind::PreviousMicros(offset_micros),
+        };
+        Self { kind: Some(kind) }
     }
 }
 
 impl From<FeatureScore> for v1::FeatureScore {
     fn from(score: FeatureScore) -> Self {
+        let reason = score.evidence.and_then(|it| it.reason);
+        let reason = REASONS.iter().find(|(each, _)| Some(*each) == reason);
         Self {
             feature: score.feature,
             psi: score.psi,
@@ -53,12 +105,26 @@ impl From<FeatureScore> for v1::FeatureScore {
             new_categories: score.new_categories,
             drifted: score.drifted,
             masked: false,
+            p_value: score.evidence.map(|it| it.p_value),
+            excess_psi: score.evidence.map(|it| it.excess_psi),
+            reason: reason.map_or("", |(_, name)| *name).to_owned(),
+            effect: score.evidence.and_then(|it| it.effect),
         }
     }
 }
 
 impl From<v1::FeatureScore> for FeatureScore {
     fn from(score: v1::FeatureScore) -> Self {
+        let reason = REASONS.iter().find(|(_, name)| *name == score.reason);
+        let evidence = score
+            .p_value
+            .zip(score.excess_psi)
+            .map(|(p_value, excess_psi)| ScoreEvidence {
+                p_value,
+                excess_psi,
+                reason: reason.map(|(reason, _)| *reason),
+                effect: score.effect,
+            });
         Self {
             feature: score.feature,
             psi: score.psi,
@@ -66,6 +132,7 @@ impl From<v1::FeatureScore> for FeatureScore {
             ks: score.ks,
             new_categories: score.new_categories,
             drifted: score.drifted,
+            evidence,
         }
     }
 }
@@ -73,7 +140,24 @@ impl From<v1::FeatureScore> for FeatureScore {
 /// Converts the served version, the window start and its drift report.
 impl From<(VersionId, Timestamp, DriftReport)> for v1::DriftReport {
     fn from((version, window, report): (VersionId, Timestamp, DriftReport)) -> Self {
+        let segment = |(segment, part): &(String, DriftReport)| v1::SegmentDrift {
+            segment: segment.clone(),
+            rows: part.rows,
+            reference_rows: part.details.as_ref().map_or(0, |it| it.reference_rows),
+            status: status(part).to_owned(),
+            drifted: part.drifted,
+            features: part.drifted_features(),
+            masked: false,
+        };
+        let details = report.details.as_deref();
         Self {
+            status: status(&report).to_owned(),
+            window_micros: details.map_or(0, |it| it.window_micros),
+            reference_rows: details.map_or(0, |it| it.reference_rows),
+            reference_period: details.and_then(|it| it.period).map(period),
+            drifted_features: report.drifted_features(),
+            segments: report.segments().iter().map(segment).collect(),
+            segment: String::new(),
             version: version.number,
             model: version.model,
             window_start_micros: window.micros(),
@@ -88,6 +172,13 @@ impl From<(VersionId, Timestamp, DriftReport)> for v1::DriftReport {
 
 impl From<Alert> for v1::Alert {
     fn from(alert: Alert) -> Self {
+        let segment = |(segment, features)| v1::SegmentDrift {
+            segment,
+            status: DRIFTED.to_owned(),
+            drifted: true,
+            features,
+            ..v1::SegmentDrift::default()
+        };
         Self {
             monitor: alert.monitor,
             version: alert.version.number,
@@ -95,7 +186,27 @@ impl From<Alert> for v1::Alert {
             window_start_micros: alert.window.micros(),
             features: alert.features,
             at_micros: alert.at.micros(),
+            segments: alert.segments.into_iter().map(segment).collect(),
+            deployment: String::new(),
         }
+    }
+}
+
+/// The status of a report in the API; empty if it was not recorded.
+fn status(report: &DriftReport) -> &'static str {
+    match report.details.as_ref().map(|details| details.status) {
+        None => "",
+        Some(DriftStatus::Compared) if report.drifted => DRIFTED,
+        Some(DriftStatus::Compared) => "stable",
+        Some(DriftStatus::TooFewRows) => "too_few_rows",
+        Some(DriftStatus::NoReference) => "no_reference",
+    }
+}
+
+const fn period((from, until): (Timestamp, Timestamp)) -> v1::DriftPeriod {
+    v1::DriftPeriod {
+        from_micros: from.micros(),
+        until_micros: until.micros(),
     }
 }
 
@@ -113,6 +224,12 @@ mod tests {
                 ks,
                 new_categories: 0.05,
                 drifted: true,
+                evidence: ks.map(|_| ScoreEvidence {
+                    p_value: 1e-9,
+                    excess_psi: 0.15,
+                    reason: Some(DriftReason::Tail),
+                    effect: Some(-0.02),
+                }),
             };
             assert_eq!(FeatureScore::from(v1::FeatureScore::from(score.clone())), score);
         }
@@ -132,6 +249,18 @@ mod tests {
                 new_category_share: pipeline.as_ref().map(|_| 0.05),
                 drift_share: 0.5,
                 watch: vec!["temp".to_owned()],
+                segments: vec!["origin".to_owned()],
+                reference: Some(match pipeline {
+                    None => DriftReference::Previous { offset_micros: 120 },
+                    Some(_) => DriftReference::Period {
+                        from: Timestamp::from_micros(60),
+                        until: Timestamp::from_micros(180),
+                    },
+                }),
+                defaults: MonitorDefaults {
+                    thresholds: pipeline.is_none(),
+                    drift_share: pipeline.is_some(),
+                },
                 pipeline,
             };
             assert_eq!(Monitor::from(v1::Monitor::from(monitor.clone())), monitor);

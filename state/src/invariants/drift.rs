@@ -9,9 +9,11 @@ use crate::monitor::{DriftBook, PredictionRecord};
 use crate::record::Record;
 use crate::state_reader::MemoryState;
 
-/// Reports and alerts refer to existing windows, and scored rows never exceed a window's rows.
+/// Reports and alerts refer to existing windows, and scored rows never exceed a window's rows. The stored segment reports are exactly
+/// those that the reports of their windows list.
 pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
     let mut windows = BTreeMap::new();
+    let (mut listed, mut stored) = (BTreeSet::new(), BTreeSet::new());
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::DriftWindow(deployment, start, version), Record::DriftWindow(window)) => {
@@ -21,9 +23,14 @@ pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
                 })?;
                 windows.insert((deployment, *start, version), rows);
             }
-            (Key::DriftReport(deployment, start, version), Record::DriftReport(_)) => {
+            (Key::DriftReport(deployment, start, version), Record::DriftReport(report)) => {
                 let exists = windows.contains_key(&(deployment, *start, version));
                 ensure(exists, || format!("{key:?} has no window"))?;
+                let segments = report.segments().iter();
+                listed.extend(segments.map(|(segment, _)| (deployment, segment, start, version)));
+            }
+            (Key::DriftSegment(deployment, segment, start, version), _) => {
+                stored.insert((deployment, segment, start, version));
             }
             (Key::Alert(deployment, start, version), Record::Alert(alert)) => {
                 let exists = windows.contains_key(&(deployment, *start, version));
@@ -33,7 +40,9 @@ pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
             (_, _) => {}
         }
     }
-    Ok(())
+    ensure(listed == stored, || {
+        format!("segments {listed:?} are listed, {stored:?} are stored")
+    })
 }
 
 /// The windows with unscored rows are exactly those in the index of open windows.

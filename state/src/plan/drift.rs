@@ -8,15 +8,14 @@ mod prediction_log;
 mod predictions;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
 use crate::deployment::DeploymentRecord;
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::monitor::{
-    Alert, DriftBook, DriftReport, DriftWindow, FlushMark, FlushSource, LoggedPrediction, Monitor,
-    STATISTICS, WindowCounts,
+    Alert, DriftBook, DriftReference, DriftReport, DriftWindow, FlushMark, FlushSource, LoggedPrediction,
+    Monitor, SEGMENT_COLUMNS_MAX, STATISTICS, WINDOW_SEGMENTS_MAX, WindowCounts, WindowDetails,
 };
 use crate::output::CommandOutput;
 use crate::pipeline::Pipeline;
@@ -43,6 +42,13 @@ pub const PREDICTIONS_MAX: usize = 10_000;
 pub const RETAINED_WINDOWS_MAX: u64 = 10_000;
 /// Maximum number of features that a monitor watches by name.
 const WATCHED_MAX: usize = 1_000;
+/// Maximum number of windows of one version that have the same start and different lengths.
+const WINDOW_LENGTHS_MAX: usize = 100;
+
+/// The deltas of one flush, and the details of each, if it has any.
+type Deltas<'a> = (&'a [(VersionId, Timestamp, WindowCounts)], &'a [WindowDetails]);
+/// The windows that a flush changes, by start and version.
+type Touched<'a> = BTreeMap<(Timestamp, &'a VersionId), DriftWindow>;
 
 /// Declares or changes a monitor.
 pub(super) fn put_monitor(draft: &mut Draft<'_>, monitor: &Monitor) -> PlanResult {
@@ -72,11 +78,11 @@ pub(super) fn flush(
     draft: &mut Draft<'_>,
     deployment: &str,
     (source, sequence): (FlushSource, u64),
-    deltas: &[(VersionId, Timestamp, WindowCounts)],
+    deltas: Deltas<'_>,
     (predictions, served): (&[LoggedPrediction], Option<&ServedBatch>),
 ) -> PlanResult {
     check_name("deployment", deployment)?;
-    check_limit(deltas.len(), WINDOWS_MAX, "windows of one flush")?;
+    check_deltas(deltas)?;
     check_limit(predictions.len(), PREDICTIONS_MAX, "predictions of one flush")?;
     ensure(predictions.is_empty() || served.is_none(), "predictions", || {
         "they come with what they were made of, or without it".to_owned()
@@ -114,27 +120,55 @@ fn put_windows(
     draft: &mut Draft<'_>,
     deployment: &str,
     summary: &mut DriftBook,
-    deltas: &[(VersionId, Timestamp, WindowCounts)],
+    (deltas, details): Deltas<'_>,
 ) -> Result<(), PlanError> {
-    let mut windows: BTreeMap<(Timestamp, &VersionId), DriftWindow> = BTreeMap::new();
-    for (version, start, delta) in deltas {
-        let window = match windows.entry((*start, version)) {
-            Entry::Occupied(existing) => existing.into_mut(),
-            Entry::Vacant(entry) => {
-                let key = Key::DriftWindow(deployment.to_owned(), *start, version.clone());
-                let existing = draft.get::<DriftWindow>(&key)?;
-                summary.windows += u64::from(existing.is_none());
-                summary.newest = summary.newest.max(*start);
-                entry.insert(existing.unwrap_or_default())
-            }
-        };
+    let mut windows = Touched::new();
+    for (position, (version, start, delta)) in deltas.iter().enumerate() {
+        let details = details.get(position);
+        let length = details.map(|details| details.window_micros);
+        let (start, existing) = find_window(draft, (deployment, *start, version), length, &windows)?;
+        summary.windows += u64::from(existing.is_none());
+        summary.newest = summary.newest.max(start);
+        let mut window = existing.unwrap_or_default();
         window.counts.merge(delta);
+        if draft.version >= ClusterVersion::V3 {
+            window.counts.trim_names();
+        }
+        if let Some(details) = details {
+            window.details.get_or_insert_default().merge(details);
+        }
+        windows.insert((start, version), window);
     }
     evict_windows(draft, deployment, summary, &windows)?;
     for ((start, version), window) in windows {
         put_window(draft, (deployment, start, version), window);
     }
     Ok(())
+}
+
+/// The start under which a delta is stored, and the window there. After a monitor's window length has changed, a window of another
+/// length can have the same start. The next microsecond is used then, so that their rows never mix.
+fn find_window<'a>(
+    draft: &Draft<'_>,
+    (deployment, mut start, version): (&str, Timestamp, &'a VersionId),
+    length: Option<i64>,
+    touched: &Touched<'a>,
+) -> Result<(Timestamp, Option<DriftWindow>), PlanError> {
+    let mut lengths = 0;
+    loop {
+        lengths += 1;
+        check_limit(lengths, WINDOW_LENGTHS_MAX, "window lengths with the same start")?;
+        let key = Key::DriftWindow(deployment.to_owned(), start, version.clone());
+        let window = match touched.get(&(start, version)) {
+            Some(window) => Some(window.clone()),
+            None => draft.get::<DriftWindow>(&key)?,
+        };
+        let stored = window.as_ref().and_then(DriftWindow::window_micros);
+        if stored.is_none() || length.is_none() || stored == length {
+            return Ok((start, window));
+        }
+        start = start.plus_micros(1);
+    }
 }
 
 /// Stores a window, and marks it as open if it has unscored rows.
@@ -160,7 +194,7 @@ fn evict_windows(
     draft: &mut Draft<'_>,
     deployment: &str,
     summary: &mut DriftBook,
-    touched: &BTreeMap<(Timestamp, &VersionId), DriftWindow>,
+    touched: &Touched<'_>,
 ) -> Result<(), PlanError> {
     let surplus = summary.windows.saturating_sub(RETAINED_WINDOWS_MAX);
     let mut oldest = Vec::new();
@@ -181,12 +215,55 @@ fn evict_windows(
     }
     summary.windows -= oldest.len() as u64;
     for (start, version) in oldest {
+        delete_segment_reports(draft, (deployment, start, &version), &[])?;
         let deployment = || deployment.to_owned();
         draft.delete(Key::DriftWindow(deployment(), start, version.clone()));
         draft.delete(Key::DriftOpen(deployment(), start, version.clone()));
         draft.delete(Key::DriftReport(deployment(), start, version.clone()));
         draft.delete(Key::Alert(deployment(), start, version));
     }
+    Ok(())
+}
+
+/// Deletes the reports of the segments in a window's stored report, except those that are also in `kept`.
+fn delete_segment_reports(
+    draft: &mut Draft<'_>,
+    (deployment, start, version): (&str, Timestamp, &VersionId),
+    kept: &[(String, DriftReport)],
+) -> Result<(), PlanError> {
+    let key = Key::DriftReport(deployment.to_owned(), start, version.clone());
+    let stored = draft.get::<DriftReport>(&key)?;
+    for (segment, _) in stored.iter().flat_map(DriftReport::segments) {
+        if kept.iter().all(|(name, _)| name != segment) {
+            let key = Key::DriftSegment(deployment.to_owned(), segment.clone(), start, version.clone());
+            draft.delete(key);
+        }
+    }
+    Ok(())
+}
+
+/// Stores a report. The scores of its segments are stored separately, so that listing reports does not read them.
+fn put_report(
+    draft: &mut Draft<'_>,
+    (deployment, start, version): (&str, Timestamp, &VersionId),
+    mut report: DriftReport,
+) -> Result<(), PlanError> {
+    delete_segment_reports(draft, (deployment, start, version), report.segments())?;
+    report.scored_at = draft.now;
+    for (segment, part) in report
+        .details
+        .iter_mut()
+        .flat_map(|details| &mut details.segments)
+    {
+        part.scored_at = draft.now;
+        let key = Key::DriftSegment(deployment.to_owned(), segment.clone(), start, version.clone());
+        draft.put(key, part.clone());
+        part.scores.clear();
+    }
+    draft.put(
+        Key::DriftReport(deployment.to_owned(), start, version.clone()),
+        report,
+    );
     Ok(())
 }
 
@@ -209,18 +286,20 @@ pub(super) fn report(
         )
     })?;
     check_scores(report)?;
+    check_limit(
+        report.segments().len(),
+        WINDOW_SEGMENTS_MAX,
+        "segments of a window",
+    )?;
+    for (segment, part) in report.segments() {
+        check_text("report.segments", segment)?;
+        check_scores(part)?;
+    }
     if !report.is_preliminary() {
         window.scored_rows = report.rows;
         put_window(draft, (deployment, start, version), window);
     }
-    let now = draft.now;
-    draft.put(
-        Key::DriftReport(deployment.to_owned(), start, version.clone()),
-        DriftReport {
-            scored_at: now,
-            ..report.clone()
-        },
-    );
+    put_report(draft, (deployment, start, version), report.clone())?;
     put_alert(draft, (deployment, start, version), report, alert)?;
     Ok(CommandOutput::Done)
 }
@@ -287,10 +366,72 @@ fn check_monitor(monitor: &Monitor) -> Result<(), Rejection> {
             format!("{threshold} is not above zero")
         })?;
     }
+    check_segments(&monitor.segments)?;
+    if let Some(reference) = monitor.reference {
+        check_reference(reference, monitor.window_micros)?;
+    }
     let share = monitor.drift_share;
     ensure(share > 0.0 && share <= 1.0, "drift_share", || {
         format!("{share} is not above 0 and at most 1")
     })
+}
+
+fn check_segments(columns: &[String]) -> Result<(), Rejection> {
+    check_limit(columns.len(), SEGMENT_COLUMNS_MAX, "segment columns of a monitor")?;
+    for (position, column) in columns.iter().enumerate() {
+        check_text("segments", column)?;
+        ensure(!column.is_empty() && !column.contains('='), "segments", || {
+            format!("`{column}` is not a column name; list columns without values, such as `country`")
+        })?;
+        ensure(!columns[..position].contains(column), "segments", || {
+            format!("`{column}` is listed twice")
+        })?;
+    }
+    Ok(())
+}
+
+fn check_reference(reference: DriftReference, window_micros: i64) -> Result<(), Rejection> {
+    let window = format_time_span(window_micros);
+    match reference {
+        DriftReference::Period { from, until } => {
+            let last = until.floor_to(window_micros);
+            ensure(from <= last.plus_micros(-window_micros), "reference", || {
+                let (from, until) = (from.micros(), until.micros());
+                format!(
+                    "the period from {from}us until {until}us does not contain a whole window of {window}"
+                )
+            })
+        }
+        DriftReference::Previous { offset_micros } => {
+            let (offset, windows) = (format_time_span(offset_micros), offset_micros / window_micros);
+            ensure(
+                windows > 0 && offset_micros % window_micros == 0,
+                "reference.previous",
+                || format!("{offset} is not a positive multiple of the window, {window}"),
+            )?;
+            ensure(
+                windows.unsigned_abs() < RETAINED_WINDOWS_MAX,
+                "reference.previous",
+                || {
+                    format!(
+                        "{offset} is {windows} windows of {window}, but only {RETAINED_WINDOWS_MAX} are retained"
+                    )
+                },
+            )
+        }
+    }
+}
+
+fn check_deltas((deltas, details): Deltas<'_>) -> Result<(), Rejection> {
+    check_limit(deltas.len(), WINDOWS_MAX, "windows of one flush")?;
+    ensure(
+        details.is_empty() || details.len() == deltas.len(),
+        "details",
+        || format!("there are {} for {} windows", details.len(), deltas.len()),
+    )?;
+    details
+        .iter()
+        .try_for_each(|details| check_window("details.window_micros", details.window_micros))
 }
 
 fn check_scores(report: &DriftReport) -> Result<(), Rejection> {

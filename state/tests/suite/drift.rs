@@ -2,12 +2,15 @@
 
 use covey_state::id::NodeId;
 use covey_state::invariants::violations;
-use covey_state::monitor::{DriftReport, FlushSource, LoggedPrediction, WindowCounts};
+use covey_state::monitor::{
+    DriftReference, DriftReport, DriftStatus, DriftWindow, FeatureCounts, FeatureScore, FlushSource,
+    LoggedPrediction, Monitor, ReportDetails, WindowCounts, WindowDetails,
+};
 use covey_state::output::CommandOutput;
 use covey_state::plan::{RETAINED_WINDOWS_MAX, WINDOWS_MAX};
 use covey_state::registry::VersionId;
 use covey_state::window::HOUR;
-use covey_state::{Command, Key, Record, Timestamp};
+use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
@@ -24,6 +27,7 @@ fn flush_prediction(sequence: u64, prediction: LoggedPrediction) -> Command {
         windows: Vec::new(),
         predictions: vec![prediction],
         served: None,
+        details: Vec::new(),
     }
 }
 
@@ -77,14 +81,9 @@ fn oldest_windows_are_evicted_with_their_reports() {
             .collect(),
         predictions: Vec::new(),
         served: None,
+        details: Vec::new(),
     };
-    let report = DriftReport {
-        rows: 1,
-        scores: Vec::new(),
-        drifted: false,
-        scored_at: START,
-        preliminary: None,
-    };
+    let report = report_with(&["country=DE"]);
     let report_command = Command::ReportDrift {
         deployment: "fraud-live".to_owned(),
         version: samples::version_id(1),
@@ -92,7 +91,7 @@ fn oldest_windows_are_evicted_with_their_reports() {
         report,
         alert: None,
     };
-    let mut world = TestGroup::after([flush(1, 0..1), report_command]);
+    let mut world = TestGroup::at_version(ClusterVersion::V3, [flush(1, 0..1), report_command]);
     let step = WINDOWS_MAX as u64;
     for number in 0..=RETAINED_WINDOWS_MAX / step {
         world
@@ -135,6 +134,7 @@ fn late_flush_from_an_earlier_incarnation_is_ignored() {
         )],
         predictions: Vec::new(),
         served: None,
+        details: Vec::new(),
     };
     let world = TestGroup::after([flush(1, 1), flush(2, 1), flush(1, 2), flush(2, 2)]);
     let window = Key::DriftWindow("fraud-live".to_owned(), START, samples::version_id(1));
@@ -165,5 +165,163 @@ fn invalid_threshold_error_names_its_field() {
                 format!("{field} is invalid: {threshold} is not above zero")
             );
         }
+    }
+}
+
+/// A report of one row, with these segments.
+fn report_with(segments: &[&str]) -> DriftReport {
+    let score = FeatureScore {
+        feature: "amount".to_owned(),
+        psi: 0.1,
+        js: 0.1,
+        ks: None,
+        new_categories: 0.0,
+        drifted: false,
+        evidence: None,
+    };
+    let details = ReportDetails {
+        window_micros: HOUR,
+        status: DriftStatus::Compared,
+        reference_rows: 9,
+        period: None,
+        features: Vec::new(),
+        segments: segments
+            .iter()
+            .map(|name| ((*name).to_owned(), report_with(&[])))
+            .collect(),
+    };
+    DriftReport {
+        rows: 1,
+        scores: vec![score],
+        drifted: false,
+        scored_at: START,
+        preliminary: None,
+        details: Some(Box::new(details)),
+    }
+}
+
+/// A flush of 100 rows with their own unseen categories, in a window of this length that begins at `START`.
+fn flush_window(node: u32, window_micros: i64) -> Command {
+    let unseen = || (0..100).map(move |row| 7 * row + node);
+    let feature = FeatureCounts {
+        bins: vec![100],
+        named: unseen().map(|number| (format!("{number:04}"), 1)).collect(),
+        ..FeatureCounts::default()
+    };
+    let counts = |features| WindowCounts { rows: 100, features };
+    Command::FlushDrift {
+        deployment: "fraud-live".to_owned(),
+        source: FlushSource {
+            node: NodeId::new(node.into()),
+            incarnation: 1,
+        },
+        sequence: 1,
+        windows: vec![(samples::version_id(1), START, counts(vec![feature]))],
+        predictions: Vec::new(),
+        served: None,
+        details: vec![WindowDetails {
+            window_micros,
+            unseen: [(0, unseen().collect())].into(),
+            segments: [(format!("country={}", node % 2), counts(Vec::new()))].into(),
+        }],
+    }
+}
+
+fn stored_window(world: &TestGroup, start: Timestamp) -> DriftWindow {
+    match world.get(&Key::DriftWindow(
+        "fraud-live".to_owned(),
+        start,
+        samples::version_id(1),
+    )) {
+        Some(Record::DriftWindow(window)) => window,
+        other => panic!("{other:?} is not a window"),
+    }
+}
+
+#[test]
+fn segments_and_unseen_categories_merge_in_any_order() {
+    let merged = |nodes: [u32; 3]| {
+        let flushes = nodes.map(|node| flush_window(node, HOUR));
+        stored_window(&TestGroup::at_version(ClusterVersion::V3, flushes), START)
+    };
+    let window = merged([1, 2, 3]);
+    assert_eq!(window, merged([3, 1, 2]));
+    let details = window.details.unwrap();
+    assert_eq!(
+        (details.segments["country=1"].rows, details.unseen[&0].len()),
+        (200, 64)
+    );
+    assert_eq!(window.counts.features[0].named.len(), 16);
+}
+
+#[test]
+fn windows_of_different_lengths_never_share_counters() {
+    let flushes = [(1, HOUR), (2, 2 * HOUR), (3, HOUR)].map(|(node, length)| flush_window(node, length));
+    let world = TestGroup::at_version(ClusterVersion::V3, flushes);
+    let found = [START, START.plus_micros(1)].map(|start| stored_window(&world, start));
+    let found = found.map(|window| (window.window_micros(), window.counts.rows));
+    assert_eq!(found, [(Some(HOUR), 200), (Some(2 * HOUR), 100)]);
+    assert_eq!(violations(&world.map), []);
+}
+
+#[test]
+fn a_new_report_replaces_the_reports_of_all_segments() {
+    let report = |segments: &[&str]| Command::ReportDrift {
+        deployment: "fraud-live".to_owned(),
+        version: samples::version_id(1),
+        window: START,
+        report: report_with(segments),
+        alert: None,
+    };
+    let commands = [
+        flush_window(1, HOUR),
+        report(&["a=1", "a=2"]),
+        report(&["a=2", "b=1"]),
+    ];
+    let world = TestGroup::at_version(ClusterVersion::V3, commands);
+    let scores = |segment: &str| {
+        let key = Key::DriftSegment(
+            "fraud-live".to_owned(),
+            segment.to_owned(),
+            START,
+            samples::version_id(1),
+        );
+        world
+            .get(&key)
+            .map(|record| DriftReport::try_from(record).unwrap().scores.len())
+    };
+    assert_eq!(["a=1", "a=2", "b=1"].map(scores), [None, Some(1), Some(1)]);
+    assert_eq!(violations(&world.map), []);
+}
+
+#[test]
+fn invalid_segments_and_references_are_rejected() {
+    let by = |columns: &[&str]| Monitor {
+        segments: columns.iter().map(|column| (*column).to_owned()).collect(),
+        ..samples::monitor()
+    };
+    let with = |reference| Monitor {
+        reference: Some(reference),
+        ..samples::monitor()
+    };
+    let previous = |offset_micros| with(DriftReference::Previous { offset_micros });
+    let (from, until) = (Timestamp::from_micros(1), Timestamp::from_micros(2 * HOUR - 1));
+    let mut world = TestGroup::at_version(ClusterVersion::V3, []);
+    for (monitor, expected) in [
+        (by(&["a", "a"]), "`a` is listed twice"),
+        (by(&["country=DE"]), "`country=DE` is not a column name"),
+        (by(&["a", "b", "c", "d", "e"]), "segment columns"),
+        (
+            previous(HOUR / 2),
+            "30m is not a positive multiple of the window, 1h",
+        ),
+        (previous(10_001 * HOUR), "only 10000 are retained"),
+        (
+            with(DriftReference::Period { from, until }),
+            "does not contain a whole window of 1h",
+        ),
+    ] {
+        let rejection = world.rejection(Command::PutMonitor(monitor));
+        assert!(rejection.contains(expected), "{rejection}");
     }
 }

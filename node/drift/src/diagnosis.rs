@@ -1,0 +1,149 @@
+//! Explains drift results in words: why a monitor cannot work as it is defined, and what has drifted.
+
+use covey_cluster::Consistency;
+use covey_ml::ReferenceProfile;
+use covey_ml::drift::score::PREDICTION;
+use covey_ml::profile::FeatureShape;
+use covey_ml::profile::segments::Segmenter;
+use covey_registry::registry::reference::training_set;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_state::Timestamp;
+use covey_state::monitor::{DriftReference, DriftReport, Monitor, segment_column};
+use covey_state::registry::VersionId;
+
+use super::cached_references;
+use super::references::{BaselineQuery, merge_period};
+
+/// The maximum number of features, and of segments, that a description names.
+const NAMED_MAX: usize = 10;
+
+/// The drift settings of a monitor that have no effect while its deployment serves `version`, each with the reason and a remedy.
+pub async fn ineffective_drift_settings(
+    context: &Context,
+    caller: &Caller,
+    monitor: &Monitor,
+    version: &VersionId,
+) -> Result<Vec<String>, Failure> {
+    let references = cached_references(context).await?;
+    let Some(profiled) = references.version(context, caller, version).await? else {
+        return Ok(vec![format!(
+            "{version} has no reference profile, so its drift is not measured: import it with reference rows"
+        )]);
+    };
+    let profile = &profiled.profile;
+    let mut found = profile_warnings(monitor, (version, profile));
+    match monitor.reference {
+        None => {
+            let mut columns: Vec<&String> = monitor.segments.iter().collect();
+            columns.retain(|column| {
+                let is_stored = profile
+                    .segments
+                    .keys()
+                    .any(|it| segment_column(it) == column.as_str());
+                !is_stored && Segmenter::new(profile, column).is_some()
+            });
+            if !columns.is_empty()
+                && training_set(context, caller, &profiled.version, profile)
+                    .await?
+                    .is_none()
+            {
+                found.extend(columns.into_iter().map(|column| {
+                    format!(
+                        "segments: the reference rows of {version} are not available by `{column}`: register a new \
+                         version, or set `reference` to a period or a previous window"
+                    )
+                }));
+            }
+        }
+        Some(DriftReference::Period { from, until }) => {
+            let query = BaselineQuery {
+                deployment: &monitor.deployment,
+                start: Timestamp::MAX,
+                window_micros: monitor.window_micros,
+                period: Some((from, until)),
+                columns: &[],
+                consistency: Consistency::Linearizable,
+            };
+            let window = merge_period(context, caller, (version, (from, until)), query).await?;
+            let (rows, needed) = (window.counts.rows, monitor.rows_min.max(1));
+            if rows < needed {
+                found.push(format!(
+                    "reference: {version} served {rows} rows in the period, fewer than {needed}: replay the period or \
+                     choose another"
+                ));
+            }
+        }
+        Some(DriftReference::Previous { .. }) => {}
+    }
+    Ok(found)
+}
+
+/// What has drifted in a window, for a notification. Its readers are unknown, so the values of PII columns are left out.
+pub fn describe_drift(catalog: &ControlState, report: &DriftReport) -> String {
+    let list = |report: &DriftReport| abbreviate(report.drifted_features(), ", ");
+    let whole = Some(list(report)).filter(|features| !features.is_empty());
+    let drifted = report.segments().iter().filter(|(_, part)| part.drifted);
+    let segments = drifted.map(|(segment, part)| match segment_column(segment) {
+        column if may_hold_pii(catalog, column) => format!("{} for a value of {column}", list(part)),
+        _ => format!("{} for {segment}", list(part)),
+    });
+    abbreviate(whole.into_iter().chain(segments).collect(), "; ")
+}
+
+fn profile_warnings(monitor: &Monitor, (version, profile): (&VersionId, &ReferenceProfile)) -> Vec<String> {
+    let mut found = Vec::new();
+    for name in &monitor.watch {
+        if name != PREDICTION && profile.position(name).is_none() {
+            found.push(format!(
+                "watch: `{name}` is neither `{PREDICTION}` nor an input of {version}"
+            ));
+        }
+    }
+    for column in &monitor.segments {
+        if profile.position(column).is_none() {
+            found.push(format!("segments: `{column}` is not an input of {version}"));
+        } else if Segmenter::new(profile, column).is_none() {
+            found.push(format!(
+                "segments: `{column}` has no frequent values in the profile of {version}: use a categorical input"
+            ));
+        }
+    }
+    for feature in &profile.features {
+        if matches!(&feature.shape, FeatureShape::Categorical(shape) if shape.cut && shape.tail.is_none()) {
+            found.push(format!(
+                "{version} predates release 0.3 and cannot detect new categories of `{}`: train or import it again",
+                feature.name
+            ));
+        }
+    }
+    found
+}
+
+fn abbreviate(mut items: Vec<String>, separator: &str) -> String {
+    let omitted = items.len().saturating_sub(NAMED_MAX);
+    items.truncate(NAMED_MAX);
+    items.extend((omitted > 0).then(|| format!("{omitted} more")));
+    items.join(separator)
+}
+
+/// Whether any view marks a column of this name as PII, with or without a prefix, or one that it is derived from.
+fn may_hold_pii(catalog: &ControlState, column: &str) -> bool {
+    let origins = catalog
+        .derived
+        .get(column)
+        .into_iter()
+        .flatten()
+        .map(String::as_str);
+    origins.chain([column]).any(|name| {
+        let starts = name
+            .match_indices("__")
+            .map(|(position, found)| position + found.len());
+        starts.chain([0]).any(|start| {
+            let mut views = catalog.views.values().chain(&catalog.deleted_views);
+            views.any(|view| !view.pii_columns(&name[start..]).is_empty())
+        })
+    })
+}
