@@ -1,35 +1,45 @@
 //! `covey drift`: shows drift between serving and training data, and live model performance.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, number, print_notice, timestamp_json};
 use covey_client::Client;
+use covey_files::format_timestamp;
 use covey_proto::v1;
-use covey_state::monitor::{FeatureScore, Monitor, STATISTICS, Statistic};
+use covey_state::Timestamp;
+use covey_state::monitor::{DriftReference, FeatureScore, Monitor, STATISTICS, Statistic};
 use covey_state::window::format_time_span;
 use serde_json::Value as Json;
 
 use crate::access::Access;
+use crate::cell;
+
+/// The columns that explain the decision on a feature.
+const EVIDENCE: [&str; 4] = ["reason", "p value", "excess psi", "effect"];
 
 /// Subcommands of `covey drift`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Drift {
     /// List drift results by window
-    #[command(
-        after_help = "Examples:\n  covey drift list flight-delay\n  covey drift list flight-delay --features"
-    )]
+    #[command(after_help = "Examples:\n  covey drift list flight-delay\n  \
+        covey drift list flight-delay --features --limit 1\n  \
+        covey drift list flight-delay --features --segment origin=JFK")]
     List {
-        /// Name of the deployment
-        deployment: String,
+        #[command(flatten)]
+        filter: Filter,
         /// Show a result for each feature in each window
         #[arg(long)]
         features: bool,
+        /// Show a result for each segment in each window
+        #[arg(long, conflicts_with_all = ["features", "segment"])]
+        segments: bool,
     },
+    /// Show the reference and current distribution of a feature in one window
+    #[command(after_help = "Examples:\n  covey drift show flight-delay prediction\n  \
+        covey drift show flight-delay weather__temp --window 2013-07-04 --segment origin=JFK")]
+    Show(Show),
     /// List drift alerts
     #[command(after_help = "Examples:\n  covey drift alerts flight-delay")]
-    Alerts {
-        /// Name of the deployment
-        deployment: String,
-    },
+    Alerts(Filter),
     /// List model performance by window, computed from logged predictions and their labels
     #[command(after_help = "Examples:\n  covey drift performance flight-delay")]
     Performance {
@@ -48,47 +58,154 @@ pub enum Drift {
     },
 }
 
+/// Selects windows of a deployment.
+#[derive(Debug, clap::Args)]
+pub struct Filter {
+    /// Name of the deployment
+    deployment: String,
+    /// Only windows that start at or after this time, in RFC 3339 or as a date
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp)]
+    from: Option<Timestamp>,
+    /// Only windows that start before this time, in RFC 3339 or as a date
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp)]
+    until: Option<Timestamp>,
+    /// Only this many of the newest results
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+    /// Only the results of one segment, such as country=DE
+    #[arg(long, value_name = "COLUMN=VALUE")]
+    segment: Option<String>,
+}
+
+impl From<Filter> for v1::ListDriftRequest {
+    fn from(filter: Filter) -> Self {
+        Self {
+            deployment: filter.deployment,
+            from_micros: filter.from.map(Timestamp::micros),
+            until_micros: filter.until.map(Timestamp::micros),
+            limit: filter.limit.unwrap_or_default(),
+            segment: filter.segment.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+}
+
+/// Arguments of `covey drift show`.
+#[derive(Debug, clap::Args)]
+pub struct Show {
+    /// Name of the deployment
+    deployment: String,
+    /// An input of the model, or `prediction`
+    feature: String,
+    /// Start of the window, in RFC 3339 or as a date [default: the newest evaluated window]
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp)]
+    window: Option<Timestamp>,
+    /// Only the rows of one segment, such as country=DE
+    #[arg(long, value_name = "COLUMN=VALUE")]
+    segment: Option<String>,
+    /// The model, if several served in the window
+    #[arg(long, value_name = "NAME")]
+    model: Option<String>,
+    /// The model version, if several served in the window
+    #[arg(long, value_name = "NUMBER")]
+    model_version: Option<u64>,
+}
+
+impl Show {
+    async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
+        let request = v1::GetDriftDistributionRequest {
+            deployment: self.deployment,
+            feature: self.feature,
+            window_start_micros: self.window.map(Timestamp::micros),
+            model: self.model.unwrap_or_default(),
+            version: self.model_version.unwrap_or_default(),
+            segment: self.segment.unwrap_or_default(),
+        };
+        let found = client
+            .monitoring()
+            .get_drift_distribution(request)
+            .await?
+            .into_inner();
+        if found.masked {
+            print_notice(&format!(
+                "`{}` has personal data that you may not see",
+                found.feature
+            ));
+        }
+        let mut bins = Listing::new(&["bin", "reference share", "share", "reference rows", "rows"]);
+        for bin in found.bins {
+            let (before, now) = (
+                metric_json(bin.reference_share, output),
+                metric_json(bin.share, output),
+            );
+            bins.row([
+                bin.label.into(),
+                before,
+                now,
+                bin.reference_rows.into(),
+                bin.rows.into(),
+            ]);
+        }
+        let score = found.score.unwrap_or_default();
+        let mut card = Card::default()
+            .with("window", timestamp_json(found.window_start_micros))
+            .with("model", found.model)
+            .with("version", found.version)
+            .with("status", text(&found.status))
+            .with("rows", found.rows)
+            .with("reference rows", found.reference_rows)
+            .with("new categories", found.new_distinct)
+            .with("new examples", found.new_examples);
+        for (name, value) in EVIDENCE.into_iter().zip(evidence(&score, output)) {
+            card = card.with(name, value);
+        }
+        match output {
+            Output::Json => card.with("bins", bins.json()).print(output),
+            Output::Table => {
+                card.print(output);
+                bins.print(output);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Drift {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
-        let request_for = |deployment| v1::ListDriftRequest { deployment };
         match self {
-            Self::List { deployment, features } => {
-                let reply = client
+            Self::List {
+                filter,
+                features,
+                segments,
+            } => {
+                let request = v1::ListDriftRequest::from(filter);
+                let reports = client
                     .monitoring()
-                    .list_drift(request_for(deployment))
+                    .list_drift(request)
                     .await?
-                    .into_inner();
-                let listing = if features {
-                    per_feature(&reply.reports, access.output)
-                } else {
-                    per_window(&reply.reports, access.output)
+                    .into_inner()
+                    .reports;
+                let listing = match (features, segments) {
+                    (true, _) => per_feature(&reports, access.output),
+                    (_, true) => per_segment(&reports),
+                    _ => per_window(&reports, access.output),
                 };
                 listing.print(access.output);
             }
-            Self::Alerts { deployment } => {
-                let reply = client
-                    .monitoring()
-                    .list_alerts(request_for(deployment))
-                    .await?
-                    .into_inner();
-                let mut listing = Listing::new(&["at", "monitor", "model", "version", "window", "features"]);
-                for alert in reply.alerts {
-                    listing.row([
-                        timestamp_json(alert.at_micros),
-                        alert.monitor.into(),
-                        alert.model.into(),
-                        alert.version.into(),
-                        timestamp_json(alert.window_start_micros),
-                        alert.features.into(),
-                    ]);
-                }
-                listing.print(access.output);
+            Self::Show(show) => show.run(&client, access.output).await?,
+            Self::Alerts(filter) => {
+                let request = v1::ListDriftRequest::from(filter);
+                let reply = client.monitoring().list_alerts(request).await?.into_inner();
+                alerts(reply.alerts).print(access.output);
             }
             Self::Performance { deployment } => {
                 let reply = client
                     .monitoring()
-                    .get_performance(request_for(deployment))
+                    .get_performance(v1::ListDriftRequest {
+                        deployment,
+                        ..Default::default()
+                    })
                     .await?
                     .into_inner();
                 performance(&reply.windows, access.output).print(access.output);
@@ -104,6 +221,86 @@ impl Drift {
     }
 }
 
+fn alerts(alerts: Vec<v1::Alert>) -> Listing {
+    let mut listing = Listing::new(&[
+        "at", "monitor", "model", "version", "window", "features", "segments",
+    ]);
+    for alert in alerts {
+        listing.row([
+            timestamp_json(alert.at_micros),
+            alert.monitor.into(),
+            alert.model.into(),
+            alert.version.into(),
+            timestamp_json(alert.window_start_micros),
+            alert.features.into(),
+            drifted_segments(&alert.segments),
+        ]);
+    }
+    listing
+}
+
+fn drifted_segments(segments: &[v1::SegmentDrift]) -> Json {
+    let drifted = segments.iter().filter(|segment| segment.drifted);
+    drifted.map(|segment| segment.segment.as_str()).collect()
+}
+
+/// A string; null if it is empty.
+fn text(value: &str) -> Json {
+    if value.is_empty() {
+        Json::Null
+    } else {
+        value.into()
+    }
+}
+
+/// The values of the columns in [`EVIDENCE`].
+fn evidence(score: &v1::FeatureScore, output: Output) -> [Json; 4] {
+    let small = |value: f64| match output {
+        Output::Table => format!("{value:.1e}").into(),
+        Output::Json => number(value),
+    };
+    [
+        text(&score.reason),
+        score.p_value.map_or(Json::Null, small),
+        score
+            .excess_psi
+            .map_or(Json::Null, |psi| metric_json(psi, output)),
+        score
+            .effect
+            .map_or(Json::Null, |effect| metric_json(effect, output)),
+    ]
+}
+
+fn per_segment(reports: &[v1::DriftReport]) -> Listing {
+    let columns = [
+        "window",
+        "model",
+        "version",
+        "segment",
+        "rows",
+        "reference rows",
+        "status",
+        "features",
+    ];
+    let mut listing = Listing::new(&columns);
+    for report in reports {
+        for segment in &report.segments {
+            let rows = |rows: u64| Json::from((!segment.masked).then_some(rows));
+            listing.row([
+                timestamp_json(report.window_start_micros),
+                report.model.clone().into(),
+                report.version.into(),
+                segment.segment.clone().into(),
+                rows(segment.rows),
+                rows(segment.reference_rows),
+                text(&segment.status),
+                segment.features.clone().into(),
+            ]);
+        }
+    }
+    listing
+}
+
 fn per_window(reports: &[v1::DriftReport], output: Output) -> Listing {
     let mut listing = Listing::new(&[
         "window",
@@ -116,9 +313,15 @@ fn per_window(reports: &[v1::DriftReport], output: Output) -> Listing {
         "psi",
         "scored",
         "preliminary",
+        "status",
+        "segments drifted",
     ]);
     for report in reports {
-        let worst = report.scores.iter().max_by(|a, b| a.psi.total_cmp(&b.psi));
+        let change = |score: &v1::FeatureScore| score.excess_psi.unwrap_or(score.psi);
+        let worst = report
+            .scores
+            .iter()
+            .max_by(|a, b| change(a).total_cmp(&change(b)));
         listing.row([
             timestamp_json(report.window_start_micros),
             report.model.clone().into(),
@@ -130,6 +333,8 @@ fn per_window(reports: &[v1::DriftReport], output: Output) -> Listing {
             worst.map_or(Json::Null, |score| metric_json(score.psi, output)),
             timestamp_json(report.scored_at_micros),
             report.preliminary.into(),
+            text(&report.status),
+            drifted_segments(&report.segments),
         ]);
     }
     listing
@@ -138,7 +343,7 @@ fn per_window(reports: &[v1::DriftReport], output: Output) -> Listing {
 fn per_feature(reports: &[v1::DriftReport], output: Output) -> Listing {
     let names = STATISTICS.map(|statistic| statistic.name);
     let fixed = ["window", "model", "version", "feature", "drifted"];
-    let mut listing = Listing::new(&[&fixed[..], &names].concat());
+    let mut listing = Listing::new(&[&fixed[..], &names, &EVIDENCE].concat());
     for report in reports {
         for wire in &report.scores {
             let score = FeatureScore::from(wire.clone());
@@ -157,7 +362,8 @@ fn per_feature(reports: &[v1::DriftReport], output: Output) -> Listing {
                     score.drifted.into()
                 },
             ];
-            listing.row(fixed.into_iter().chain(STATISTICS.map(value)));
+            let values = STATISTICS.map(value).into_iter().chain(evidence(wire, output));
+            listing.row(fixed.into_iter().chain(values));
         }
     }
     listing
@@ -178,6 +384,17 @@ fn performance(windows: &[v1::Performance], output: Output) -> Listing {
     listing
 }
 
+fn describe_reference(reference: Option<DriftReference>) -> String {
+    let time = |at: Timestamp| format_timestamp(at.micros());
+    match reference {
+        None => "training".to_owned(),
+        Some(DriftReference::Period { from, until }) => format!("{} until {}", time(from), time(until)),
+        Some(DriftReference::Previous { offset_micros }) => {
+            format!("{} earlier", format_time_span(offset_micros))
+        }
+    }
+}
+
 async fn monitors(client: &Client) -> Result<Listing, CliError> {
     let reply = client
         .monitoring()
@@ -187,7 +404,7 @@ async fn monitors(client: &Client) -> Result<Listing, CliError> {
     let names = STATISTICS.map(|statistic| statistic.name);
     let (first, last) = (
         ["monitor", "deployment", "window", "rows min"],
-        ["share", "watch", "pipeline"],
+        ["share", "watch", "pipeline", "segments", "reference", "rule"],
     );
     let mut listing = Listing::new(&[&first[..], &names, &last].concat());
     for monitor in reply.monitors.into_iter().map(Monitor::from) {
@@ -203,6 +420,13 @@ async fn monitors(client: &Client) -> Result<Listing, CliError> {
             monitor.drift_share.into(),
             monitor.watch.into(),
             monitor.pipeline.unwrap_or_default().into(),
+            monitor.segments.into(),
+            describe_reference(monitor.reference).into(),
+            Json::from(if monitor.defaults.thresholds {
+                "default"
+            } else {
+                "thresholds"
+            }),
         ];
         listing.row(first.into_iter().chain(thresholds).chain(last));
     }
