@@ -4,6 +4,7 @@ mod compare;
 mod execute;
 mod plan;
 mod prune;
+mod settings;
 
 use std::path::PathBuf;
 
@@ -96,8 +97,10 @@ impl Definitions {
         let client = access.connect().await?;
         let changes = compare::changes(&client, &objects).await?;
         let mut listing = Listing::new(&["kind", "name", "change", "version"]);
+        let mut applied = Vec::new();
         let mut outcome = execute::apply_objects(&client, &objects, self.atomic, |position, version| {
             let object = &objects[position];
+            applied.extend(settings::applied(object, version));
             listing.row([
                 object.kind().name().into(),
                 object.name().into(),
@@ -111,6 +114,9 @@ impl Definitions {
         }
         if outcome.is_ok() || (access.output == Output::Table && !listing.is_empty()) {
             listing.print(access.output);
+        }
+        if outcome.is_ok() {
+            settings::check(&client, applied).await;
         }
         outcome.map_err(|error| match listing.is_empty() {
             true => error,

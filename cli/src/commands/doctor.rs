@@ -13,7 +13,7 @@ use crate::access::Access;
     covey doctor\n  \
     covey doctor --output json\n\n\
     Checks nodes, disks, clocks, open files, memory, certificates, versions and replicas, and detects\n\
-    conflicting settings.\n\n\
+    conflicting node settings and definitions with settings that have no effect.\n\n\
     Exit codes: 0 healthy, 1 problems found, 3 no node reachable")]
 pub struct Doctor {}
 

@@ -15,8 +15,9 @@ use covey_state::pipeline::Pipeline;
 use tonic::{Request, Response, Status};
 
 use crate::dependencies::{self, Dependencies};
-use crate::dry_run::{self, Mode};
+use crate::dry_run::{self, DryRun, Mode};
 use crate::impact::{Impact, may_discard_data};
+use crate::settings::Audit;
 
 type DeleteResult = Result<Response<v1::DeleteReply>, Status>;
 
@@ -36,7 +37,7 @@ impl DefinitionsApi {
         &self,
         request: Request<v1::CheckDefinitionsRequest>,
         needs_graph: &(dyn Fn(&Command) -> bool + Sync),
-    ) -> Result<Vec<v1::PlannedChange>, Failure> {
+    ) -> Result<(Vec<v1::PlannedChange>, DryRun), Failure> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let mode = if request.atomic {
             Mode::Atomic
@@ -64,14 +65,15 @@ impl DefinitionsApi {
                 .describe(edit.as_ref().map_err(ToString::to_string)?)
                 .map_err(|rejection| rejection.to_string())
         });
-        Ok(changes
+        let changes = changes
             .map(|change| {
                 change.unwrap_or_else(|rejection| v1::PlannedChange {
                     rejection,
                     ..Default::default()
                 })
             })
-            .collect())
+            .collect();
+        Ok((changes, run))
     }
 
     async fn delete<T>(&self, request: Request<T>, object: fn(T) -> Deletion) -> DeleteResult {
@@ -92,6 +94,7 @@ impl Definitions for DefinitionsApi {
         let refusals = self
             .plan(request, &needs_graph)
             .await?
+            .0
             .into_iter()
             .map(|change| change.rejection)
             .collect();
@@ -103,8 +106,18 @@ impl Definitions for DefinitionsApi {
         request: Request<v1::CheckDefinitionsRequest>,
     ) -> Result<Response<v1::PlanDefinitionsReply>, Status> {
         let needs_graph = |command: &Command| matches!(command, Command::PutView(_) | Command::PutService(_));
-        let changes = self.plan(request, &needs_graph).await?;
-        Ok(Response::new(v1::PlanDefinitionsReply { changes }))
+        let audit = Audit::new(&self.context, &request);
+        let (changes, run) = self.plan(request, &needs_graph).await?;
+        let settings = Some(audit.planned(&run).await);
+        Ok(Response::new(v1::PlanDefinitionsReply { changes, settings }))
+    }
+
+    async fn check_settings(
+        &self,
+        request: Request<v1::CheckSettingsRequest>,
+    ) -> Result<Response<v1::SettingsReport>, Status> {
+        let audit = Audit::new(&self.context, &request);
+        Ok(Response::new(audit.applied(request.into_inner().objects).await))
     }
 
     async fn get_lineage(

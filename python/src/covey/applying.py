@@ -28,7 +28,7 @@ from .definitions import (
     Training,
 )
 from .effects import Plan
-from .errors import DeadlineError, Error, InvalidError, PermissionDeniedError
+from .errors import DeadlineError, Error, InvalidError, PermissionDeniedError, UnsupportedError, warn
 from .progress import ProgressCallback, progress_callback
 from .wire import access_pb2 as access
 from .wire import cluster_pb2 as cluster
@@ -56,6 +56,7 @@ _ORDER: tuple[type, ...] = (
 )
 _OBJECTS_MAX = 100
 _POLL_SECONDS = 0.05
+_UNCHECKED = "some definitions were not checked for settings without effect; run `covey doctor`"
 
 
 @dataclass(frozen=True)
@@ -73,7 +74,8 @@ def apply(
     """Applies definitions idempotently, like `covey apply`.
 
     Waits until views have reached every group, training sets are built and training jobs have finished. Stops
-    at the first rejected definition; earlier ones remain applied.
+    at the first rejected definition; earlier ones remain applied. Emits a warning for each setting that has
+    no effect.
 
     Args:
         definitions: Objects such as `covey.Entity` and `covey.FeatureView`, in any order.
@@ -97,7 +99,33 @@ def apply(
             reason = f"{type(definition).__name__} `{name}`: {error.reason}"
             raise type(error)(reason, error.next_step, error.code) from None
         results.append(Applied(type(definition).__name__, name, version))
+    yield from _warn_about_settings(ordered, results)
     return results
+
+
+def _warn_about_settings(definitions: list[Definition], results: list[Applied]) -> Plan[None]:
+    """Warns about settings that have no effect. Raises no error, because the definitions are applied."""
+    referenced = {each.name for each in definitions if isinstance(each, Model) and each.reference}
+    objects = [
+        definitions_pb2.AppliedObject(
+            kind=each.kind, name=each.name, version=each.version, has_reference=each.name in referenced
+        )
+        for each in results
+        if each.kind not in ("Entity", "FeatureView", "FeatureService")
+    ]
+    if not objects:
+        return
+    request = definitions_pb2.CheckSettingsRequest(objects=objects)
+    try:
+        report = yield from effects.call(api.CHECK_SETTINGS, request)
+    except (UnsupportedError, PermissionDeniedError):
+        return  # An older server does not have the method.
+    except Error:
+        report = definitions_pb2.SettingsReport(incomplete=True)
+    for each in report.warnings:
+        warn(f"{each.kind} `{each.name}`: {each.field}: {each.problem}; {each.fix}")
+    if report.incomplete:
+        warn(_UNCHECKED)
 
 
 def sort_definitions(definitions: Sequence[Definition]) -> list[Definition]:

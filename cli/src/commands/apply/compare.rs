@@ -22,6 +22,8 @@ pub(super) enum Change {
     Keep,
     /// This version of the dataset is up to date, unless its features change too.
     KeepVersion(u64),
+    /// The cluster would reject the definition.
+    Rejected,
     /// The cluster was not queried.
     Unknown,
 }
@@ -33,6 +35,7 @@ impl Change {
             Self::Create => "create",
             Self::Update => "update",
             Self::Keep | Self::KeepVersion(_) => "unchanged",
+            Self::Rejected => "rejected",
             Self::Unknown => "not compared",
         }
     }

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tonic::Code;
 
 use super::compare::{self, Change};
-use super::{Definitions, REMOVED, prune};
+use super::{Definitions, REMOVED, prune, settings};
 use crate::access::Access;
 use crate::definition::Object;
 
@@ -25,12 +25,13 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let objects = options.load()?;
     let (mut undefined, mut planned) = (Vec::new(), Planned::new());
+    let mut report = v1::SettingsReport::default();
     let changes = match access.connect().await {
         Ok(client) => {
             if !options.prune.is_empty() {
                 undefined = prune::find_undefined(&client, &options.prune, &objects).await?;
             }
-            planned = analyze(&client, &objects, options).await?;
+            (planned, report) = analyze(&client, &objects, options).await?;
             compare::changes(&client, &objects).await?
         }
         Err(error) if error.is_unavailable() => {
@@ -66,6 +67,7 @@ pub(super) async fn run(
             ));
         }
     }
+    settings::print_planned(report, &objects);
     let rejected = planned.iter().filter(|(_, change)| !change.rejection.is_empty());
     let rejected: Vec<String> = rejected
         .map(|(position, it)| format!("\n  {}: {}", title(position), it.rejection))
@@ -89,6 +91,7 @@ fn refined(change: Change, (position, object): (usize, &Object), planned: &Plann
     let is_redefined = matches!(object, Object::FeatureView(_) | Object::FeatureService(_))
         && planned.get(&position).is_some_and(|it| !it.fields.is_empty());
     match change {
+        _ if planned.get(&position).is_some_and(|it| !it.rejection.is_empty()) => Change::Rejected,
         Change::Keep if is_redefined => Change::Update,
         Change::KeepVersion(version) if is_stale(version) => Change::Update,
         change => change,
@@ -96,7 +99,11 @@ fn refined(change: Change, (position, object): (usize, &Object), planned: &Plann
 }
 
 /// Plans the objects on the server. With an older server or fewer permissions, it only validates them.
-async fn analyze(client: &Client, objects: &[Object], options: &Definitions) -> Result<Planned, CliError> {
+async fn analyze(
+    client: &Client,
+    objects: &[Object],
+    options: &Definitions,
+) -> Result<(Planned, v1::SettingsReport), CliError> {
     let mut request = v1::CheckDefinitionsRequest {
         atomic: options.atomic,
         ..Default::default()
@@ -108,7 +115,11 @@ async fn analyze(client: &Client, objects: &[Object], options: &Definitions) -> 
         |status: &tonic::Status| [Code::Unimplemented, Code::PermissionDenied].contains(&status.code());
     let cause = match client.definitions().plan_definitions(request.clone()).await {
         Err(status) if is_unsupported(&status) => status,
-        reply => return Ok(positions.into_iter().zip(reply?.into_inner().changes).collect()),
+        reply => {
+            let reply = reply?.into_inner();
+            let planned = positions.into_iter().zip(reply.changes).collect();
+            return Ok((planned, reply.settings.unwrap_or_default()));
+        }
     };
     let rejections = match client.definitions().check_definitions(request).await {
         Err(status) if is_unsupported(&status) => {
@@ -116,7 +127,7 @@ async fn analyze(client: &Client, objects: &[Object], options: &Definitions) -> 
                 "the cluster did not validate the definitions: {}",
                 status.message()
             ));
-            return Ok(Planned::new());
+            return Ok(Default::default());
         }
         reply => reply?.into_inner().refusals,
     };
@@ -128,7 +139,10 @@ async fn analyze(client: &Client, objects: &[Object], options: &Definitions) -> 
         rejection,
         ..Default::default()
     });
-    Ok(positions.into_iter().zip(changes).collect())
+    Ok((
+        positions.into_iter().zip(changes).collect(),
+        v1::SettingsReport::default(),
+    ))
 }
 
 fn details(change: &v1::PlannedChange) -> Vec<String> {

@@ -1,0 +1,67 @@
+//! Warns about settings that the cluster accepts but that have no effect.
+
+use covey_cli_core::output::{print_notice, warn};
+use covey_client::Client;
+use covey_proto::v1;
+use tonic::Code;
+
+use crate::definition::{Kind, Object};
+
+/// An applied object for [`check`]; `None` for the kinds whose settings always take effect.
+pub(super) fn applied(object: &Object, version: u64) -> Option<v1::AppliedObject> {
+    let is_checked = !matches!(
+        object.kind(),
+        Kind::Entity | Kind::FeatureView | Kind::FeatureService
+    );
+    is_checked.then(|| v1::AppliedObject {
+        kind: object.kind().name().to_owned(),
+        name: object.name().to_owned(),
+        version,
+        has_reference: matches!(object, Object::Model(import) if import.reference.is_some()),
+    })
+}
+
+/// Prints the warnings about applied objects. Never fails, because the objects have been applied.
+pub(super) async fn check(client: &Client, objects: Vec<v1::AppliedObject>) {
+    if objects.is_empty() {
+        return;
+    }
+    let request = v1::CheckSettingsRequest { objects };
+    match client.definitions().check_settings(request).await {
+        Ok(report) => print(&report.into_inner()),
+        // An older server does not have the method.
+        Err(status) if [Code::Unimplemented, Code::PermissionDenied].contains(&status.code()) => {}
+        Err(_) => print_notice(INCOMPLETE),
+    }
+}
+
+/// Prints the warnings of a dry run, which does not see the datasets and model versions that the files would create.
+pub(super) fn print_planned(mut report: v1::SettingsReport, objects: &[Object]) {
+    let is_defined = |name: &str| {
+        objects
+            .iter()
+            .any(|it| it.kind() == Kind::Dataset && it.name() == name)
+    };
+    let awaits_dataset = |name: &str| {
+        let mut all = objects.iter();
+        all.any(|it| matches!(it, Object::Pipeline(pipeline) if pipeline.name == name && is_defined(&pipeline.dataset)))
+    };
+    report
+        .warnings
+        .retain(|it| it.field != "dataset" || !awaits_dataset(&it.name));
+    print(&report);
+}
+
+const INCOMPLETE: &str = "some definitions were not checked for settings without effect; run `covey doctor`";
+
+fn print(report: &v1::SettingsReport) {
+    for it in &report.warnings {
+        warn(&format!(
+            "{} `{}`: {}: {}\n  next: {}",
+            it.kind, it.name, it.field, it.problem, it.fix
+        ));
+    }
+    if report.incomplete {
+        print_notice(INCOMPLETE);
+    }
+}

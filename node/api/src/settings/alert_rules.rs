@@ -1,0 +1,81 @@
+//! The settings of an alert rule that have no effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_ops::alerts;
+use covey_runtime::control::ControlState;
+use covey_state::NodeId;
+use covey_state::access::ObjectKind;
+use covey_state::alerting::AlertRule;
+
+use super::spelling::suggest;
+use super::{Audit, Checked, Ineffective, ineffective, split_field};
+
+/// The kinds of object that a warning about a rule's subjects can reveal.
+const SUBJECT_KINDS: [ObjectKind; 4] = [
+    ObjectKind::Deployment,
+    ObjectKind::View,
+    ObjectKind::Model,
+    ObjectKind::Pipeline,
+];
+
+/// The receivers that some node does not define.
+pub(super) fn check_receivers(
+    rule: &AlertRule,
+    by_node: &BTreeMap<NodeId, BTreeSet<String>>,
+) -> Vec<Ineffective> {
+    const DEFINE: &str = "define it in the `--alert-receivers` file of every node";
+    let known: Vec<String> = by_node.values().flatten().cloned().collect();
+    let mut found = Vec::new();
+    for name in &rule.receivers {
+        let alone = AlertRule {
+            receivers: vec![name.clone()],
+            ..rule.clone()
+        };
+        let fix = match known.contains(name) {
+            true => DEFINE.to_owned(),
+            false => suggest(name, &known, DEFINE),
+        };
+        for sentence in alerts::unknown_receivers(&alone, by_node) {
+            let (field, problem) = split_field(&sentence, "send_to");
+            found.push(ineffective(field, problem, fix.as_str()));
+        }
+    }
+    found
+}
+
+/// The reasons for which a rule's condition cannot hold. They are computed from the stored objects, so a dry run that changes
+/// those gets none.
+pub(super) async fn check_condition(audit: &Audit, catalog: &ControlState, rule: &AlertRule) -> Checked {
+    let stored = audit.context.control.current();
+    let is_stored = std::ptr::eq(catalog, &*stored) || subjects_match(catalog, &stored);
+    if !is_stored || !SUBJECT_KINDS.iter().all(|kind| audit.may_describe_all(*kind)) {
+        return Ok(Vec::new());
+    }
+    let sentences = alerts::ineffective_settings(&audit.context, &audit.caller, rule).await?;
+    let names = catalog
+        .deployments
+        .keys()
+        .chain(catalog.views.keys())
+        .chain(catalog.pipelines.keys());
+    let names: Vec<String> = names.filter(|name| !rule.applies_to(name)).cloned().collect();
+    let found = sentences
+        .iter()
+        .map(|sentence| match split_field(sentence, "watch") {
+            ("of", problem) => ineffective(
+                "of",
+                problem,
+                suggest(&rule.of, &names, "correct it, or remove the rule"),
+            ),
+            (field, problem) => ineffective(field, problem, "change the rule or the object that it watches"),
+        });
+    Ok(found.collect())
+}
+
+fn subjects_match(planned: &ControlState, stored: &ControlState) -> bool {
+    let planned_specs = planned.deployments.values().map(|record| &record.spec);
+    planned_specs.eq(stored.deployments.values().map(|record| &record.spec))
+        && planned.monitors == stored.monitors
+        && planned.views.keys().eq(stored.views.keys())
+        && planned.pipelines.keys().eq(stored.pipelines.keys())
+}

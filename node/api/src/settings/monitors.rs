@@ -1,0 +1,163 @@
+//! The settings of a monitor that have no effect.
+
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_state::access::ObjectKind;
+use covey_state::deployment::{Deployment, DeploymentRecord};
+use covey_state::ensemble::Member;
+use covey_state::monitor::Monitor;
+use covey_state::registry::{FeatureKind, ModelVersion, SignatureField};
+
+use super::deployments::{Columns, target_version, version_id};
+use super::spelling::suggest;
+use super::{Audit, Checked, Ineffective, ineffective, split_field, with_advice};
+
+/// The name of the model's output in `watch`.
+const PREDICTION: &str = "prediction";
+
+pub(super) async fn check(audit: &Audit, catalog: &ControlState, monitor: &Monitor) -> Checked {
+    let deployment = &monitor.deployment;
+    let first = catalog.monitors.values().find(|it| it.deployment == *deployment);
+    if let Some(first) = first.filter(|first| first.name != monitor.name) {
+        let problem = format!(
+            "this monitor is ignored, because `{deployment}` uses monitor `{}`",
+            first.name
+        );
+        return Ok(vec![ineffective("deployment", problem, "merge the two monitors")]);
+    }
+    let Some(record) = catalog.deployments.get(deployment) else {
+        return Ok(Vec::new());
+    };
+    let members = members(&record.spec);
+    let mut found = Vec::new();
+    found.extend(check_pipeline(audit, catalog, monitor, &members));
+    let versions = target_versions(audit, &members).await?;
+    if let Some(primary) = versions.first() {
+        let inputs: Vec<SignatureField> = versions.iter().flat_map(|it| it.spec.signature.clone()).collect();
+        found.extend(check_inputs(monitor, &version_id(primary).to_string(), &inputs));
+        found.extend(check_reference(audit, monitor, primary).await?);
+    }
+    found.extend(check_quality(audit, catalog, (monitor, record), versions.first()).await?);
+    Ok(found)
+}
+
+/// The models that contribute to a deployment's predictions, beginning with its own.
+fn members(spec: &Deployment) -> Vec<Member> {
+    let mut all = vec![spec.primary()];
+    if let Some(ensemble) = &spec.ensemble {
+        all.extend(ensemble.members().into_iter().map(|(_, member)| member.clone()));
+    }
+    all
+}
+
+/// The versions of all members, or none if any is unknown.
+async fn target_versions(audit: &Audit, members: &[Member]) -> Result<Vec<ModelVersion>, Failure> {
+    let mut versions = Vec::new();
+    for member in members {
+        let Some(version) = target_version(audit, member).await? else {
+            return Ok(Vec::new());
+        };
+        versions.push(version);
+    }
+    Ok(versions)
+}
+
+fn check_pipeline(
+    audit: &Audit,
+    catalog: &ControlState,
+    monitor: &Monitor,
+    members: &[Member],
+) -> Option<Ineffective> {
+    let pipeline = catalog.pipelines.get(monitor.pipeline.as_ref()?)?;
+    let is_served = members.iter().any(|member| member.model == pipeline.model);
+    (!is_served && audit.may_describe(ObjectKind::Pipeline, &pipeline.name)).then(|| {
+        let problem = format!(
+            "`{}` trains model `{}`, which deployment `{}` does not serve",
+            pipeline.name, pipeline.model, monitor.deployment
+        );
+        ineffective(
+            "pipeline",
+            problem,
+            "name a pipeline that trains the served model",
+        )
+    })
+}
+
+/// The settings that refer to inputs which `version` does not have.
+fn check_inputs(monitor: &Monitor, version: &str, inputs: &[SignatureField]) -> Vec<Ineffective> {
+    let names: Vec<String> = inputs.iter().map(|input| input.name.clone()).collect();
+    let watchable = [names.clone(), vec![PREDICTION.to_owned()]].concat();
+    let mut found = Vec::new();
+    for (field, given, known) in [
+        ("watch", &monitor.watch, &watchable),
+        ("segments", &monitor.segments, &names),
+    ] {
+        for name in given.iter().filter(|name| !known.contains(name)) {
+            let fix = suggest(name, known, "name an input of the model, or remove it");
+            found.push(ineffective(
+                field,
+                format!("`{name}` is not an input of {version}"),
+                fix,
+            ));
+        }
+    }
+    let has = |kind: FeatureKind| inputs.iter().any(|input| input.kind == kind);
+    let watches_prediction = monitor.watch.iter().any(|name| name == PREDICTION);
+    if monitor.ks_threshold.is_some() && !has(FeatureKind::Numeric) && !watches_prediction {
+        found.push(ineffective(
+            "ks_threshold",
+            format!("{version} has no numeric input"),
+            "remove it",
+        ));
+    }
+    if monitor.new_category_share.is_some() && !has(FeatureKind::Categorical) {
+        let problem = format!("{version} has no categorical input");
+        found.push(ineffective("new_category_share", problem, "remove it"));
+    }
+    found
+}
+
+/// What the version's reference data cannot support.
+async fn check_reference(audit: &Audit, monitor: &Monitor, version: &ModelVersion) -> Checked {
+    // Unknown names have been reported, with suggestions.
+    let mut known = monitor.clone();
+    known.watch.clear();
+    known
+        .segments
+        .retain(|name| version.spec.signature.iter().any(|input| input.name == *name));
+    let id = version_id(version);
+    let sentences =
+        covey_drift::ineffective_drift_settings(&audit.context, &audit.caller, &known, &id).await?;
+    let found = sentences.iter().map(|sentence| {
+        let (field, rest) = split_field(sentence, "reference");
+        with_advice(field, rest, ": ", "change or remove it")
+    });
+    Ok(found.collect())
+}
+
+async fn check_quality(
+    audit: &Audit,
+    catalog: &ControlState,
+    (monitor, record): (&Monitor, &DeploymentRecord),
+    version: Option<&ModelVersion>,
+) -> Checked {
+    let Some(settings) = &monitor.quality else {
+        return Ok(Vec::new());
+    };
+    let task = match version {
+        Some(version) => covey_drift::model_task(&audit.context, &audit.caller, &version_id(version)).await?,
+        None => None,
+    };
+    let columns = version.and_then(|version| Columns::of(catalog, record, version));
+    let logged = columns.as_ref().map(|columns| columns.logged.as_slice());
+    let found =
+        covey_drift::ineffective_quality_settings(&record.spec, Some(settings), task.as_deref(), logged);
+    let own = found
+        .into_iter()
+        .filter(|(field, _)| field.starts_with("quality"));
+    let own = own.map(|(field, problem)| match field {
+        "quality" => ineffective(field, problem, "set `log_predictions: true` in the deployment"),
+        _ => ineffective(field, problem, "change or remove it"),
+    });
+    Ok(own.collect())
+}

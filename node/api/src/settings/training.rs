@@ -1,0 +1,79 @@
+//! The settings of a pipeline, a training job or a model that have no effect, or with which every run fails.
+
+use covey_registry::registry;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::access::ObjectKind;
+use covey_state::job::JobSpec;
+use covey_state::pipeline::Pipeline;
+use covey_state::registry::VersionId;
+use covey_state::revision::ServiceRef;
+use covey_training::pipelines::{build_job_spec, ignored_parameters, predictable_failures};
+
+use super::spelling::suggest;
+use super::{Audit, Checked, Ineffective, ineffective, optional};
+
+pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeline: &Pipeline) -> Checked {
+    let mut found = ignored(&build_job_spec(pipeline, 0), catalog);
+    let mut dataset = None;
+    if audit.may_describe(ObjectKind::Dataset, &pipeline.dataset) {
+        let name = &pipeline.dataset;
+        match covey_features::dataset::manifest(&audit.context, &audit.caller, name, None).await {
+            Ok(newest) => dataset = Some(newest),
+            Err(failure @ (Failure::NotFound { .. } | Failure::Rejected(_))) => {
+                let problem = format!("every run fails: {failure}");
+                found.push(ineffective(
+                    "dataset",
+                    problem,
+                    "build the dataset, or correct its name",
+                ));
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    let dataset = dataset.filter(|it| audit.may_describe(ObjectKind::Service, &it.spec.service));
+    let service = dataset.as_ref().map(|it| ServiceRef::current(&it.spec.service));
+    let plan = service.and_then(|service| ServicePlan::from_catalog(catalog, service).ok());
+    let features = plan.map(|plan| plan.names).unwrap_or_default();
+    let unknown = pipeline.exclude.iter().find(|name| !features.contains(name));
+    for failure in predictable_failures(catalog, pipeline, dataset.as_ref()) {
+        let (field, reason) = match failure {
+            Failure::Invalid { field, reason } => (field, reason),
+            other => ("parameters".to_owned(), other.to_string()),
+        };
+        let fix = match unknown.filter(|_| field == "exclude") {
+            Some(name) => suggest(name, &features, "correct or remove the name"),
+            None => "correct the pipeline and apply it again".to_owned(),
+        };
+        found.push(ineffective(&field, format!("every run fails: {reason}"), fix));
+    }
+    Ok(found)
+}
+
+pub(super) async fn check_job(audit: &Audit, id: &str) -> Checked {
+    let job = optional(covey_training::job(&audit.context, &audit.caller, id).await)?;
+    let catalog = audit.context.control.current();
+    Ok(job.map(|job| ignored(&job.spec, &catalog)).unwrap_or_default())
+}
+
+/// Reports reference rows that a reused version did not get.
+pub(super) async fn check_reference(audit: &Audit, id: &VersionId) -> Checked {
+    let version = optional(registry::version(&audit.context, &audit.caller, &id.model, id.number).await)?;
+    let found = version.filter(|version| version.spec.profile.is_none()).map(|_| {
+        let problem = format!("{id} has the same file and was reused, but it has no reference");
+        ineffective(
+            "reference",
+            problem,
+            "register a new version with `covey model import --reference`",
+        )
+    });
+    Ok(found.into_iter().collect())
+}
+
+fn ignored(spec: &JobSpec, catalog: &ControlState) -> Vec<Ineffective> {
+    let found = ignored_parameters(spec, catalog.version()).into_iter();
+    found
+        .map(|(field, problem)| ineffective(field, problem, "remove it"))
+        .collect()
+}
