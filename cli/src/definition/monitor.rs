@@ -62,8 +62,11 @@ impl TryFrom<ReferenceFields> for ReferenceDefinition {
                 from: parse("from", &from)?,
                 until: parse("until", &until)?,
             })),
-            _ => Err("`reference` requires either `previous`, or both `from` and `until`; omit it to \
-                      compare with the training data".to_owned()),
+            _ => Err(
+                "`reference` requires either `previous`, or both `from` and `until`; omit it to \
+                      compare with the training data"
+                    .to_owned(),
+            ),
         }
     }
 }
