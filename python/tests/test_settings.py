@@ -36,8 +36,8 @@ MISTAKEN = """
  replicas: {min: 1, max: 1, target: {queue_ms: 5}},
  rollout: {steps: [{share: 0.1, for: 1h}], by: [idd], limits: {labels_min: 50}}}
 ---
-{kind: Deployment, name: unlogged, model: risk, alias: live,
- rollout: {steps: [{share: 0, for: 1h}], by: [id], limits: {auc_loss: 0.01}}}
+{kind: Deployment, name: shadow, model: risk, alias: live, log_predictions: true,
+ rollout: {steps: [{share: 0, for: 1h}], by: [id], limits: {auc_loss: 0}}}
 ---
 {kind: Pipeline, name: bad, model: other, alias: live, dataset: risk, algorithm: gradient_boosting,
  parameters: {n_jobs: 2, validation_fraction: 0.2}, exclude: [cards__ag], lookback: 1d, holdout: 2d,
@@ -57,7 +57,7 @@ MISTAKEN = """
 """
 EXPECTED = {
     "Deployment/bad": "log_retention replicas.target rollout.by rollout.limits.labels_min",
-    "Deployment/unlogged": "rollout.by rollout.limits",
+    "Deployment/shadow": "rollout.by rollout.limits",
     "Pipeline/bad": "exclude gate.metric lookback parameters.n_jobs parameters.validation_fraction",
     "Pipeline/typos": "dataset parameters.trees",
     "Monitor/bad": "new_category_share pipeline quality segments watch",
