@@ -37,8 +37,8 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 	@cargo nextest run $(WORKSPACE) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka test, fuzzing, lifecycle test and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle kafka-test jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka test, fuzzing, lifecycle and table tests and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle lake-test kafka-test jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -185,6 +185,21 @@ kafka-test: build python-environment ## run the Kafka tests against Tansu, or ag
 	@$(MAKE) --no-print-directory python-install
 	@cd python && $(if $(BROKERS),COVEY_TEST_KAFKA_BROKERS=$(BROKERS),../deploy/with-tansu.sh $(CACHE)/tansu/bin/tansu) \
 		$(PYTHON)/environment/bin/python -m pytest tests/test_kafka.py tests/test_kafka_formats.py
+
+LAKE_SEQUENCES ?= 10
+
+.PHONY: lake-test
+lake-test: release python-environment ## follow LAKE_SEQUENCES=10 random Delta and Iceberg histories from seed FIRST while nodes are killed
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@cd python && COVEY_LAKE_SEQUENCES=$(LAKE_SEQUENCES) COVEY_LAKE_SEED=$(FIRST) COVEY_LAKE_STEPS=30 \
+		$(PYTHON)/environment/bin/python -m pytest tests/test_lake_property.py
+
+# It runs in the tests' environment for the Kafka, Delta and Iceberg clients.
+.PHONY: sources-bench
+sources-bench: release python-environment ## benchmark a Kafka source and table polling; BROKERS=HOST:PORT replaces the mock cluster
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@python=$$(cd python/tests && $(PYTHON)/environment/bin/python -c 'import test_sources; print(test_sources.python())') && \
+		$$python python/benchmarks/sources.py $(RELEASE) $(if $(BROKERS),--brokers $(BROKERS)) --output bench-results/sources.json
 
 .PHONY: zoo
 zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original

@@ -7,7 +7,9 @@ mod alert;
 mod catalog;
 mod ensemble;
 mod feed;
+pub(crate) mod labels;
 mod local;
+mod monitor;
 mod namespace;
 mod operation;
 mod program;
@@ -235,7 +237,7 @@ fn object(document: &source::Document, directory: &Path) -> Result<Object, sourc
             .try_into()
             .map(Object::Deployment),
         Kind::Monitor => Ok(Object::Monitor(
-            document.read::<operation::MonitorDefinition>()?.into(),
+            document.read::<monitor::MonitorDefinition>()?.into(),
         )),
         Kind::Source => document
             .read::<feed::SourceDefinition>()?

@@ -57,37 +57,13 @@ impl QuantileSketch {
         }
     }
 
-    /// Ascending edges of at most `bins` approximately equal-frequency bins, from `min` to `max`.
-    ///
-    /// With at most `bins` distinct values every value gets a bin of its own, cut halfway between neighbours.
-    /// A bin is `[edge, next edge)`, the last one closed, so a constant gets one narrow bin. No values: no
-    /// edges.
-    pub fn edges(&self, bins: usize, min: f64, max: f64) -> Vec<f64> {
-        if self.points.is_empty() {
-            return Vec::new();
-        }
-        let inner: Vec<f64> = if self.points.len() <= bins {
-            self.points
-                .windows(2)
-                .map(|pair| pair[0].value / 2.0 + pair[1].value / 2.0)
-                .collect()
-        } else {
-            (1..bins).map(|bin| self.quantile(bin, bins)).collect()
-        };
-        let mut edges = vec![min];
-        for edge in inner.into_iter().chain([max]) {
-            if edge > edges[edges.len() - 1] {
-                edges.push(edge);
-            }
-        }
-        if edges.len() == 1 {
-            edges.push(min.next_up());
-        }
-        edges
+    /// The points in ascending order.
+    pub(crate) fn points(&self) -> &[Point] {
+        &self.points
     }
 
-    /// The value below which `numerator / denominator` of the values lie.
-    fn quantile(&self, numerator: usize, denominator: usize) -> f64 {
+    /// The value below which `numerator / denominator` of the values lie. There must be a value.
+    pub(crate) fn quantile(&self, numerator: usize, denominator: usize) -> f64 {
         let rank = u128::from(self.count()) * numerator as u128;
         let mut below: u128 = 0;
         for point in &self.points {
@@ -253,17 +229,6 @@ mod tests {
     }
 
     #[test]
-    fn few_values_get_a_bin_each() {
-        let sketch = QuantileSketch::of(&[3.0, 1.0, 1.0, 2.0]);
-        assert_eq!(sketch.edges(32, 1.0, 3.0), [1.0, 1.5, 2.5, 3.0]);
-        assert_eq!(
-            QuantileSketch::of(&[5.0; 9]).edges(32, 5.0, 5.0),
-            [5.0, 5.0_f64.next_up()]
-        );
-        assert!(QuantileSketch::default().edges(32, 0.0, 0.0).is_empty());
-    }
-
-    #[test]
     fn merged_quantiles_stay_within_the_stated_error() {
         let values: Vec<f64> = (0..40_000).map(|i| f64::from(i * 7919 % 40_000)).collect();
         let mut merged = QuantileSketch::default();
@@ -271,9 +236,8 @@ mod tests {
             merged.merge(&QuantileSketch::of(part));
         }
         assert_eq!(merged.count(), 40_000);
-        let edges = merged.edges(32, 0.0, 39_999.0);
-        assert_eq!(edges.len(), 33);
-        for (bin, edge) in edges.iter().enumerate() {
+        for bin in 1..32 {
+            let edge = merged.quantile(bin, 32);
             let exact = 40_000.0 * bin as f64 / 32.0;
             assert!(
                 (edge - exact).abs() <= 200.0,

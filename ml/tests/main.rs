@@ -4,6 +4,7 @@
 
 mod boosting;
 mod classes;
+mod comparison;
 mod drift;
 mod forest_explain;
 mod forest_kernel;

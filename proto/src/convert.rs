@@ -5,11 +5,13 @@
 pub mod access;
 mod alerting;
 pub mod cluster;
+mod comparison;
 mod dataset;
 pub mod explanation;
 pub mod expression;
 mod features;
 pub mod inference;
+mod labels;
 mod monitoring;
 pub mod packed;
 mod pipeline;

@@ -1,12 +1,10 @@
-"""Writes Delta, Iceberg and Kafka test data with the official libraries, for `test_sources.py`.
+"""Writes Delta and Iceberg test data with the official libraries, for `test_sources.py`.
 
 Runs in a separate virtual environment: `python lake.py SUBCOMMAND ARGUMENT...`.
 """
 
 from __future__ import annotations
 
-import json
-import signal
 import sys
 from datetime import date, datetime, timedelta, timezone
 
@@ -69,34 +67,6 @@ def corrupt(step: str, key: str) -> None:
         boto3.client("s3").delete_object(Bucket="lake", Key=key)
     else:
         boto3.client("s3").put_object(Bucket="lake", Key=key, Body=b"something else")
-
-
-def brokers() -> None:
-    """Runs three librdkafka mock brokers and prints their addresses."""
-    from confluent_kafka import Producer
-
-    producer = Producer({"test.mock.num.brokers": 3})
-    result = producer.list_topics(timeout=30).brokers.values()
-    print("brokers", ",".join(f"{broker.host}:{broker.port}" for broker in result), flush=True)
-    signal.pause()
-
-
-def produce(servers: str, compression: str, count: str) -> None:
-    """Sends N payments, equal for each card, a tombstone and two malformed messages."""
-    from confluent_kafka import Producer
-
-    producer = Producer(
-        {"bootstrap.servers": servers, "compression.type": compression, "batch.num.messages": 500}
-    )
-    at = int(START.timestamp() * 1000) + int(count)
-    for number in range(int(count)):
-        card = f"c{number % 50}"
-        producer.produce("payments", json.dumps({"card_id": card, "amount": 1}), card, timestamp=at)
-    producer.produce("payments", None, "c0")
-    producer.produce("payments", "{", "c0")
-    producer.flush(60)
-    producer.produce("payments", "{}", "alone")
-    assert producer.flush(60) == 0
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ GUIDES = {
         "import-models",
         "serve",
         "drift-monitoring",
+        "model-quality",
         "explanations",
         "batch-prediction",
         "promote-models",

@@ -75,7 +75,8 @@ def test_a_pipeline_promotes_only_a_better_candidate(retraining: covey.Client) -
 
     assert client.node
     kept = asyncio.run(run_again(client.node.endpoint))
-    assert (kept["stage"], kept["candidate"], kept["champion"]) == ("kept", 3, None)
+    assert (kept["stage"], kept["candidate"], kept["champion"]) == ("kept", 3, 2)
+    assert run["comparison"]["outcome"] == "pass" != kept["comparison"]["outcome"]
     assert client.get("model", "retrained", alias="live")["version"] == 2
     names = [each["pipeline"] for each in client.pipeline_runs()]
     assert names.index("retrained_again") < names.index("retrained")
@@ -148,7 +149,8 @@ def test_dead_letters_have_the_rejected_values(client: covey.Client) -> None:
         ),
     )
     empty = client.dead_letters("lettered")
-    assert (empty.columns, len(empty)) == (["at", "event_time", "reason", "row"], 0)
+    origin = ["source", "file", "line", "partition", "offset", "raw", "raw_key"]
+    assert (empty.columns, len(empty)) == (["at", "event_time", "reason", "row", *origin], 0)
     rest = {name: value for name, (_, value) in values.items()}
     rows = [{"id": each, "amount": -float(each), **rest} for each in (1, 2)]
     for row in rows:

@@ -52,7 +52,7 @@ def test_ingestion_sql_and_flight_examples_run(shell: Shell) -> None:
     assert (listed[0]["refused"], listed[0]["last_unreadable"]) == (2, f"line 5 of {directory}/first.csv")
     assert newest == [{"card_id": "c1", "amount": 7}]
     assert [list(day.values()) for day in days] == [["2026-01-01", 5], ["2026-01-02", 7]]
-    assert [letter["card"] for letter in dead_letters] == ["c2"]
+    assert sorted(letter["card"] for letter in dead_letters) == ["c2", "c3"]
     shell.write("fly.py", shell.localize(block(FLIGHT_PAGE, "python", "flight")))
     output = shell.run(f"{sys.executable} fly.py")
     assert '"accepted":1' in output

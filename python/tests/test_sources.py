@@ -1,4 +1,4 @@
-"""Ingestion from Delta Lake, Iceberg, S3 and Kafka, with data written by the official libraries."""
+"""Ingestion from Delta Lake, Iceberg and S3, with data written by the official libraries."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def test_delta_ingestion_from_s3_handles_deletes_and_compaction(shell: Shell, bu
     assert set(re.findall(r"(GET|HEAD) /lake\S*payments", shell.run(polls))) == {"HEAD"}
 
 
-def test_iceberg_ingestion_follows_snapshots_until_a_column_is_renamed(shell: Shell) -> None:
+def test_iceberg_ingestion_follows_snapshots_and_renamed_columns(shell: Shell) -> None:
     table = shell.directory / "payments"
     for step in ("append 0 100", "delete 10", "partition", "append 100 200"):
         lake(shell, f"iceberg file://{table} {step}")
@@ -138,58 +138,5 @@ def test_iceberg_ingestion_follows_snapshots_until_a_column_is_renamed(shell: Sh
     lake(shell, f"iceberg file://{table} append 200 300")
     assert_ingested(shell, range(10, 300))
     lake(shell, f"iceberg file://{table} rename")
-    shell.wait_for("covey source list", "`price` that was renamed")
-
-
-def start_brokers(shell: Shell) -> str:
-    shell.run(f"{python()} {Path(__file__).with_name('lake.py')} brokers &")
-    shell.wait_for("cat node-0.log", "brokers 127.")
-    (brokers,) = re.findall(r"brokers (127\S+)", shell.run("cat node-0.log"))
-    return str(brokers)
-
-
-def test_kafka_ingestion_is_exactly_once_across_node_crashes(shell: Shell) -> None:
-    brokers = start_brokers(shell)
-    allowed = f"--allow-source kafka://{brokers}"
-    start(shell, 0, f"--init lake {allowed}")
-    for number in (1, 2):
-        start(shell, number, f"--join 127.0.0.1:7400 {allowed}")
-        shell.run(f"covey node wait n{number + 1}")
-    lake(shell, f"produce {brokers} none 100")
-    declare(shell, f"kafka://{brokers}/payments")
-    shell.wait_for("covey source list --output json", '"rows": 100,')
-    # Kill each node once while messages are pending, so that the consumer is among them.
-    for number, compression in enumerate(["gzip", "zstd", "lz4"]):
-        lake(shell, f"produce {brokers} {compression} 30000")
-        shell.kill(1 + number)
-        start(shell, number, allowed)
-    shell.wait_for("covey source list --output json", '"rows": 90100,', progress=r'"rows": \d+')
-    shell.wait_for("covey source list --output json", '"refused": 8,')
-    assert total(shell) == 90_100
-
-
-def test_connections_to_brokers_do_not_fill_the_log(shell: Shell) -> None:
-    brokers = start_brokers(shell)
-    start(shell, 0, f"--init lake --allow-source kafka://{brokers}")
-    lake(shell, f"produce {brokers} none 10")
-    declare(shell, f"kafka://{brokers}/payments")
-    shell.wait_for("covey source list --output json", '"rows": 10,')
-    assert "INFO rskafka" not in shell.run("cat node-1.log")
-
-
-def test_a_restored_cluster_resumes_a_topic_without_duplicates(shell: Shell) -> None:
-    brokers = start_brokers(shell)
-    allowed = f"--allow-source kafka://{brokers}"
-    start(shell, 0, f"--init lake {allowed}")
-    lake(shell, f"produce {brokers} snappy 100")
-    declare(shell, f"kafka://{brokers}/payments")
-    shell.wait_for("covey source list --output json", '"rows": 100,')
-    shell.run("covey backup create backups")
-    shell.kill(1)
-    # Identical messages in separate batches.
-    for _ in range(2):
-        lake(shell, f"produce {brokers} snappy 200")
-    shell.run("rm -r n0 && covey restore backups --data-dir n0")
-    start(shell, 0, allowed)
-    shell.wait_for("covey source list --output json", '"rows": 600,')
-    assert total(shell) == 500
+    assert shell.json("covey feature push payments --file payments --rename price=amount")["accepted"] == 0
+    assert_ingested(shell, range(10, 300))

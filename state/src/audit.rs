@@ -54,7 +54,9 @@ impl Command {
         matches!(
             self,
             Self::PushRows { .. }
+                | Self::PushTraced(_)
                 | Self::RecordLabels { .. }
+                | Self::SubmitLabels(_)
                 | Self::Track(TrackingCommand::ChangeRun(
                     _,
                     RunChange::Log(_) | RunChange::PutFile(..)

@@ -249,6 +249,11 @@ pub enum Command {
         #[n(5)]
         #[serde(skip)]
         served: Option<prediction_log::ServedBatch>,
+        /// The length and segments of each delta, since cluster version 3.
+        #[n(6)]
+        #[cbor(skip_if = "Vec::is_empty")]
+        #[serde(skip)]
+        details: Vec<crate::monitor::WindowDetails>,
     },
     /// Data: stores a window's drift report and alert, if any.
     #[n(29)]
@@ -340,4 +345,14 @@ pub enum Command {
     Protect(#[n(0)] crate::registry::ProtectionCommand),
     /// Pins, changes or deletes definitions.
     #[n(47)] Lifecycle(#[n(0)] crate::lifecycle::LifecycleCommand),
+    /// Data: like [`Self::PushRows`], for the rows of a source or of replayed dead letters.
+    #[n(54)] PushTraced(#[n(0)] Box<crate::dead_letter::TracedPush>),
+    /// Data: deletes dead letters or changes their reasons.
+    #[n(55)] UpdateLetters(#[n(0)] crate::dead_letter::LetterUpdate),
+    /// Data: adds or discards the score pairs of a rollout.
+    #[n(50)] ScorePairs(#[n(0)] crate::comparison::PairCommand),
+    /// Data: ends a pipeline run with the result of its gate.
+    #[n(51)] FinishGate(#[n(0)] crate::pipeline::FinishGate),
+    /// Data: joins labels that are class names or corrections to predictions.
+    #[n(52)] SubmitLabels(#[n(0)] crate::labels::LabelBatch),
 }

@@ -65,6 +65,12 @@ pub enum Expiry {
     /// The count of a caller's rows that expire now.
     #[n(13)]
     StoredRows(#[n(0)] String),
+    /// The score pairs of a deployment's rollout.
+    #[n(14)]
+    ScorePairs(#[n(0)] String),
+    /// The dead letter receipts in the bucket that starts at this time.
+    #[n(23)]
+    Receipts(#[n(0)] Timestamp),
 }
 
 /// The start of the response cache bucket that contains `now`.

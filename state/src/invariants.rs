@@ -6,10 +6,13 @@
 mod access;
 mod catalog;
 mod cluster;
+mod comparison;
 mod drift;
 mod features;
+mod labels;
 mod registry;
 mod requests;
+mod sources;
 mod tracking;
 mod work;
 
@@ -116,6 +119,14 @@ pub const ALL: &[Invariant] = &[
         check: features::events_count_once,
     },
     Invariant {
+        name: "LETTER_COUNTS_MATCH_DEAD_LETTERS",
+        check: sources::letter_counts_match_dead_letters,
+    },
+    Invariant {
+        name: "SOURCE_COUNTS_MATCH_MARKS",
+        check: sources::source_counts_match_marks,
+    },
+    Invariant {
         name: "ALIAS_POINTS_TO_A_VERSION",
         check: registry::alias_points_to_a_version,
     },
@@ -154,6 +165,14 @@ pub const ALL: &[Invariant] = &[
     Invariant {
         name: "PREDICTION_LOG_IS_COMPLETE_AND_EXPIRES",
         check: drift::prediction_log_is_complete_and_expires,
+    },
+    Invariant {
+        name: "LABEL_HISTORIES_ARE_ORDERED_AND_BOUNDED",
+        check: labels::label_histories_are_ordered_and_bounded,
+    },
+    Invariant {
+        name: "SCORE_PAIRS_ARE_COUNTED_AND_EXPIRE",
+        check: comparison::score_pairs_are_counted_and_expire,
     },
     Invariant {
         name: "OPEN_WORK_IS_INDEXED",

@@ -177,6 +177,18 @@ pub enum Key {
     LastNumber(String),
     /// Data: for each added or dropped column of a view, the last log index that stored nulls in place of omitted values.
     Omissions(ViewId),
+    /// Data: the drift report of one segment: deployment, segment, start of the window, version.
+    DriftSegment(String, String, Timestamp, VersionId),
+    /// Data: describes the score pairs of a deployment's rollout.
+    PairSet(String),
+    /// Data: the predictions of both versions in a rollout: deployment, prediction id.
+    ScorePair(String, String),
+    /// Data: when each day of a deployment's prediction log last changed.
+    LogChanges(String),
+    /// Data: the number and size of a view's dead letters.
+    LetterCounts(ViewId),
+    /// Data: a note about a dead letter or its replay: start of its time bucket, id.
+    Receipt(Timestamp, Digest),
 }
 
 impl Key {
@@ -191,14 +203,18 @@ impl Key {
             | Self::ModelVersion(..) | Self::Alias(..) | Self::AliasMove(..) | Self::Dataset(..) | Self::Job(_)
             | Self::DriftWindow(..) | Self::DriftFlush(..) | Self::DriftReport(..) | Self::Alert(..)
             | Self::Prediction(..) | Self::Outcome(..) | Self::PipelineRun(..) | Self::DriftBook(_)
+            | Self::DriftSegment(..)
             | Self::DriftOpen(..) | Self::PredictionAge(..) | Self::OpenJob(_) | Self::OpenRun(..)
             | Self::Plain(_) | Self::Answer(..) | Self::Due(..) | Self::Served(..) | Self::EarlyLabel(..)
+            | Self::LogChanges(_)
             | Self::Role(_) | Self::RoleBinding(_) | Self::Token(_) | Self::AccessSettings | Self::Audit(_)
             | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_) | Self::ExperimentName(_)
             | Self::NextExperiment | Self::Run(..) | Self::RunFile(..) | Self::RunPoint(..) | Self::RunIndex(..)
             | Self::Notes(..) | Self::AlertRule(_) | Self::Derived(..) | Self::Source(_) | Self::SourceMark(..)
             | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
-            | Self::Omissions(_) | Self::LastNumber(_) => Table::Records,
+            | Self::PairSet(_) | Self::ScorePair(..)
+            | Self::Omissions(_) | Self::LastNumber(_)
+            | Self::LetterCounts(_) | Self::Receipt(..) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
                 Table::History
@@ -228,6 +244,7 @@ impl Key {
             | Self::DriftWindow(name, ..)
             | Self::DriftFlush(name, _)
             | Self::DriftReport(name, ..)
+            | Self::DriftSegment(name, ..)
             | Self::Alert(name, ..)
             | Self::Prediction(name, _)
             | Self::Outcome(name, ..)
@@ -239,6 +256,7 @@ impl Key {
             | Self::OpenRun(name, _)
             | Self::Served(name, ..)
             | Self::EarlyLabel(name, ..)
+            | Self::LogChanges(name)
             | Self::Role(name)
             | Self::RoleBinding(name)
             | Self::Token(name)
@@ -252,6 +270,7 @@ impl Key {
             | Self::Source(name)
             | Self::SourceMark(name, _)
             | Self::StoredRows(name, _)
+            | Self::PairSet(name) | Self::ScorePair(name, _)
             | Self::Revision(name, _) | Self::LastNumber(name) => Some(name),
             Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::Cluster
             | Self::Node(_) | Self::Placement(_) | Self::Schema(..) | Self::SchemaHead(_)
@@ -260,7 +279,8 @@ impl Key {
             | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) | Self::AccessSettings
             | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
             | Self::NextExperiment | Self::RunIndex(..)
-            | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_) => None,
+            | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
+            | Self::LetterCounts(_) | Self::Receipt(..) => None,
         }
     }
 

@@ -78,6 +78,10 @@ pub struct Monitor {
     #[cbor(skip_if = "MonitorDefaults::is_empty")]
     #[serde(skip)]
     pub defaults: MonitorDefaults,
+    /// What live quality reports in addition to its defaults.
+    #[n(20)]
+    #[serde(skip)]
+    pub quality: Option<crate::quality::QualitySettings>,
 }
 
 impl Monitor {

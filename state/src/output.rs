@@ -83,6 +83,10 @@ pub enum CommandOutput {
         #[n(3)]
         #[serde(skip)]
         repeated: Option<u32>,
+        /// Labels that replaced an earlier one. `None` means zero.
+        #[n(4)]
+        #[serde(skip)]
+        corrected: Option<u32>,
     },
 }
 

@@ -8,6 +8,7 @@ mod alerting;
 mod audit;
 mod backfill;
 mod catalog;
+mod comparison;
 mod dataset;
 mod deletion;
 mod deployment;
@@ -60,7 +61,7 @@ pub use self::drift::{
 pub(crate) use self::field::is_label;
 pub use self::field::{NAME_LENGTH_MAX, TEXT_BYTES_MAX, check_name};
 pub use self::job::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, STEPS_MAX};
-pub use self::rows::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX};
+pub use self::rows::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX, row_validator};
 pub use self::topology::REPLICATION_FACTOR_MAX;
 
 /// The position of a log entry.
@@ -154,6 +155,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::PutDeployment(deployment) => deployment::put(draft, deployment),
         Command::PlaceDeployment { name, expected, placement } => deployment::place(draft, name, *expected, placement),
         Command::Rollout(name, change) => deployment::update_rollout(draft, name, change),
+        Command::ScorePairs(command) => comparison::decide(draft, command),
         Command::Scale(name, change) => deployment::scale(draft, name, change),
         Command::PutMonitor(monitor) => drift::put_monitor(draft, monitor),
         Command::PutPipeline(pipeline) => pipeline::put(draft, pipeline),
@@ -165,6 +167,8 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted } => {
             rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted, omitted })
         }
+        Command::PushTraced(push) => rows::push_traced(draft, &request.id, push),
+        Command::UpdateLetters(update) => rows::update_letters(draft, update),
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),
         Command::CreateVersion { model, spec } => registry::create_version(draft, model, spec),
         Command::SetAlias { model, alias, version, expected, reason } => registry::set_alias(draft, (model, alias), *version, *expected, reason),
@@ -172,24 +176,22 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::PutDataset(manifest) => dataset::put(draft, manifest),
         Command::SubmitJob { id, spec } => job::submit(draft, id, spec),
         Command::ClaimJob { id, node } => job::claim(draft, id, *node),
-        Command::AdvanceJob { id, epoch, step, checkpoint, loss, kept } => {
-            job::advance(draft, (id, *epoch), *step, (*kept, checkpoint), *loss)
-        }
-        Command::FinishJob { id, epoch, version, metrics, output } => {
-            job::finish(draft, (id, *epoch), *version, (metrics, output))
-        }
+        Command::AdvanceJob { id, epoch, step, checkpoint, loss, kept } => job::advance(draft, (id, *epoch), *step, (*kept, checkpoint), *loss),
+        Command::FinishJob { id, epoch, version, metrics, output } => job::finish(draft, (id, *epoch), *version, (metrics, output)),
         Command::FailJob { id, epoch, reason } => job::fail(draft, (id, *epoch), reason),
         Command::CancelJob { id } => job::cancel(draft, id),
-        Command::FlushDrift { deployment, source, sequence, windows, predictions, served } => {
-            drift::flush(draft, deployment, (*source, *sequence), windows, (predictions, served.as_ref()))
+        Command::FlushDrift { deployment, source, sequence, windows, predictions, served, details } => {
+            drift::flush(draft, deployment, (*source, *sequence), (windows, details), (predictions, served.as_ref()))
         }
         Command::ReportDrift { deployment, version, window, report, alert } => {
             drift::report(draft, deployment, (*window, version), report, alert.as_ref())
         }
+        Command::SubmitLabels(batch) => drift::submit_labels(draft, batch),
         Command::RecordLabels { deployment, window_micros, labels } => {
             drift::record_labels(draft, deployment, *window_micros, labels)
         }
         Command::StartPipeline { pipeline, trigger, as_of } => pipeline::start(draft, pipeline, trigger, *as_of),
         Command::AdvancePipeline { name, number, from, stage } => pipeline::advance(draft, (name, *number), *from, stage),
+        Command::FinishGate(command) => pipeline::finish_gate(draft, command),
     }
 }

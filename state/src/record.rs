@@ -12,7 +12,9 @@ use crate::audit::{AuditBook, AuditRecord, SealedRecord};
 use crate::backfill::BackfillCursor;
 use crate::catalog::{Entity, FeatureService, InstalledView};
 use crate::clock::GroupClock;
+use crate::comparison::{PairSet, ScorePair};
 use crate::dataset::DatasetManifest;
+use crate::dead_letter::{LetterCounts, LetterDetail, Receipt};
 use crate::deployment::DeploymentRecord;
 use crate::event::{Event, Replacement};
 use crate::id::Timestamp;
@@ -24,7 +26,7 @@ use crate::namespace::Namespace;
 use crate::notes::Notes;
 use crate::output::CommandOutput;
 use crate::pipeline::{Pipeline, PipelineRun};
-use crate::prediction_log::{EarlyLabel, ServedRows};
+use crate::prediction_log::{EarlyLabel, LogChanges, ServedRows};
 use crate::registry::{AliasMove, Model, ModelVersion};
 use crate::rejection::Rejection;
 use crate::request::{LegacyResponse, Producer};
@@ -47,6 +49,10 @@ pub struct DeadLetter {
     /// When it was rejected, by the group's clock.
     #[n(2)]
     pub at: Timestamp,
+    /// Its origin, and what a replay needs; since cluster version 3.
+    #[n(3)]
+    #[serde(skip)]
+    pub detail: Option<Box<LetterDetail>>,
 }
 
 /// A cached response; see [`crate::Key::Answer`].
@@ -95,7 +101,7 @@ pub enum Record {
     Deployment(#[n(0)] Box<DeploymentRecord>),
     /// See [`crate::Key::Monitor`].
     #[n(11)]
-    Monitor(#[n(0)] Monitor),
+    Monitor(#[n(0)] Box<Monitor>),
     /// See [`crate::Key::Pipeline`].
     #[n(12)]
     Pipeline(#[n(0)] Box<Pipeline>),
@@ -123,7 +129,7 @@ pub enum Record {
     /// See [`crate::Key::DriftWindow`].
     #[n(20)]
     DriftWindow(#[n(0)] DriftWindow),
-    /// See [`crate::Key::DriftReport`].
+    /// See [`crate::Key::DriftReport`] and [`crate::Key::DriftSegment`].
     #[n(21)]
     DriftReport(#[n(0)] DriftReport),
     /// See [`crate::Key::Alert`].
@@ -237,6 +243,21 @@ pub enum Record {
     /// See [`crate::Key::Omissions`].
     #[n(58)]
     Omissions(#[n(0)] BTreeMap<usize, u64>),
+    /// See [`crate::Key::PairSet`].
+    #[n(62)]
+    PairSet(#[n(0)] PairSet),
+    /// See [`crate::Key::ScorePair`].
+    #[n(63)]
+    ScorePair(#[n(0)] ScorePair),
+    /// See [`crate::Key::LogChanges`].
+    #[n(65)]
+    LogChanges(#[n(0)] LogChanges),
+    /// See [`crate::Key::LetterCounts`].
+    #[n(68)]
+    LetterCounts(#[n(0)] LetterCounts),
+    /// See [`crate::Key::Receipt`].
+    #[n(69)]
+    Receipt(#[n(0)] Receipt),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -284,9 +305,10 @@ kinds! {
     Placement(Placement);
     Entity(Entity);
     Service(FeatureService);
-    Monitor(Monitor);
     Namespace(Namespace);
     DeadLetter(DeadLetter);
+    LetterCounts(LetterCounts);
+    Receipt(Receipt);
     Model(Model);
     AliasMove(AliasMove);
     DriftWindow(DriftWindow);
@@ -305,6 +327,7 @@ kinds! {
     Replacement(Replacement);
     Served(ServedRows);
     EarlyLabel(EarlyLabel);
+    LogChanges(LogChanges);
     Role(Role);
     RoleBinding(RoleBinding);
     AccessSettings(AccessSettings);
@@ -319,6 +342,8 @@ kinds! {
     AlertRule(AlertRuleState);
     SourceMark(Mark);
     Backfill(BackfillCursor);
+    PairSet(PairSet);
+    ScorePair(ScorePair);
     Omissions(BTreeMap<usize, u64>);
 }
 
@@ -326,6 +351,7 @@ kinds! {
     boxed:
     View(InstalledView);
     Deployment(DeploymentRecord);
+    Monitor(Monitor);
     Pipeline(Pipeline);
     ModelVersion(ModelVersion);
     Dataset(DatasetManifest);

@@ -32,6 +32,8 @@ impl Record {
             | Self::Pipeline(_)
             | Self::Namespace(_)
             | Self::DeadLetter(_)
+            | Self::LetterCounts(_)
+            | Self::Receipt(_)
             | Self::Model(_)
             | Self::AliasMove(_)
             | Self::DriftWindow(_)
@@ -52,6 +54,7 @@ impl Record {
             | Self::Replacement(_)
             | Self::Served(_)
             | Self::EarlyLabel(_)
+            | Self::LogChanges(_)
             | Self::Role(_)
             | Self::RoleBinding(_)
             | Self::Token(_)
@@ -71,6 +74,8 @@ impl Record {
             | Self::Revision(_)
             | Self::Backfill(_)
             | Self::Omissions(_)
+            | Self::PairSet(_)
+            | Self::ScorePair(_)
             | Self::Notes(_) => Vec::new(),
         }
     }

@@ -127,6 +127,28 @@ impl Command {
 
 fn needs_v3(command: &Command) -> bool {
     match command {
+        Command::PutMonitor(monitor) if monitor.has_v3_drift_settings() => true,
+        Command::FlushDrift { details, .. } if !details.is_empty() => true,
+        Command::ReportDrift { report, alert, .. } => {
+            report.has_v3_results() || alert.iter().any(|alert| !alert.segments.is_empty())
+        }
+        Command::ScorePairs(_) | Command::FinishGate(_) => true,
+        Command::Rollout(_, change) if change.has_comparisons() => true,
+        Command::PutDeployment(spec)
+            if spec
+                .rollout
+                .as_ref()
+                .is_some_and(|it| !it.limits.quality.is_empty()) =>
+        {
+            true
+        }
+        Command::PutPipeline(pipeline) | Command::StartPipeline { pipeline, .. } if pipeline.needs_v3() => {
+            true
+        }
+        Command::SubmitLabels(_) => true,
+        Command::PutDeployment(spec) if spec.labels.is_some() => true,
+        Command::PutMonitor(monitor) if monitor.quality.is_some() => true,
+        Command::PutDataset(manifest) if manifest.labels.is_some() => true,
         Command::Lifecycle(_) | Command::Rollout(_, RolloutChange::Revert { .. }) => true,
         Command::PutView(view) => view.has_renames(),
         Command::PutDeployment(spec) => spec.ensemble.as_ref().is_some_and(|it| it.is_service_only()),
@@ -136,6 +158,8 @@ fn needs_v3(command: &Command) -> bool {
             view.storage.is_some() || view.definition.has_renames() || is_rounded
         }
         Command::PushRows { omitted, .. } => !omitted.is_empty(),
+        Command::PushTraced(_) | Command::UpdateLetters(_) => true,
+        Command::Source(command) => command.needs_v3(),
         Command::PutDataset(manifest) => manifest.service_revision.is_some() || manifest.spec.keep_ties,
         Command::CreateVersion { spec, .. } => {
             spec.service_revision.is_some() || spec.inputs_digest.is_some() || spec.verification.is_some()

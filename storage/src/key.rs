@@ -97,6 +97,12 @@ mod tag {
     pub(super) const BACKFILL: u8 = 69;
     pub(super) const LAST_NUMBER: u8 = 70;
     pub(super) const OMISSIONS: u8 = 71;
+    pub(super) const DRIFT_SEGMENT: u8 = 72;
+    pub(super) const PAIR_SET: u8 = 75;
+    pub(super) const SCORE_PAIR: u8 = 76;
+    pub(super) const LOG_CHANGES: u8 = 78;
+    pub(super) const LETTER_COUNTS: u8 = 81;
+    pub(super) const RECEIPT: u8 = 82;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -119,6 +125,8 @@ mod tag {
     pub(super) const DUE_EXPERIMENT: u8 = 11;
     pub(super) const DUE_RUN: u8 = 12;
     pub(super) const DUE_STORED_ROWS: u8 = 13;
+    pub(super) const DUE_SCORE_PAIRS: u8 = 14;
+    pub(super) const DUE_RECEIPTS: u8 = 23;
 
     pub(super) const PART_HEAD: u8 = 0;
     pub(super) const PART_PARAM: u8 = 1;
@@ -204,6 +212,8 @@ mod tests {
             Key::Backfill(covey_state::ViewId::new(3)),
             Key::LastNumber("model/risk".to_owned()),
             Key::Omissions(covey_state::ViewId::new(3)),
+            Key::LetterCounts(covey_state::ViewId::new(3)),
+            Key::Receipt(Timestamp::from_micros(5), covey_state::Digest::of(b"letter")),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -181,6 +181,7 @@ impl<'y> Replay<'y> {
             flight.late().map(|late| v1::Label {
                 id: flight.id.clone(),
                 label: f64::from(u8::from(late)),
+                class_name: String::new(),
             })
         };
         self.pending_labels.extend(predicted.filter_map(label));
@@ -195,6 +196,7 @@ impl<'y> Replay<'y> {
                 deployment: Model::Retrained.deployment().to_owned(),
                 labels: labels.to_vec(),
                 request_id: uuid::Uuid::new_v4().into_bytes().to_vec().into(),
+                correct: false,
             };
             let reply = self
                 .fleet

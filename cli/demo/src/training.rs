@@ -173,6 +173,7 @@ pub(crate) async fn pipeline_runs(fleet: &Fleet) -> Result<Vec<v1::PipelineRun>>
 pub(crate) async fn drift(fleet: &Fleet) -> Result<(Vec<v1::DriftReport>, Vec<v1::Alert>)> {
     let request = v1::ListDriftRequest {
         deployment: Model::Retrained.deployment().to_owned(),
+        ..Default::default()
     };
     let both = fleet
         .call(|connection| {
@@ -193,6 +194,7 @@ pub(crate) async fn drift(fleet: &Fleet) -> Result<(Vec<v1::DriftReport>, Vec<v1
 pub(crate) async fn performance(fleet: &Fleet) -> Result<Vec<v1::Performance>> {
     let request = v1::ListDriftRequest {
         deployment: Model::Retrained.deployment().to_owned(),
+        ..Default::default()
     };
     let reply = fleet
         .call(|connection| {

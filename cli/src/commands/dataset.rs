@@ -429,6 +429,11 @@ fn card(manifest: &v1::DatasetManifest) -> Card {
         .with("stale features", manifest.stale_features.clone())
         .with("spine", spine)
         .with("label", spec.label)
+        .with(
+            "label policy",
+            crate::definition::labels::policy_json(manifest.label_policy.as_ref()),
+        )
+        .with("mature until", timestamp_json(manifest.label_cutoff_micros))
         .with("rows", manifest.rows)
         .with("partitions", manifest.partitions.len())
         .with("columns", manifest.columns.clone())

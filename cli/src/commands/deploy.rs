@@ -21,6 +21,7 @@ use serde_json::Value as Json;
 use super::apply::Apply;
 use super::model::version_of;
 use crate::access::Access;
+use crate::definition::labels::{LabelOptions, policy_json};
 use ensemble::EnsembleOptions;
 
 /// The queue limit of a new deployment.
@@ -73,6 +74,8 @@ pub struct Deploy {
     /// Retention period for logged predictions [default: 400d]
     #[arg(long, value_name = "LENGTH", requires = "log_predictions")]
     log_retention: Option<TimeSpan>,
+    #[command(flatten)]
+    labels: LabelOptions,
     /// How long to wait for all replicas to be ready. Use 0s to return immediately
     #[arg(long, default_value = "60s", value_name = "LENGTH")]
     wait: TimeSpan,
@@ -178,6 +181,7 @@ impl Deploy {
                 .log_retention
                 .map(TimeSpan::micros)
                 .or(base.log_retention_micros),
+            labels: self.labels.apply_to(base.labels),
             ensemble: ensemble.or(base.ensemble),
             rollout: match (rollout, base.rollout) {
                 (Some(given), Some(base)) => Some(v1::Rollout {
@@ -393,6 +397,7 @@ fn show(deployment: &v1::Deployment, output: Output) {
         .with("queue limit", spec.queue_limit)
         .with("log predictions", spec.log_predictions)
         .with("log retention", log_retention(&spec))
+        .with("label policy", policy_json(spec.labels.as_ref()))
         .with("revision", deployment.revision);
     let card = match deployment.rollout.as_ref().filter(|status| status.refused > 0) {
         Some(status) => card.with("rolled back version", status.refused),

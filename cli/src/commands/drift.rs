@@ -40,12 +40,8 @@ pub enum Drift {
     /// List drift alerts
     #[command(after_help = "Examples:\n  covey drift alerts flight-delay")]
     Alerts(Filter),
-    /// List model performance by window, computed from logged predictions and their labels
-    #[command(after_help = "Examples:\n  covey drift performance flight-delay")]
-    Performance {
-        /// Name of the deployment
-        deployment: String,
-    },
+    /// List live model quality by window, version and segment, from logged predictions and their labels
+    Performance(super::performance::Performance),
     /// List drift monitors
     #[command(after_help = "Examples:\n  covey drift monitors")]
     Monitors,
@@ -199,17 +195,7 @@ impl Drift {
                 let reply = client.monitoring().list_alerts(request).await?.into_inner();
                 alerts(reply.alerts).print(access.output);
             }
-            Self::Performance { deployment } => {
-                let reply = client
-                    .monitoring()
-                    .get_performance(v1::ListDriftRequest {
-                        deployment,
-                        ..Default::default()
-                    })
-                    .await?
-                    .into_inner();
-                performance(&reply.windows, access.output).print(access.output);
-            }
+            Self::Performance(performance) => performance.run(&client, access.output).await?,
             Self::Monitors => monitors(&client).await?.print(access.output),
             Self::Flush { deployment } => {
                 let request = v1::FlushDriftRequest { deployment };
@@ -365,21 +351,6 @@ fn per_feature(reports: &[v1::DriftReport], output: Output) -> Listing {
             let values = STATISTICS.map(value).into_iter().chain(evidence(wire, output));
             listing.row(fixed.into_iter().chain(values));
         }
-    }
-    listing
-}
-
-fn performance(windows: &[v1::Performance], output: Output) -> Listing {
-    let mut listing = Listing::new(&["window", "model", "version", "labels", "auc", "log loss"]);
-    for window in windows {
-        listing.row([
-            timestamp_json(window.window_start_micros),
-            window.model.clone().into(),
-            window.version.into(),
-            window.labels.into(),
-            metric_json(window.auc, output),
-            metric_json(window.log_loss, output),
-        ]);
     }
     listing
 }

@@ -39,7 +39,8 @@ pub enum Feature {
         covey feature push weather --file today.csv --producer station-7\n  \
         covey feature push planes --file planes.parquet --event-time 2012-01-01\n  \
         covey feature push sales --file sales.csv.gz --check-first\n  \
-        covey feature push sales --file exports/sales\n\n\
+        covey feature push sales --file umsatz.csv --decimal-separator comma --date-order dmy\n  \
+        covey feature push sales --file exports/sales --strict\n\n\
         The file must contain the join keys, the view's columns and `event_time`. Directories are read\n\
         recursively, several files at a time.\n\n\
         Previously ingested rows are skipped, so you can push the entire file or directory again after a\n\

@@ -7,12 +7,13 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_cli_core::progress;
 use covey_client::Client;
-use covey_files::{Batch, ColumnSelection, ColumnTypes, RowLocation, TableFile, UndeclaredColumns};
+use covey_files::{Batch, ColumnSelection, ColumnTypes, ReadOptions, RowLocation, UndeclaredColumns};
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use covey_state::labels::class_values;
 use covey_state::{DataType, Value};
 
+use super::input::FormatFlags;
 use super::model::version_of;
 use super::predict::id_text;
 use crate::access::Access;
@@ -35,9 +36,11 @@ pub enum Label {
     Push {
         /// Deployment that made the predictions
         deployment: String,
-        /// Label file: .parquet, .csv, .tsv, .json or .jsonl, optionally gzipped
+        /// Label file (Parquet, CSV, JSON or .xlsx), or `-` for standard input
         #[arg(long, value_name = "FILE")]
         file: PathBuf,
+        #[command(flatten)]
+        format: FormatFlags,
         /// Column containing the prediction IDs
         #[arg(long, default_value = "id", value_name = "COLUMN")]
         id_column: String,
@@ -82,6 +85,7 @@ impl Label {
         let Self::Push {
             deployment,
             file,
+            format,
             id_column,
             label_column,
             correct,
@@ -103,7 +107,7 @@ impl Label {
             renames: Vec::new(),
             undeclared: UndeclaredColumns::Ignore,
         };
-        let mut file = TableFile::open(&file, columns, LABELS_PER_REQUEST)?;
+        let mut file = format.read(&file, columns, ReadOptions::new(LABELS_PER_REQUEST))?;
         let bar = file.rows().map_or_else(
             || progress::counter("labels"),
             |rows| progress::bar(rows, "labels"),

@@ -32,6 +32,7 @@ pub(super) struct MonitorDefinition {
     segments: Vec<String>,
     reference: Option<ReferenceDefinition>,
     pipeline: Option<String>,
+    quality: Option<super::labels::QualityDefinition>,
 }
 
 /// A valid `reference`.
@@ -84,6 +85,7 @@ impl From<MonitorDefinition> for v1::Monitor {
             new_category_share: monitor.new_category_share,
             drift_share: monitor.drift_share.unwrap_or(DRIFT_SHARE_DEFAULT),
             watch: monitor.watch,
+            quality: monitor.quality.map(Into::into),
             pipeline: monitor.pipeline.unwrap_or_default(),
             segments: monitor.segments,
             reference: monitor.reference.map(|reference| reference.0.into()),

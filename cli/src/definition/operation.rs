@@ -1,14 +1,14 @@
-//! YAML definitions of datasets, training jobs, pipelines, deployments and monitors.
+//! YAML definitions of datasets, training jobs, pipelines and deployments.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use covey_ml::quality::Metric;
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::spine;
 use covey_state::TimeSpan;
 use covey_state::Timestamp;
-use covey_state::pipeline::GATE_METRICS;
 use covey_state::schedule::Cron;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -163,13 +163,8 @@ impl TryFrom<String> for GateMetric {
     type Error = String;
 
     fn try_from(name: String) -> Result<Self, String> {
-        match GATE_METRICS.iter().any(|(known, _)| *known == name) {
-            true => Ok(Self(name)),
-            false => {
-                let names = GATE_METRICS.map(|(name, _)| name).join(", ");
-                Err(format!("metric `{name}` is not one of {names}"))
-            }
-        }
+        name.parse::<Metric>().map_err(|error| error.to_string())?;
+        Ok(Self(name))
     }
 }
 
@@ -227,6 +222,7 @@ pub(super) struct PipelineDefinition {
     exclude: Vec<String>,
     holdout: TimeSpan,
     gate: GateDefinition,
+    label_maturity: Option<TimeSpan>,
     cooldown: TimeSpan,
     schedule: Option<ScheduleDefinition>,
 }
@@ -252,6 +248,7 @@ impl PipelineDefinition {
             holdout_micros: self.holdout.micros(),
             gate_metric: self.gate.metric.0,
             gate_margin: self.gate.margin,
+            label_maturity_micros: self.label_maturity.map_or(0, TimeSpan::micros),
             cooldown_micros: self.cooldown.micros(),
             text_parameters,
             schedule: self.schedule.map(v1::pipeline::Schedule::try_from).transpose()?,
@@ -274,6 +271,7 @@ pub(super) struct DeploymentDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     log_predictions: bool,
     log_retention: Option<TimeSpan>,
+    labels: Option<super::labels::LabelsDefinition>,
     service: Option<String>,
     #[serde(default, deserialize_with = "empty_is_default")]
     steps: Vec<ensemble::StepDefinition>,
@@ -315,70 +313,10 @@ impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
             queue_limit: deployment.queue_limit.unwrap_or(1024),
             log_predictions: deployment.log_predictions,
             log_retention_micros: deployment.log_retention.map(TimeSpan::micros),
+            labels: deployment.labels.map(v1::LabelPolicy::try_from).transpose()?,
             ensemble: members.into_wire()?,
             rollout: deployment.rollout.map(v1::Rollout::try_from).transpose()?,
             scaling,
         })
-    }
-}
-
-/// `kind: Monitor`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct MonitorDefinition {
-    #[serde(rename = "kind")]
-    _kind: IgnoredAny,
-    name: String,
-    deployment: String,
-    window: TimeSpan,
-    #[serde(default = "rows_min_default")]
-    rows_min: u64,
-    #[serde(default = "psi_default")]
-    psi_threshold: f64,
-    #[serde(default = "js_default")]
-    js_threshold: f64,
-    ks_threshold: Option<f64>,
-    new_category_share: Option<f64>,
-    #[serde(default = "share_default")]
-    drift_share: f64,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    watch: Vec<String>,
-    pipeline: Option<String>,
-}
-
-/// With fewer rows, a distribution over ten bins is too noisy.
-const fn rows_min_default() -> u64 {
-    200
-}
-
-/// The usual boundary between a moderate and a large shift of the population stability index.
-const fn psi_default() -> f64 {
-    0.25
-}
-
-/// The usual threshold for the Jensen-Shannon distance, whose range is 0 to 0.83.
-const fn js_default() -> f64 {
-    0.2
-}
-
-const fn share_default() -> f64 {
-    0.5
-}
-
-impl From<MonitorDefinition> for v1::Monitor {
-    fn from(monitor: MonitorDefinition) -> Self {
-        Self {
-            name: monitor.name,
-            deployment: monitor.deployment,
-            window_micros: monitor.window.micros(),
-            rows_min: monitor.rows_min,
-            psi_threshold: monitor.psi_threshold,
-            js_threshold: monitor.js_threshold,
-            ks_threshold: monitor.ks_threshold,
-            new_category_share: monitor.new_category_share,
-            drift_share: monitor.drift_share,
-            watch: monitor.watch,
-            pipeline: monitor.pipeline.unwrap_or_default(),
-        }
     }
 }

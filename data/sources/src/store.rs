@@ -209,7 +209,9 @@ impl Store {
     /// The error for a file outside the directory.
     pub(crate) fn outside_error(&self, path: &str) -> FileReadError {
         let message = format!("`{path}` is not a file within `{}`", self.directory);
-        FileReadError::new(message, "move the file into that directory")
+        let hint =
+            "move the file into that directory; a table may also name files that --allow-source permits";
+        FileReadError::new(message, hint)
     }
 
     /// The relative path of an absolute address inside the directory.

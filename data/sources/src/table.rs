@@ -150,6 +150,7 @@ impl Table {
             directory::check_outside_tables(store).await?;
             self.is_outside_tables.store(true, Ordering::Relaxed);
         }
+        directory::check_no_iceberg_files(&listing)?;
         Ok(listing)
     }
 }

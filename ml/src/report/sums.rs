@@ -184,7 +184,7 @@ fn sum_contributions(
     Ok((amounts, rows as u64))
 }
 
-/// Bins predictions: ten equal-width bins for probabilities, and the profile's bins for regression.
+/// Bins predictions: ten equal-width bins for probabilities, and deciles of the profile's predictions for regression.
 fn bins(
     (output, profile): (Output, &ReferenceProfile),
     labels: &[f64],
@@ -212,14 +212,20 @@ fn bins(
         }
         return bins;
     }
-    let edges = &profile.prediction.edges;
+    let (edges, counts) = (&profile.prediction.edges, &profile.reference.prediction.bins);
+    let (total, mut before) = (counts.iter().sum::<u64>().max(1), 0_u64);
+    let decile = |rows: &u64| {
+        before += rows;
+        ((before - rows.div_ceil(2)) * CALIBRATION_BINS as u64 / total) as usize
+    };
+    let deciles: Vec<usize> = counts.iter().map(decile).collect();
     let mut bins = empty_bins();
     for (label, prediction) in labels.iter().zip(&outputs.predictions) {
         let index = match output {
             Output::Probability => uniform_bin(*prediction),
             _ => {
                 let below = edges.partition_point(|edge| edge <= prediction).saturating_sub(1);
-                below * CALIBRATION_BINS / edges.len().max(2).saturating_sub(1)
+                deciles.get(below).or(deciles.last()).copied().unwrap_or(0)
             }
         };
         add(&mut bins, index, (*prediction, *label));

@@ -237,11 +237,12 @@ impl Cluster for ClusterApi {
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineReply>, Status> {
         let caller = Caller::of(&request);
+        let settings = crate::settings::Audit::new(&self.context, &request).findings();
         let cluster = doctor::examine(&self.context, &caller, doctor::ArtifactCounts::Fresh);
         let deployments = covey_serving::findings(&self.context, &caller);
         let sources = covey_features::sources::findings(&self.context, &caller);
-        let (cluster, deployments, sources) = tokio::join!(cluster, deployments, sources);
-        let mut findings = [cluster?, deployments, sources].concat();
+        let (cluster, deployments, sources, settings) = tokio::join!(cluster, deployments, sources, settings);
+        let mut findings = [cluster?, deployments, sources, settings].concat();
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         Ok(Response::new(v1::ExamineReply { findings }))
     }

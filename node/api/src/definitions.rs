@@ -44,7 +44,7 @@ impl DefinitionsApi {
         } else {
             Mode::Sequential
         };
-        let commands = commands(request);
+        let commands = commands(request, self.context.control.current().version());
         let valid: Vec<Command> = commands.iter().flatten().cloned().collect();
         let dependencies = match valid.iter().any(needs_graph) {
             true => Dependencies::read(&self.context, &caller).await?,
@@ -155,7 +155,10 @@ impl Definitions for DefinitionsApi {
 type CommandResult = Result<Command, InvalidField>;
 
 /// The command for each definition, in the order of the request's fields.
-fn commands(request: v1::CheckDefinitionsRequest) -> Vec<CommandResult> {
+fn commands(
+    request: v1::CheckDefinitionsRequest,
+    version: covey_state::ClusterVersion,
+) -> Vec<CommandResult> {
     let monitors = request.monitors.into_iter();
     let mut commands: Vec<CommandResult> = request.namespaces.into_iter().map(namespace).collect();
     commands.extend(convert_each(request.entities, Command::PutEntity));
@@ -163,7 +166,10 @@ fn commands(request: v1::CheckDefinitionsRequest) -> Vec<CommandResult> {
     commands.extend(convert_each(request.services, Command::PutService));
     commands.extend(convert_each(request.pipelines, pipeline));
     commands.extend(convert_each(request.deployments, Command::PutDeployment));
-    commands.extend(monitors.map(|monitor| Ok(Command::PutMonitor(monitor.into()))));
+    commands.extend(monitors.map(|monitor| {
+        covey_drift::check_quality_settings(&monitor)
+            .map(|()| Command::PutMonitor(covey_state::monitor::Monitor::from(monitor).for_cluster(version)))
+    }));
     commands.extend(convert_each(request.alert_rules, |rule| {
         Command::Alert(AlertCommand::Put(rule))
     }));

@@ -1,5 +1,6 @@
 //! The gRPC service `Features`.
 
+mod letters;
 pub(crate) mod pushes;
 mod vectors;
 
@@ -21,7 +22,7 @@ use covey_proto::v1;
 use covey_proto::v1::features_server::{Features, FeaturesServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, format_timestamps};
+use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::lifecycle::Declarations;
@@ -187,17 +188,36 @@ impl Features for FeaturesApi {
         request: Request<v1::ListDeadLettersRequest>,
     ) -> Result<Response<v1::ListDeadLettersReply>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let v1::ListDeadLettersRequest { view, limit } = request.into_inner();
-        let letters = dead_letters::list(&self.ctx, &caller, &view, limit as usize).await?;
-        let mask = |found| {
-            Ok::<_, Failure>(masking::dead_letter(
-                dead_letter_to_wire(found)?,
-                &view,
-                &pii_policy,
-            ))
+        let reply = letters::list(&self.ctx, &caller, request.into_inner(), &pii_policy).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn replay_dead_letters(
+        &self,
+        request: Request<v1::ReplayDeadLettersRequest>,
+    ) -> Result<Response<v1::ReplayDeadLettersReply>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let selection = dead_letters::Selection {
+            view: request.view,
+            source: request.source,
+            page_token: request.page_token,
         };
-        let letters = letters.into_iter().map(mask).collect::<Result<_, _>>()?;
-        Ok(Response::new(v1::ListDeadLettersReply { letters }))
+        let reply = dead_letters::replay(&self.ctx, &caller, &selection).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn discard_dead_letters(
+        &self,
+        request: Request<v1::DiscardDeadLettersRequest>,
+    ) -> Result<Response<v1::DiscardDeadLettersReply>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let selection = dead_letters::Selection {
+            view: request.view,
+            source: request.source,
+            page_token: request.page_token,
+        };
+        let reply = dead_letters::discard(&self.ctx, &caller, &selection).await?;
+        Ok(Response::new(reply))
     }
 
     async fn profile_view(
@@ -404,15 +424,5 @@ fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failur
         entities: try_convert_all(entities, "entities").map_err(Failure::from)?,
         views: try_convert_all(views, "views").map_err(Failure::from)?,
         services: try_convert_all(services, "services").map_err(Failure::from)?,
-    })
-}
-
-fn dead_letter_to_wire(letter: dead_letters::DeadLetterRow) -> Result<v1::DeadLetter, Failure> {
-    let values = letter.values.into_iter().map(|value| vec![value]).collect();
-    Ok(v1::DeadLetter {
-        reason: format_timestamps(&letter.reason),
-        at_micros: letter.at.micros(),
-        event_time_micros: letter.event_time.micros(),
-        row: Some(TableRows::new("row", letter.names, values)?.into_wire()),
     })
 }

@@ -287,7 +287,7 @@ fn fields(record: &Record) -> Fields {
         }
         Record::Pipeline(it) => diff::fields("Pipeline", &v1::Pipeline::from(*it)),
         Record::Deployment(it) => diff::fields("DeploymentSpec", &v1::DeploymentSpec::from(it.spec)),
-        Record::Monitor(it) => diff::fields("Monitor", &v1::Monitor::from(it)),
+        Record::Monitor(it) => diff::fields("Monitor", &v1::Monitor::from(*it)),
         Record::AlertRule(it) => diff::fields("AlertRule", &v1::AlertRule::from(it.rule)),
         Record::Role(it) => diff::fields("Role", &v1::Role::from(it)),
         Record::RoleBinding(it) => diff::fields("RoleBinding", &v1::RoleBinding::from(it)),

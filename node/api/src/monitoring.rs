@@ -48,6 +48,10 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ApplyMonitorRequest>,
     ) -> Result<Response<v1::Monitor>, Status> {
+        let declared = request.get_ref().monitor.as_ref();
+        declared
+            .map_or(Ok(()), covey_drift::check_quality_settings)
+            .map_err(Failure::from)?;
         let caller = Caller::of(&request);
         let monitor = Monitor::from(request.into_inner().monitor.unwrap_or_default());
         let monitor = covey_drift::apply_monitor(&self.context, &caller, monitor).await?;
@@ -125,14 +129,9 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::RecordLabelsRequest>,
     ) -> Result<Response<v1::RecordLabelsReply>, Status> {
         let caller = Caller::of(&request);
-        let v1::RecordLabelsRequest {
-            deployment,
-            labels,
-            request_id,
-        } = request.into_inner();
-        let id = parse_request_id(&request_id, &caller)?;
-        let labels = labels.into_iter().map(|label| (label.id, label.label)).collect();
-        let reply = covey_drift::record_labels(&self.context, &caller, &deployment, labels, id).await?;
+        let request = request.into_inner();
+        let id = parse_request_id(&request.request_id, &caller)?;
+        let reply = covey_drift::record_labels(&self.context, &caller, request, id).await?;
         Ok(Response::new(reply))
     }
 
@@ -140,10 +139,10 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::GetPerformanceReply>, Status> {
-        let caller = Caller::of(&request);
-        let windows =
-            covey_drift::performance(&self.context, &caller, &request.into_inner().deployment).await?;
-        Ok(Response::new(v1::GetPerformanceReply { windows }))
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let reply =
+            crate::quality::performance(&self.context, &caller, request.into_inner(), &pii_policy).await?;
+        Ok(Response::new(reply))
     }
 
     type ExportPredictionsStream =

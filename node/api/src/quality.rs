@@ -21,6 +21,12 @@ pub(crate) async fn performance(
         let reason = "`from_micros`, `until_micros`, `limit` and `segment` select drift reports: use the fields of `quality`";
         return Err(Failure::invalid("request", reason));
     }
+    let has_range = request.from_micros.is_some() || request.until_micros.is_some();
+    if has_range || request.limit > 0 || !request.segment.is_empty() {
+        let reason =
+            "select the time range and segment of live quality in this field; the others are for drift";
+        return Err(Failure::invalid("quality", reason));
+    }
     let query = request.quality.unwrap_or_default();
     let mut reply = covey_drift::performance(context, caller, &request.deployment, &query).await?;
     if pii_policy.is_unrestricted() {

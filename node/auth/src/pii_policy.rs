@@ -103,6 +103,13 @@ impl PiiPolicy {
             .flat_map(|it| it.pii_columns(feature));
         columns.any(|column| scope.is_hidden(format!("{view}__{column}")))
     }
+
+    /// Whether the raw content of a view's dead letters is hidden. It may hold any column, and fields that the view does not have,
+    /// so it needs permission on `column/VIEW__*`.
+    pub fn hides_raw_rows(&self, view: &str) -> bool {
+        let scope = self.0.as_ref();
+        scope.is_some_and(|scope| scope.is_hidden(format!("{view}__*")))
+    }
 }
 
 impl RequestScope {

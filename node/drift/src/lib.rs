@@ -10,9 +10,11 @@ mod diagnosis;
 mod distribution;
 mod evaluation;
 mod flusher;
+mod labels;
 mod listing;
-mod outcomes;
+mod model_task;
 mod prediction_buffer;
+mod quality;
 mod references;
 mod scorer;
 mod tallies;
@@ -41,9 +43,11 @@ use tokio::time::Instant;
 
 pub use diagnosis::{describe_drift, ineffective_drift_settings};
 pub use distribution::distribution;
+pub use labels::{LabelsStamp, labels_stamp, mature_labels, record_labels};
 pub use listing::{alerts, reports};
-pub use outcomes::{newest_performance, performance, record_labels};
+pub use model_task::{ModelTask, model_task};
 pub use prediction_buffer::LoggedColumns;
+pub use quality::{check_quality_settings, ineffective_quality_settings, newest_performance, performance};
 pub use tallies::Tallies;
 pub use tally::{ScoredBatch, Tally};
 

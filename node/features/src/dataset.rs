@@ -27,6 +27,7 @@ use covey_runtime::revisions;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::erasure::Erasure;
+use covey_state::labels::LabelRule;
 use covey_state::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::output::CommandOutput;
 use covey_state::read::Cutoff;
@@ -62,6 +63,8 @@ struct BuildInputs {
     cutoff: Cutoff,
     /// The columns to mask, if the set has them.
     masked: Vec<String>,
+    /// The label policy and maturity cutoff for examples from a prediction log, if a policy applies.
+    labels: Option<LabelRule>,
 }
 
 /// Builds a new version of a training set, and returns it with warnings. `progress` receives the number of finished rows and the total.
@@ -106,6 +109,7 @@ pub async fn build(
         cutoff: inputs.cutoff,
         erased_at: None,
         service_revision: inputs.revision,
+        labels: inputs.labels,
     };
     let caller = &with_step_deadline(caller);
     check_views_exist(ctx, caller, &inputs.schemas).await?;
@@ -278,8 +282,15 @@ async fn pin_inputs(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Resul
         schemas.insert(view.clone(), schema::usable(ctx, caller, view).await?);
     }
     let mut groups: BTreeSet<GroupId> = schemas.values().flat_map(|view| view.span.iter()).collect();
+    let mut labels = None;
     if let Spine::Served { deployment, .. } = &spec.spine {
         groups.insert(ctx.groups.group_of_name(deployment));
+        let catalog = ctx.control.current();
+        let policy = catalog
+            .deployments
+            .get(deployment)
+            .and_then(|it| it.spec.labels.as_ref());
+        labels = (policy.is_some() && spec.label.is_some()).then(|| LabelRule::new(policy, ctx.clock.now()));
     }
     Ok(BuildInputs {
         plan,
@@ -288,6 +299,7 @@ async fn pin_inputs(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Resul
         log_indexes: log_indexes(ctx, caller, groups).await?,
         cutoff: Cutoff::of(ctx.control.current().version()),
         masked: Vec::new(),
+        labels,
     })
 }
 

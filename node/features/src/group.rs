@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
-pub(crate) use dead_letters::DeadLetterEntry;
+pub(crate) use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
 use hosted::LocalQuery;
 pub(crate) use nearest::{NearestQuery as Nearest, Neighbours, SCANNED_ROWS_MAX};
 pub use new_rows::{NewRows, NewRowsQuery};
@@ -83,6 +83,8 @@ pub enum Query {
     History(SpinePage, bool),
     /// Since cluster version 3: counts the rows after a log index.
     NewRows(NewRowsQuery),
+    /// Since cluster version 3: dead letters with their details.
+    LetterDetails(LetterQuery),
 }
 
 /// A group's reply. The variant matches the query.
@@ -106,6 +108,8 @@ pub enum Reply {
     History(SpineRows, u64),
     /// See [`Query::NewRows`].
     NewRows(NewRows),
+    /// See [`Query::LetterDetails`].
+    LetterDetails(DetailedLetters),
 }
 
 /// Reads a page of a view's history as of a group's log index. Before cluster version 3, ties are neither kept nor counted.
@@ -352,7 +356,12 @@ impl Query {
                 reads.iter().map(weight).sum()
             }
             Self::Spine(_) | Self::History(..) | Self::Newest(_) => spine::PAGE_BYTES_MAX as u64,
-            Self::Point | Self::Letters { .. } | Self::NewRows(_) | Self::Traces(_) | Self::Current(_) => 0,
+            Self::Point
+            | Self::Letters { .. }
+            | Self::LetterDetails(_)
+            | Self::NewRows(_)
+            | Self::Traces(_)
+            | Self::Current(_) => 0,
             Self::Nearest(nearest) => memory::estimate_table(2 * nearest.count, 2),
         }
     }
@@ -364,7 +373,11 @@ impl Query {
             Self::Spine(page) | Self::History(page, _) | Self::Newest(page) => vec![page.view],
             Self::Current(view) => vec![*view],
             Self::Nearest(nearest) => vec![nearest.view],
-            Self::Point | Self::Letters { .. } | Self::NewRows(_) | Self::Traces(_) => Vec::new(),
+            Self::Point
+            | Self::Letters { .. }
+            | Self::LetterDetails(_)
+            | Self::NewRows(_)
+            | Self::Traces(_) => Vec::new(),
         }
     }
 
@@ -377,6 +390,7 @@ impl Query {
             | Self::History(..)
             | Self::Newest(_)
             | Self::Letters { .. }
+            | Self::LetterDetails(_)
             | Self::NewRows(_)
             | Self::Traces(_)
             | Self::Current(_)
@@ -424,6 +438,7 @@ fn execute_query(
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),
         Query::Nearest(nearest) => Reply::Nearest(nearest.search(view)?),
+        Query::LetterDetails(query) => Reply::LetterDetails(dead_letters::detailed(view, *query)?),
         Query::Letters { view: id, limit } => Reply::Letters(dead_letters::newest(view, *id, *limit)?),
     })
 }

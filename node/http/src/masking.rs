@@ -1,6 +1,6 @@
 //! Masks PII in responses according to the caller's [`PiiPolicy`].
 
-use std::collections::btree_map::{BTreeMap, Entry};
+use std::collections::BTreeMap;
 
 use covey_auth::{HiddenInModel, PiiPolicy};
 use covey_proto::convert::inference::model::ServedModel;
@@ -66,38 +66,6 @@ pub fn dead_letter(mut letter: v1::DeadLetter, view: &str, pii_policy: &PiiPolic
             format!("column `{name}` is invalid; the reason is hidden because it has personal data");
     }
     letter
-}
-
-/// Drift reports without the scores of hidden features. Scores compare with the training data, so the model's lineage counts too.
-pub async fn drift(
-    context: &Context,
-    caller: &Caller,
-    mut reports: Vec<v1::DriftReport>,
-    pii_policy: &PiiPolicy,
-) -> Result<Vec<v1::DriftReport>, Failure> {
-    if pii_policy.is_unrestricted() {
-        return Ok(reports);
-    }
-    let mut by_version = BTreeMap::new();
-    for report in &mut reports {
-        let hidden = match by_version.entry((report.model.clone(), report.version)) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => {
-                let version = registry::version(context, caller, &report.model, report.version).await?;
-                unknown.insert(pii_policy.hidden_in_model(context, caller, &version.spec).await?)
-            }
-        };
-        for score in &mut report.scores {
-            if pii_policy.hides(&score.feature) || hidden.inputs.contains(&score.feature) {
-                *score = v1::FeatureScore {
-                    feature: std::mem::take(&mut score.feature),
-                    masked: true,
-                    ..v1::FeatureScore::default()
-                };
-            }
-        }
-    }
-    Ok(reports)
 }
 
 /// Masks a training set. The hashes that identify its file are omitted unless the caller may read all columns.

@@ -1,5 +1,6 @@
 //! The model registry: versions, aliases, imports, and the scorers that run stored models.
 
+pub mod comparison;
 pub mod external;
 pub mod import;
 pub mod python;

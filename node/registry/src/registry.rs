@@ -4,6 +4,7 @@ mod check;
 pub mod external;
 mod load;
 mod pin;
+pub mod reference;
 pub mod report;
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use covey_state::registry::{
     AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
 };
 use covey_state::{Command, Key, Record, Rejection, RequestId, Timestamp};
-pub use load::load;
+pub use load::{load, read as read_model};
 pub(crate) use pin::pin;
 
 /// A change of an alias, with its precondition.

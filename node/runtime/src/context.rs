@@ -2,6 +2,7 @@
 
 mod background;
 mod compute;
+mod results;
 mod slot;
 mod upload_receipts;
 
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 pub use background::Background;
 pub use compute::ComputePool;
+pub use results::ResultCache;
 pub use slot::Overdue;
 pub use upload_receipts::UploadReceipts;
 
@@ -54,6 +56,8 @@ pub struct NodeComponents {
     pub control: ControlWatch,
     /// The plans for reading feature services.
     pub plans: PlanCache,
+    /// Results that are expensive to compute.
+    pub results: ResultCache,
     /// Connections to the other nodes.
     pub peers: Peers,
     /// The artifact store of the cluster.

@@ -112,6 +112,7 @@ mod tests {
             ensemble: None,
             rollout: None,
             scaling: None,
+            labels: None,
         };
         DeploymentRecord {
             spec,

@@ -241,6 +241,7 @@ mod tests {
             ensemble: None,
             rollout: None,
             scaling: None,
+            labels: None,
         };
         let placement = placement.iter().copied().map(NodeId::new).collect();
         (

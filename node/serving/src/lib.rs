@@ -73,7 +73,7 @@ pub use query::{PredictQuery, Prediction};
 pub use replica_table::ReplicaTable;
 pub use repository::{load, unload};
 pub use rollback::roll_back;
-pub use rollout::apply_action;
+pub use rollout::{apply_action, ineffective_limits, limit_warnings};
 
 /// Time limit for a node to report the state of its replicas.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,6 +85,7 @@ type Reports = BTreeMap<NodeId, Option<Vec<node_v1::DeploymentReplicas>>>;
 pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
     let node = context.groups.node();
     let reconciler = (context.clone(), ReplicaTable::new(tallies));
+    let flusher = reconciler.clone();
     let starts = vec![
         supervisor::actor_factory(reconciler_name(context), || reconciler::Reconciler, reconciler),
         supervisor::actor_factory(
@@ -93,6 +94,7 @@ pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
             context.clone(),
         ),
         supervisor::actor_factory(format!("{node}-rollouts"), || rollout::Driver, context.clone()),
+        supervisor::actor_factory(format!("{node}-score-pairs"), || rollout::PairFlusher, flusher),
     ];
     supervisor::supervise(node, "serving", starts).await
 }
@@ -104,6 +106,7 @@ pub async fn apply(
     spec: Deployment,
 ) -> Result<DeploymentRecord, Failure> {
     ensemble::check(context, caller, &spec).await?;
+    rollout::check_limits(context, caller, &spec).await?;
     let (name, desired) = (spec.name.clone(), spec.clone());
     context
         .groups
@@ -160,7 +163,7 @@ pub async fn list(context: &Context, caller: &Caller, name: &str) -> Result<Vec<
     let reports = fetch_reports(context, caller, &records).await;
     let mut deployments = Vec::with_capacity(records.len());
     for record in records {
-        let rollout = rollout::status(context, caller, &record, &reports).await;
+        let rollout = rollout::status(context, &record, &reports).await;
         let mut deployment = v1::Deployment {
             rollout,
             ..with_replicas(record.clone(), &reports)

@@ -41,6 +41,7 @@ struct Inner {
     deployments: Mutex<BTreeMap<String, Arc<ServedDeployment>>>,
     tallies: Tallies,
     traffic: Traffic,
+    rollouts: super::rollout::SharedState,
     retired: Retired,
     /// When a request last found no replica of a deployment on any node.
     missed: Mutex<BTreeMap<String, Instant>>,
@@ -100,6 +101,11 @@ impl ReplicaTable {
     /// The requests to other nodes, which determine which node gets the next one.
     pub(super) fn traffic(&self) -> &Traffic {
         &self.inner.traffic
+    }
+
+    /// The score pairs and quality comparisons of rollouts.
+    pub(super) fn rollouts(&self) -> &super::rollout::SharedState {
+        &self.inner.rollouts
     }
 
     /// Records that a request found no replica of a deployment on any node.

@@ -158,6 +158,7 @@ impl ReplicaContext<'_> {
         let (metrics, counters) = (&context.metrics.serving, &self.local.counters);
         counters.record_predictions(metrics, (name, request.loaded.version.number), rows);
         counters.cache_hits(metrics, name).inc_by(scored.cached.into());
+        let catalog = context.control.current();
         let served = ScoredBatch {
             version: &request.loaded.id,
             profile: request.loaded.profile.as_ref(),
@@ -166,9 +167,13 @@ impl ReplicaContext<'_> {
             at,
             ids,
             columns: logged_inputs,
-            window_micros: covey_drift::window_micros_of(&context.control.current(), name),
+            window_micros: covey_drift::window_micros_of(&catalog, name),
         };
-        if self.local.tally.count(&served) {
+        if self
+            .local
+            .tally
+            .count(&served, covey_drift::segments_of(&catalog, name))
+        {
             covey_drift::flush_soon(context, name);
         }
     }

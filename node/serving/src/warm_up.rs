@@ -185,7 +185,7 @@ fn warm_up_rows(signature: &[SignatureField], profile: Option<&ReferenceProfile>
     Ok(Frame::new(signature.iter().enumerate().map(column).collect())?)
 }
 
-/// Rounds the rows to integers. Profile values are bin edges, which fall between the observed values.
+/// Rounds the rows to integers. Profile values are bin edges, which can fall between the observed values.
 fn round_values(rows: Frame) -> Result<Frame, BoxError> {
     let mut columns = Vec::from(rows);
     for column in &mut columns {
@@ -198,7 +198,6 @@ fn round_values(rows: Frame) -> Result<Frame, BoxError> {
 
 #[cfg(test)]
 mod tests {
-    use covey_ml::Output;
     use covey_ml::feature::FeatureSpec;
 
     use super::*;
@@ -280,7 +279,7 @@ mod tests {
             Column::text("origin", origin.collect()),
         ];
         let training = Frame::new(training).unwrap();
-        let profile = ReferenceProfile::build(&features, &training, Output::Number, &[0.5; 100]).unwrap();
+        let profile = ReferenceProfile::build(&features, &training, &[0.5; 100]).unwrap();
         let rows = warm_up_rows(&signature(), Some(&profile)).unwrap();
         let gusts = rows.floats("gust").unwrap();
         assert!(

@@ -284,6 +284,7 @@ fn build_context(
         groups,
         control,
         plans: PlanCache::default(),
+        results: context::ResultCache::default(),
         peers,
         artifacts,
         liveness: Liveness::new(config.dead_after),

@@ -15,7 +15,9 @@ use lines::IndentingWriter;
 
 /// Logs to stderr as configured and retains recent lines. Does not replace an existing subscriber.
 pub(super) fn install(config: &Config) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(legacy_targets::translate(&config.log_filter))
+    // Delta Kernel logs every snapshot, and errors that sources handle. A filter that names it overrides this.
+    let directives = legacy_targets::translate(&config.log_filter);
+    let filter = EnvFilter::try_new(format!("delta_kernel=off,{directives}"))
         .map_err(|error| anyhow!("log-filter `{}` is invalid: {error}", config.log_filter))?;
     let subscriber = registry().with(filter).with(RecentLog);
     let lines = fmt::layer()

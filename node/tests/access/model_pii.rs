@@ -67,7 +67,7 @@ async fn a_pii_column_of_the_spine_is_hidden_in_reports_exports_and_drift() {
     admin.deploy().await;
     admin.write(
         "monitor.yaml",
-        "kind: Monitor\nname: daily\ndeployment: live\nwindow: 1d\nrows_min: 10\n",
+        "kind: Monitor\nname: daily\ndeployment: live\nwindow: 1d\nrows_min: 10\nsegments: [payee]\n",
     );
     admin.succeeds("apply -f ~/monitor.yaml");
     let rows = TableBuilder::default()
@@ -89,13 +89,24 @@ async fn a_pii_column_of_the_spine_is_hidden_in_reports_exports_and_drift() {
         let reply = viewer
             .client
             .monitoring()
-            .list_drift(v1::ListDriftRequest { deployment })
+            .list_drift(v1::ListDriftRequest {
+                deployment,
+                ..Default::default()
+            })
             .await;
         reply.unwrap().into_inner().reports.pop()
     })
     .await;
     let masked = report.scores.iter().filter(|score| score.masked);
     assert_eq!(masked.map(|score| &score.feature).collect::<Vec<_>>(), ["payee"]);
+    assert_eq!(report.segments[0].segment, "payee=(masked)");
+    assert!(
+        viewer
+            .fails("drift list live --segment payee=x")
+            .contains("personal data")
+    );
+    assert!(admin.succeeds("drift show live payee").contains(PII));
+    assert!(!scientist.succeeds("drift show live payee").contains(PII));
 
     // The lineage outlives the file of the training set.
     admin.succeeds("feature erase --entity card_id=c1");

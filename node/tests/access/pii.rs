@@ -241,15 +241,41 @@ async fn jobs_expose_pii(caller: &Client, call: &str) -> bool {
     }
 }
 
+/// Whether live quality, segmented by income, lists an income.
+async fn segments_expose_pii(caller: &Client) -> bool {
+    let request = v1::ListDriftRequest {
+        deployment: "live".to_owned(),
+        quality: Some(v1::QualityQuery {
+            segment: INCOME.to_owned(),
+            ..v1::QualityQuery::default()
+        }),
+        ..v1::ListDriftRequest::default()
+    };
+    let reply = caller.monitoring().get_performance(request).await.unwrap();
+    let breakdown = reply.into_inner().windows.remove(0).breakdowns.remove(0);
+    assert_eq!(breakdown.masked, breakdown.segments.is_empty());
+    !breakdown.masked
+}
+
 /// Checks predictions and the data stored about them.
 async fn predictions_expose_pii(caller: &Client, call: &str) -> bool {
     let drift_request = v1::ListDriftRequest {
         deployment: "live".to_owned(),
+        ..Default::default()
     };
     match call {
         "covey.v1.Serving/Predict" => {
             let reply = caller.serving().predict(prediction()).await.unwrap();
             has_values(reply.into_inner().features, INCOME)
+        }
+        "covey.v1.Monitoring/GetDriftDistribution" => {
+            let request = v1::GetDriftDistributionRequest {
+                deployment: "live".to_owned(),
+                feature: INCOME.to_owned(),
+                ..v1::GetDriftDistributionRequest::default()
+            };
+            let reply = caller.monitoring().get_drift_distribution(request).await;
+            !reply.unwrap().into_inner().bins.is_empty()
         }
         "covey.v1.Monitoring/ListDrift" => {
             let reply = caller.monitoring().list_drift(drift_request).await.unwrap();
@@ -257,6 +283,7 @@ async fn predictions_expose_pii(caller: &Client, call: &str) -> bool {
             let score = scores.iter().find(|score| score.feature == INCOME).unwrap();
             !score.masked
         }
+        "covey.v1.Monitoring/GetPerformance" => segments_expose_pii(caller).await,
         "covey.v1.Monitoring/ExportPredictions" => {
             let request = v1::ExportPredictionsRequest {
                 deployment: "live".to_owned(),
@@ -278,6 +305,16 @@ async fn predictions_expose_pii(caller: &Client, call: &str) -> bool {
 async fn pii_is_masked_on_every_read_path_for_unauthorized_callers() {
     let (nodes, admin) = start_with_people().await;
     let scientist = client(&nodes, 0, &valid_token(&admin, "ada", "scientist").await);
+    let label = |id| v1::Label {
+        id,
+        ..v1::Label::default()
+    };
+    let labels = v1::RecordLabelsRequest {
+        deployment: "live".to_owned(),
+        labels: prediction().ids.into_iter().map(label).collect(),
+        ..v1::RecordLabelsRequest::default()
+    };
+    admin.monitoring().record_labels(labels).await.unwrap();
     // A finished job cannot be cancelled. The response is the same as for `GetJob`.
     let is_tested = |call: &str| call != "covey.v1.Training/CancelJob";
     let masked = PII_HANDLING

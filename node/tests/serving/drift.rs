@@ -72,6 +72,7 @@ async fn flush(cluster: &Cluster) {
 async fn reports(cluster: &Cluster) -> Vec<v1::DriftReport> {
     let request = v1::ListDriftRequest {
         deployment: "live".to_owned(),
+        ..Default::default()
     };
     cluster
         .monitoring(0)
@@ -86,16 +87,19 @@ async fn labels_measure_prediction_quality(cluster: &Cluster, served: &[Trip]) {
     let label = |trip: &Trip| v1::Label {
         id: trip.id.clone(),
         label: f64::from(u8::from(trip.late)),
+        class_name: String::new(),
     };
     let mut labels: Vec<v1::Label> = served.iter().map(label).collect();
     labels.push(v1::Label {
         id: "nobody".to_owned(),
         label: 1.0,
+        class_name: String::new(),
     });
     let request = v1::RecordLabelsRequest {
         deployment: "live".to_owned(),
         labels,
         request_id: vec![7; 16].into(),
+        correct: false,
     };
     for _ in 0..2 {
         let reply = cluster
@@ -112,6 +116,7 @@ async fn labels_measure_prediction_quality(cluster: &Cluster, served: &[Trip]) {
     }
     let request = v1::ListDriftRequest {
         deployment: "live".to_owned(),
+        ..Default::default()
     };
     let windows = cluster
         .monitoring(0)
@@ -135,6 +140,7 @@ async fn labels_measure_prediction_quality(cluster: &Cluster, served: &[Trip]) {
 async fn an_alert_has_started_the_pipeline(cluster: &Cluster) {
     let request = v1::ListDriftRequest {
         deployment: "live".to_owned(),
+        ..Default::default()
     };
     let alerts = cluster
         .monitoring(0)

@@ -228,6 +228,7 @@ async fn served_rows_are_counted_by_model(cluster: &Cluster) {
     let label = |trip: &Trip| v1::Label {
         id: trip.id.clone(),
         label: f64::from(u8::from(trip.late)),
+        class_name: String::new(),
     };
     let labels = v1::RecordLabelsRequest {
         deployment: "by-origin".to_owned(),
@@ -243,6 +244,7 @@ async fn served_rows_are_counted_by_model(cluster: &Cluster) {
     assert_eq!((joined.joined, joined.unmatched), (served.len() as u64, 0));
     let request = v1::ListDriftRequest {
         deployment: "by-origin".to_owned(),
+        ..Default::default()
     };
     let outcomes = cluster
         .monitoring(0)
@@ -262,6 +264,7 @@ async fn rows_by_model(cluster: &Cluster) -> BTreeMap<String, u64> {
     cluster.monitoring(0).flush_drift(flush).await.unwrap();
     let request = v1::ListDriftRequest {
         deployment: "by-origin".to_owned(),
+        ..Default::default()
     };
     let reply = cluster.monitoring(0).list_drift(request).await.unwrap();
     let mut rows = BTreeMap::new();

@@ -160,7 +160,10 @@ async fn fallback_rows_count_in_the_monitors_windows() {
         deployment: deployment.clone(),
     };
     cluster.monitoring(0).flush_drift(flush).await.unwrap();
-    let list = v1::ListDriftRequest { deployment };
+    let list = v1::ListDriftRequest {
+        deployment,
+        ..Default::default()
+    };
     let reports = cluster
         .monitoring(0)
         .list_drift(list)

@@ -120,6 +120,7 @@ async fn switching_a_deployments_model_separates_predictions_and_drift_counts() 
     flush(&cluster, 0).await.unwrap();
     let request = v1::ListDriftRequest {
         deployment: "live".to_owned(),
+        ..Default::default()
     };
     let reports = cluster
         .monitoring(0)
@@ -188,6 +189,7 @@ async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Clus
         flush(cluster, 0).await.ok()?;
         let request = v1::ListDriftRequest {
             deployment: "live".to_owned(),
+            ..Default::default()
         };
         let reports = cluster
             .monitoring(0)

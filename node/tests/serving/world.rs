@@ -247,6 +247,7 @@ pub(crate) async fn deploy_model(
         ensemble: None,
         rollout: None,
         scaling: None,
+        labels: None,
     };
     let request = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(request).await.unwrap();

@@ -20,8 +20,17 @@ pub(super) fn features(
     dataset: &DatasetManifest,
     job: &JobSpec,
 ) -> Result<Vec<FeatureSpec>, Failure> {
-    let (exclude, weights) = (&job.exclude, super::weight_column(job));
     let plan = ServicePlan::from_catalog(catalog, dataset.pinned_service())?;
+    select(plan, dataset, job)
+}
+
+/// Like [`features`], for these definitions of the dataset's service.
+pub(super) fn select(
+    plan: ServicePlan,
+    dataset: &DatasetManifest,
+    job: &JobSpec,
+) -> Result<Vec<FeatureSpec>, Failure> {
+    let (exclude, weights) = (&job.exclude, super::weight_column(job));
     if let Some(unknown) = exclude.iter().find(|name| !plan.names.contains(name)) {
         let reason = format!(
             "`{unknown}` is not a feature of service `{}`",

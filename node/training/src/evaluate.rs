@@ -21,6 +21,7 @@ use covey_state::registry::{ModelVersion, SignatureField};
 use tokio::time::Instant;
 
 use super::measurements::{Measurements, invalid, relevant};
+use super::scored_rows::ScoredRows;
 use super::worker::DECODING;
 
 /// The name under which memory for the evaluated rows is reserved, and how long to wait for it. It comes from the budget of
@@ -28,15 +29,20 @@ use super::worker::DECODING;
 const NAME: &str = "evaluation";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The metrics of `version` on the rows `rows` of `dataset`. The area under the ROC curve is exact.
-pub async fn evaluate(
+/// The predictions of `version` for the labeled ones among `rows` of `dataset`. The lease holds their memory.
+pub(super) async fn score_rows(
     context: &Context,
     version: &ModelVersion,
     dataset: &DatasetManifest,
     rows: Range<u64>,
-) -> Result<BTreeMap<String, f64>, Failure> {
+) -> Result<(ScoredRows, Lease), Failure> {
     let scorer = load(context, version, dataset).await?;
-    measure(context, (scorer, &version.spec.signature), dataset, rows, None).await
+    let (measurements, memory) =
+        score(context, (scorer, &version.spec.signature), dataset, rows, None).await?;
+    Ok((
+        context.compute.run(move || measurements.into_rows()).await?,
+        memory,
+    ))
 }
 
 /// Loads a version, if the dataset has its inputs.
@@ -89,12 +95,24 @@ pub(super) async fn measure(
     rows: Range<u64>,
     split: Option<&TestSplit>,
 ) -> Result<BTreeMap<String, f64>, Failure> {
+    let (measurements, _memory) = score(context, (scorer, signature), dataset, rows, split).await?;
+    context.compute.run(move || measurements.into_metrics()).await
+}
+
+/// Scores a range of rows. The lease holds the memory of the scores.
+async fn score(
+    context: &Context,
+    (scorer, signature): (Scorer, &[SignatureField]),
+    dataset: &DatasetManifest,
+    rows: Range<u64>,
+    split: Option<&TestSplit>,
+) -> Result<(Measurements, Lease), Failure> {
     let scorer = Arc::new(scorer);
     let mut measurements = Measurements::new(Arc::clone(&scorer), signature, dataset)?;
     let count = rows
         .end
         .saturating_sub(rows.start + split.map_or(0, TestSplit::training_rows));
-    let _scores_memory = reserve(context, count.saturating_mul(measurements.row_bytes())).await?;
+    let scores_memory = reserve(context, count.saturating_mul(measurements.row_bytes())).await?;
     let file = context.artifacts.open_verified(&dataset.artifact).await?;
     let mut first = 0;
     for size in &dataset.partitions {
@@ -129,7 +147,7 @@ pub(super) async fn measure(
         };
         measurements.add_scores(scores);
     }
-    context.compute.run(move || measurements.into_metrics()).await
+    Ok((measurements, scores_memory))
 }
 
 /// The first and the last time of a training set, according to the statistics in its file.

@@ -26,6 +26,7 @@ mod order;
 pub mod pipelines;
 mod progress;
 mod reporting;
+mod scored_rows;
 mod settings;
 mod spill;
 mod supervisor;
@@ -43,7 +44,7 @@ use covey_state::job::{Job, JobSpec};
 use covey_state::{Command, Key, Record, Rejection};
 
 pub use claim::{Claim, unfinished};
-pub use evaluate::{column, evaluate, time_column};
+pub use evaluate::{column, time_column};
 pub use evaluation::evaluate_dataset;
 pub use fitting::serve as serve_fit;
 pub use grower::grow;

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use covey_ml::evaluation::EvaluationSums;
 use covey_ml::model::ModelOutputs;
+use covey_ml::quality::query_numbers;
 use covey_ml::{Artifact, Column, ColumnValues, Frame, Output, classes, metrics};
 use covey_registry::scorer::{ModelScores, Scorer};
 use covey_runtime::error::Failure;
 use covey_state::dataset::DatasetManifest;
 use covey_state::registry::SignatureField;
 
+use super::scored_rows::ScoredRows;
 use super::settings::query_column;
 
 /// Recall metrics, each with the fraction of rows that is flagged.
@@ -93,6 +95,29 @@ impl Measurements {
     /// Adds the scores of the last rows.
     pub(super) fn add_scores(&mut self, scores: ModelScores) {
         self.scores.append(scores);
+    }
+
+    /// The labels and predictions themselves.
+    pub(super) fn into_rows(self) -> Result<ScoredRows, Failure> {
+        self.check()?;
+        let column = native(&self.scorer).and_then(|model| query_column(&model.algorithm));
+        let mut queries = Vec::new();
+        if let Some(column) = column.filter(|_| !self.labels.is_empty()) {
+            let frame = Frame::concat(&self.queries).map_err(invalid)?;
+            queries = query_numbers(&frame, column).map_err(invalid)?;
+        }
+        let rows = ScoredRows {
+            output: self.output,
+            labels: self.labels,
+            predictions: self.scores.predictions,
+            probabilities: match self.scorer.has_class_outputs() {
+                true => self.scores.outputs,
+                false => Vec::new(),
+            },
+            queries,
+            classes: self.scorer.class_names().to_vec(),
+        };
+        Ok(rows.allow_unseen_classes())
     }
 
     /// The metrics by name. Undefined ones are omitted.

@@ -3,6 +3,7 @@
 //!
 //! Invariant: every stage is idempotent, so that after a change of leader the new leader continues the run with the same result.
 
+mod diagnosis;
 mod driver;
 mod gate;
 mod leakage;
@@ -23,6 +24,9 @@ use covey_state::catalog::Removable;
 use covey_state::pipeline::{Pipeline, PipelineRun};
 use covey_state::schedule::Schedule;
 use covey_state::{Command, GroupId, Key, Record, Timestamp};
+
+pub use self::diagnosis::{ignored_parameters, predictable_failures};
+pub use self::run::build_job_spec;
 
 /// Starts the pipeline driver of this node.
 pub async fn spawn(context: &Context) -> Result<(), Failure> {

@@ -56,6 +56,8 @@ pub const PII_HANDLING: &[(&str, PiiHandling)] = &[
     ("covey.v1.Serving/ListDeployments", DECLARED),
     ("covey.v1.Serving/Predict", Masked),
     ("covey.v1.Monitoring/ListDrift", Masked),
+    ("covey.v1.Monitoring/GetDriftDistribution", Masked),
+    ("covey.v1.Monitoring/GetPerformance", Masked),
     ("covey.v1.Monitoring/ExportPredictions", Masked),
     ("covey.v1.Tracking/GetRunFile", UPLOADED),
     (
@@ -81,7 +83,8 @@ mod tests {
     use crate::{FILE_DESCRIPTOR_SET, SERVICES};
 
     /// Messages that hold values, name files, or describe a feature.
-    const SENSITIVE_MESSAGES: [&str; 5] = [
+    const SENSITIVE_MESSAGES: [&str; 6] = [
+        ".covey.v1.QualitySegment",
         ".covey.v1.Value",
         ".covey.v1.Artifact",
         ".covey.v1.FeatureScore",

@@ -146,6 +146,8 @@ const ROWS: &[Row] = &[
         all(Describe, Access).when("roles"),
         all(Describe, Access).when("bindings"),
     ]),
+    // The service omits the objects that the caller may not describe.
+    authenticated("covey.v1.Definitions/CheckSettings"),
     row("covey.v1.Definitions/GetLineage", &[
         all(Describe, Namespace),
         all(Describe, Entity),
@@ -201,6 +203,8 @@ const ROWS: &[Row] = &[
     row("covey.v1.Features/EndLoad", &[to(Alter, View, "view")]),
     row("covey.v1.Features/GetOnlineFeatures", &[to(Read, Service, "service")]),
     row("covey.v1.Features/ListDeadLetters", &[to(Read, View, "view")]),
+    row("covey.v1.Features/ReplayDeadLetters", &[to(Write, View, "view")]),
+    row("covey.v1.Features/DiscardDeadLetters", &[to(Alter, View, "view")]),
     row("covey.v1.Features/ProfileView", &[to(Read, View, "view")]),
     row("covey.v1.Features/FindNearest", &[to(Read, View, "view")]),
     row("covey.v1.Features/ReadRows", &[to(Read, View, "view")]),
@@ -289,6 +293,7 @@ const ROWS: &[Row] = &[
     // Sources are read with the nodes' external credentials.
     row("covey.v1.Sources/ApplySource", &[to(Write, View, "source.view"), all(Alter, Cluster)]),
     row("covey.v1.Sources/ListSources", &[all(Describe, View)]),
+    row("covey.v1.Sources/GetSource", &[all(Describe, View)]),
     row("covey.v1.Sources/RemoveSource", &[all(Alter, Cluster)]),
 
     row("arrow.flight.protocol.FlightService/ListFlights", &[all(Describe, View)]),
@@ -308,9 +313,13 @@ const ROWS: &[Row] = &[
     row("covey.v1.Monitoring/ListMonitors", &[all(Describe, Deployment)]),
     row("covey.v1.Monitoring/ListDrift", &[to(Describe, Deployment, "deployment")]),
     row("covey.v1.Monitoring/ListAlerts", &[to(Describe, Deployment, "deployment")]),
+    row("covey.v1.Monitoring/GetDriftDistribution", &[to(Read, Deployment, "deployment")]),
     row("covey.v1.Monitoring/FlushDrift", &[to(Write, Deployment, "deployment")]),
     row("covey.v1.Monitoring/RecordLabels", &[to(Write, Deployment, "deployment")]),
-    row("covey.v1.Monitoring/GetPerformance", &[to(Describe, Deployment, "deployment")]),
+    row("covey.v1.Monitoring/GetPerformance", &[
+        to(Describe, Deployment, "deployment"),
+        to(Read, Deployment, "deployment").when("quality.segment"),
+    ]),
     row("covey.v1.Monitoring/ExportPredictions", &[to(Read, Deployment, "deployment")]),
     row("covey.v1.Monitoring/ApplyPipeline", &[
         to(Alter, Pipeline, "pipeline.name"),

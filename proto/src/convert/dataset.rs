@@ -1,6 +1,7 @@
 //! Training sets: their specifications and manifests.
 
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::labels::LabelRule;
 use covey_state::read::Cutoff;
 use covey_state::{GroupId, Timestamp};
 
@@ -134,6 +135,10 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
             masked: manifest.masked,
             service_revision: Some(manifest.service_revision).filter(|number| *number > 0),
             erased_at: manifest.erased_at_micros.map(Timestamp::from_micros),
+            labels: manifest.label_policy.map(|policy| LabelRule {
+                policy: Some(policy.into()),
+                cutoff: Timestamp::from_micros(manifest.label_cutoff_micros),
+            }),
         })
     }
 }
@@ -163,6 +168,8 @@ impl From<DatasetManifest> for v1::DatasetManifest {
             service_revision: manifest.service_revision.unwrap_or(0),
             stale_features: Vec::new(),
             erased_at_micros: manifest.erased_at.map(Timestamp::micros),
+            label_cutoff_micros: manifest.labels.as_ref().map_or(0, |rule| rule.cutoff.micros()),
+            label_policy: manifest.labels.and_then(|rule| rule.policy).map(Into::into),
         }
     }
 }
@@ -207,6 +214,7 @@ mod tests {
             masked: vec!["temp".to_owned()],
             erased_at: Some(Timestamp::from_micros(12)),
             service_revision: None,
+            labels: None,
         }
     }
 

@@ -36,6 +36,7 @@ impl From<v1::Monitor> for Monitor {
             new_category_share: monitor.new_category_share,
             drift_share: monitor.drift_share,
             watch: monitor.watch,
+            quality: monitor.quality.map(Into::into),
             pipeline: non_empty(monitor.pipeline),
             segments: monitor.segments,
             reference: monitor.reference.and_then(|it| it.kind).map(DriftReference::from),
@@ -60,6 +61,7 @@ impl From<Monitor> for v1::Monitor {
             new_category_share: monitor.new_category_share,
             drift_share: monitor.drift_share,
             watch: monitor.watch,
+            quality: monitor.quality.map(Into::into),
             pipeline: monitor.pipeline.unwrap_or_default(),
             segments: monitor.segments,
             reference: monitor.reference.map(v1::DriftReference::from),
@@ -262,6 +264,7 @@ mod tests {
                     drift_share: pipeline.is_some(),
                 },
                 pipeline,
+                quality: None,
             };
             assert_eq!(Monitor::from(v1::Monitor::from(monitor.clone())), monitor);
         }

@@ -37,6 +37,7 @@ impl TryFrom<v1::DeploymentSpec> for Deployment {
             queue_limit: or_default(spec.queue_limit, QUEUE_LIMIT_DEFAULT),
             log_predictions: spec.log_predictions,
             log_retention_micros: spec.log_retention_micros,
+            labels: spec.labels.map(Into::into),
             ensemble: ensemble.map_err(|error| error.within("ensemble"))?,
             rollout: rollout.map_err(|error| error.within("rollout"))?,
             scaling: scaling.map_err(|error| error.within("scaling"))?,
@@ -58,6 +59,7 @@ impl From<Deployment> for v1::DeploymentSpec {
             queue_limit: deployment.queue_limit,
             log_predictions: deployment.log_predictions,
             log_retention_micros: deployment.log_retention_micros,
+            labels: deployment.labels.map(Into::into),
             ensemble: deployment.ensemble.map(v1::Ensemble::from),
             rollout: deployment.rollout.map(v1::Rollout::from),
             scaling: deployment.scaling.map(v1::Scaling::from),
@@ -102,6 +104,7 @@ mod tests {
                 ensemble: None,
                 rollout: None,
                 scaling: None,
+                labels: None,
             };
             assert_eq!(
                 Deployment::try_from(v1::DeploymentSpec::from(deployment.clone())),

@@ -6,7 +6,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::error::Error;
-use crate::identity::{certificates, provider};
+use crate::identity::{certificates, private_key, provider};
 
 /// System CA bundles: Debian and Alpine, Red Hat, BSD and macOS.
 const SYSTEM_CA_BUNDLES: [&str; 3] = [
@@ -20,6 +20,17 @@ const SYSTEM_CA_BUNDLES: [&str; 3] = [
 /// # Errors
 /// When the CA certificates cannot be read.
 pub fn client(ca: Option<&Path>) -> Result<ClientConfig, Error> {
+    client_with_certificate(ca, None)
+}
+
+/// Like [`client`], and authenticates with the certificate and key in `own`, if any.
+///
+/// # Errors
+/// When a file cannot be read, or the key does not match the certificate.
+pub fn client_with_certificate(
+    ca: Option<&Path>,
+    own: Option<(&Path, &Path)>,
+) -> Result<ClientConfig, Error> {
     let system_bundle = || {
         SYSTEM_CA_BUNDLES
             .into_iter()
@@ -35,7 +46,13 @@ pub fn client(ca: Option<&Path>) -> Result<ClientConfig, Error> {
         // Many servers support only TLS 1.2.
         .with_protocol_versions(&[&TLS13, &TLS12])
         .map_err(Error::mismatch)?;
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
+    let config = config.with_root_certificates(roots);
+    let Some((certificate, key)) = own else {
+        return Ok(config.with_no_client_auth());
+    };
+    config
+        .with_client_auth_cert(certificates(certificate)?, private_key(key)?)
+        .map_err(Error::mismatch)
 }
 
 /// Installs the process-wide crypto provider, for libraries that open their own connections.

@@ -30,6 +30,7 @@ from .definitions import (
 from .effects import Plan
 from .errors import DeadlineError, Error, InvalidError, PermissionDeniedError, UnsupportedError, warn
 from .progress import ProgressCallback, progress_callback
+from .sources import apply_source
 from .wire import access_pb2 as access
 from .wire import cluster_pb2 as cluster
 from .wire import definitions_pb2
@@ -37,7 +38,6 @@ from .wire import features_pb2 as features
 from .wire import monitoring_pb2 as monitoring
 from .wire import registry_pb2 as registry
 from .wire import serving_pb2 as serving
-from .wire import sources_pb2 as sources
 
 _ORDER: tuple[type, ...] = (
     Namespace,
@@ -142,7 +142,7 @@ def _apply_one(definition: Definition, on_progress: ProgressCallback) -> Plan[in
     """Applies a non-catalog object and returns its version."""
     match definition:
         case Source():
-            yield from effects.call(api.APPLY_SOURCE, sources.ApplySourceRequest(source=definition.wire()))
+            yield from apply_source(definition)
         case Model():
             return (yield from _apply_model(definition))
         case Dataset():

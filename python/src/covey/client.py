@@ -20,15 +20,18 @@ from . import (
     dead_letters,
     effects,
     jobs,
+    labeling,
     lifecycle,
     local,
     models,
     monitoring,
     objects,
     pipelines,
+    quality,
     reports,
     rollouts,
     serving,
+    sources,
     store,
     training,
 )
@@ -95,6 +98,9 @@ class Client:
     rollout = _blocking(rollouts.rollout)
     rollback = _blocking(lifecycle.rollback)
     push = _blocking(store.push)
+    source_status = _blocking(sources.source_status)
+    replay_dead_letters = _blocking(dead_letters.replay_dead_letters)
+    discard_dead_letters = _blocking(dead_letters.discard_dead_letters)
     dead_letters = _blocking(dead_letters.dead_letters)
     features = _blocking(store.read_features)
     nearest = _blocking(store.nearest)
@@ -121,8 +127,12 @@ class Client:
     report = _blocking(reports.report)
     predict = _blocking(serving.predict)
     predict_all = _blocking(batches.predict_all)
-    label = _blocking(monitoring.label)
+    label = _blocking(labeling.label)
+    performance = _blocking(quality.performance)
+    calibration = _blocking(quality.calibration)
     drift = _blocking(monitoring.drift)
+    drift_alerts = _blocking(monitoring.drift_alerts)
+    drift_distribution = _blocking(monitoring.drift_distribution)
 
     def close(self) -> None:
         """Closes the connections and stops the client's local node, unless it was started with `stays`."""
@@ -157,6 +167,9 @@ class AsyncClient:
     rollout = _async(rollouts.rollout)
     rollback = _async(lifecycle.rollback)
     push = _async(store.push)
+    source_status = _async(sources.source_status)
+    replay_dead_letters = _async(dead_letters.replay_dead_letters)
+    discard_dead_letters = _async(dead_letters.discard_dead_letters)
     dead_letters = _async(dead_letters.dead_letters)
     features = _async(store.read_features)
     nearest = _async(store.nearest)
@@ -183,8 +196,12 @@ class AsyncClient:
     report = _async(reports.report)
     predict = _async(serving.predict)
     predict_all = _async(batches.predict_all)
-    label = _async(monitoring.label)
+    label = _async(labeling.label)
+    performance = _async(quality.performance)
+    calibration = _async(quality.calibration)
     drift = _async(monitoring.drift)
+    drift_alerts = _async(monitoring.drift_alerts)
+    drift_distribution = _async(monitoring.drift_distribution)
 
     async def close(self) -> None:
         """Closes the connections."""

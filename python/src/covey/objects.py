@@ -56,7 +56,7 @@ _LISTINGS = {
     "entity": _Listing(api.GET_CATALOG, "entities", "name join_keys namespace owner tags description"),
     "view": _Listing(api.GET_CATALOG, "views", "name entity columns schema_version owner tags description"),
     "service": _Listing(api.GET_CATALOG, "services", "name views request owner tags description"),
-    "source": _Listing(api.LIST_SOURCES, "sources", "name view from rows refused read_at trouble"),
+    "source": _Listing(api.LIST_SOURCES, "sources", "name view from state rows refused read_at trouble"),
     "dataset": _Listing(
         api.LIST_DATASETS, "datasets", "name version service label rows stale_features created_at"
     ),

@@ -71,6 +71,7 @@ def push(
     event_time: str | Timestamp | None = None,
     count_again: bool = False,
     replace: bool = False,
+    strict: bool = False,
 ) -> Plan[Pushed]:
     """Writes rows to a view. Each has the join keys, the columns and the `event_time` at which it was true.
 
@@ -84,6 +85,7 @@ def push(
         count_again: Whether to count already stored rows again.
         replace: Whether to atomically replace all of the view's rows, including their history. If any row is
             rejected, the view is unchanged.
+        strict: Whether to raise `InvalidError` if any row is rejected. The other rows are still stored.
     """
     table = to_table(rows)
     if event_time is not None:
@@ -109,7 +111,7 @@ def push(
     in_flight = effects.IN_FLIGHT if ordinals is None or ordinals.all_unique else 1
     yield from effects.call_each(api.PUSH, requests, totals.add, in_flight=in_flight)
     yield from record_writes(totals.positions)
-    return totals.result(view)
+    return totals.result(view, strict=strict)
 
 
 def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
@@ -227,14 +229,17 @@ class _PushTotals:
             return f"{len(self._rejected)} rows were rejected, the first is row {row}: {reason}"
         return None
 
-    def result(self, view: str) -> Pushed:
-        """Returns the totals. Warns about rejected rows, or raises if all rows were rejected."""
+    def result(self, view: str, *, strict: bool = False) -> Pushed:
+        """Returns the totals. Warns about rejected rows, or raises if all were rejected or if `strict`."""
         for message, (count, first) in self._warnings.items():
             warn(f"{message} (rows: {count}, the first is row {first})")
         if rejection := self.rejection():
             next_step = f'correct them and push again; client.dead_letters("{view}") lists them'
             if self._accepted + self._present == 0:
                 raise InvalidError(rejection, next_step)
+            if strict:
+                stored = self._accepted + self._present
+                raise InvalidError(f"{rejection}; {stored} rows are stored", next_step)
             warn(f"{rejection}\nnext: {next_step}")
         return Pushed(self._accepted, self._present, self._rejected, self.positions)
 

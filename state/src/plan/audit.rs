@@ -320,6 +320,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
             return numbered(&|number| Key::PipelineRun(pipeline.name.clone(), number));
         }
         Command::AdvancePipeline { name, number, .. } => Key::PipelineRun(name.clone(), *number),
+        Command::FinishGate(gate) => Key::PipelineRun(gate.name.clone(), gate.number),
         Command::Access(command) => return access_target_key(command),
         Command::Alert(command) => Key::AlertRule(command.rule().clone()),
         Command::Source(command) => Key::Source(command.name().clone()),
@@ -332,9 +333,13 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::InstallSchema(_)
         | Command::Lifecycle(_)
         | Command::PushRows { .. }
+        | Command::PushTraced(_)
+        | Command::UpdateLetters(_)
         | Command::FlushDrift { .. }
         | Command::ReportDrift { .. }
+        | Command::ScorePairs(_)
         | Command::RecordLabels { .. }
+        | Command::SubmitLabels(_)
         | Command::Observe(_)
         | Command::Fence(_)
         | Command::Erase(

@@ -211,6 +211,16 @@ impl<'a> Draft<'a> {
         })
     }
 
+    /// Removes and returns the record that this decision would store under `key`, so that it can store another.
+    pub(super) fn take_pending(&mut self, key: &Key) -> Option<Record> {
+        let is_put = |change: &Change| matches!(change, Change::Put(changed, _) if changed == key);
+        let position = self.changes.iter().position(is_put)?;
+        match self.changes.remove(position) {
+            Change::Put(_, record) => Some(record),
+            Change::Delete(_) | Change::DeleteRange(..) => None,
+        }
+    }
+
     /// Reserves capacity for `additional` changes.
     pub(super) fn reserve(&mut self, additional: usize) {
         self.changes.reserve(additional);

@@ -28,8 +28,8 @@ use crate::rejection::Rejection;
 use crate::version::ClusterVersion;
 use crate::window::{MINUTE, WINDOW_MICROS_MAX, format_time_span};
 
-pub(super) use self::labels::record_labels;
 pub use self::labels::{EARLY_LABELS_MAX, LABELS_MAX, RETAINED_OUTCOMES_MAX};
+pub(super) use self::labels::{record_labels, submit_labels};
 pub use self::prediction_log::FLUSH_DAYS_MAX;
 pub(super) use self::prediction_log::check_retention;
 pub use self::predictions::RETAINED_PREDICTIONS_MAX;
@@ -353,6 +353,10 @@ fn check_window(field: &str, micros: i64) -> Result<(), Rejection> {
 fn check_monitor(monitor: &Monitor) -> Result<(), Rejection> {
     check_name("name", &monitor.name)?;
     check_window("window_micros", monitor.window_micros)?;
+    monitor
+        .quality
+        .iter()
+        .try_for_each(prediction_log::check_quality)?;
     check_limit(monitor.watch.len(), WATCHED_MAX, "watched features of a monitor")?;
     monitor
         .watch

@@ -17,7 +17,7 @@ use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, ensure, wrong_state};
 use crate::prediction_log::ServedRows;
-use crate::record::{DeadLetter, Record};
+use crate::record::Record;
 use crate::row::RowVersion;
 use crate::window::Hop;
 
@@ -77,10 +77,7 @@ fn dead_letters(
         ERASURE_BATCH_MAX,
         "dead letters that are erased at once",
     )?;
-    let keys = letters
-        .iter()
-        .map(|(index, ordinal)| Key::DeadLetter(view, *index, *ordinal));
-    delete_existing::<DeadLetter>(draft, keys.collect())
+    Ok(super::rows::remove_letters(draft, view, letters)?)
 }
 
 fn predictions(
@@ -93,6 +90,7 @@ fn predictions(
         ERASURE_BATCH_MAX,
         "predictions that are erased at once",
     )?;
+    super::comparison::erase_pairs(draft, &position.deployment, ids)?;
     let Some(mut rows) = draft.get::<ServedRows>(&position.key())? else {
         return Ok(0);
     };

@@ -10,6 +10,7 @@ use crate::pipeline::PipelineRun;
 use crate::plan::audit::AuditWriter;
 use crate::plan::draft::Draft;
 use crate::plan::requests::{Producers, forget_early};
+use crate::plan::rows::{expire_letters, expire_receipts};
 use crate::plan::tracking::{purge_experiment, purge_run as forget_tracked};
 use crate::record::Record;
 use crate::request::RequestId;
@@ -56,12 +57,8 @@ pub(super) fn run_due_deletions(
                 }
             }
             Expiry::Producer(name) => producers.expire_if_idle(draft, &name)?,
-            Expiry::DeadLetters(view, index) => {
-                draft.delete_range(
-                    Key::DeadLetter(view, index, 0),
-                    Key::DeadLetter(view, index + 1, 0),
-                );
-            }
+            Expiry::DeadLetters(view, index) => expire_letters(draft, view, index)?,
+            Expiry::Receipts(bucket) => expire_receipts(draft, bucket),
             Expiry::Job(id) => draft.delete(Key::Job(id)),
             Expiry::PipelineRun(name, number) => expire_pipeline_run(draft, name, number)?,
             Expiry::Served(deployment, day, index) => expire_predictions(draft, &deployment, day, index)?,
@@ -75,6 +72,7 @@ pub(super) fn run_due_deletions(
             Expiry::Experiment(id, since) => purge_experiment(draft, id, since)?,
             Expiry::Run(id, since) => forget_tracked(draft, id, since)?,
             Expiry::StoredRows(account) => draft.delete(Key::StoredRows(account, at)),
+            Expiry::ScorePairs(deployment) => super::comparison::delete_pairs(draft, &deployment),
         }
     }
     Ok(clock)

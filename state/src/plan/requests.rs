@@ -134,7 +134,9 @@ pub(super) fn record_outcome(
     let mut audit = AuditWriter::default();
     audit.record(draft, request, outcome)?;
     // An erasure may modify the records that are expiring, so defer expiry to the next entry.
-    if clock.now >= clock.next_due && !matches!(request.command, Command::Erase(_)) {
+    if clock.now >= clock.next_due
+        && !matches!(request.command, Command::Erase(_) | Command::UpdateLetters(_))
+    {
         clock = expire::run_due_deletions(draft, clock, &mut producers, &mut audit)?;
     }
     producers.put(draft);

@@ -56,6 +56,7 @@ fn resent_prediction_is_not_labeled_twice() {
             unmatched: 0,
             waiting: None,
             repeated: Some(1),
+            corrected: None,
         })
     );
     let outcome = Key::Outcome("fraud-live".to_owned(), later.floor_to(HOUR), "q1".to_owned());

@@ -119,6 +119,7 @@ fn erasing_predictions_and_labels_preserves_the_rest_of_the_flush() {
             kept_micros: PREDICTION_LOG_RETENTION_MICROS,
             rows: vec![prediction_log::rows(0..3, START)],
         }),
+        details: Vec::new(),
     };
     let label = |id: &str| Command::RecordLabels {
         deployment: deployment(),
@@ -153,7 +154,14 @@ fn erasing_predictions_and_labels_preserves_the_rest_of_the_flush() {
         .filter(|key| !matches!(key, Key::DriftFlush(..)))
         .collect();
     let outcome = Key::Outcome(deployment(), window, "q0".to_owned());
-    assert_eq!(remaining, [outcome, Key::DriftBook(deployment())]);
+    assert_eq!(
+        remaining,
+        [
+            outcome,
+            Key::DriftBook(deployment()),
+            Key::LogChanges(deployment())
+        ]
+    );
 }
 
 #[test]

@@ -359,12 +359,12 @@ fn drift() -> impl Strategy<Value = Command> {
         3 => (source, 1u64..6, deltas, predictions, served).prop_map(move |(source, sequence, windows, predictions, served)| {
             // A node logs predictions in only one of the two formats.
             let predictions = if served.is_some() { Vec::new() } else { predictions };
-            Command::FlushDrift { deployment: deployment(), source, sequence, windows, predictions, served }
+            Command::FlushDrift { deployment: deployment(), source, sequence, windows, predictions, served, details: Vec::new() }
         }),
         2 => (version(), window(), 0u64..9, any::<bool>(), prop::option::weighted(0.2, Just(true))).prop_map(move |(version, window, rows, alerts, preliminary)| {
-            let report = DriftReport { rows, scores: Vec::new(), drifted: alerts, scored_at: START, preliminary };
+            let report = DriftReport { rows, scores: Vec::new(), drifted: alerts, scored_at: START, preliminary, details: None };
             let monitor = "fraud-drift".to_owned();
-            let alert = Alert { monitor, version: version.clone(), window, features: Vec::new(), at: START };
+            let alert = Alert { monitor, version: version.clone(), window, features: Vec::new(), at: START, segments: Vec::new() };
             let alert = alerts.then_some(alert);
             Command::ReportDrift { deployment: deployment(), version, window, report, alert }
         }),

@@ -272,6 +272,7 @@ fn drift_is_counted_scored_and_labelled() {
             at: START,
         }],
         served: None,
+        details: Vec::new(),
     };
     let alert = Alert {
         monitor: "fraud-drift".to_owned(),
@@ -279,6 +280,7 @@ fn drift_is_counted_scored_and_labelled() {
         window,
         features: Vec::new(),
         at: START,
+        segments: Vec::new(),
     };
     let report = |rows| Command::ReportDrift {
         deployment: deployment(),
@@ -290,6 +292,7 @@ fn drift_is_counted_scored_and_labelled() {
             drifted: true,
             scored_at: START,
             preliminary: None,
+            details: None,
         },
         alert: Some(alert.clone()),
     };

@@ -58,6 +58,7 @@ fn flush_predictions(sequence: u64, ids: impl IntoIterator<Item = u8>) -> Comman
             kept_micros: PREDICTION_LOG_RETENTION_MICROS,
             rows: vec![rows(ids, START)],
         }),
+        details: Vec::new(),
     }
 }
 
@@ -86,6 +87,7 @@ fn label(world: &mut TestGroup, ids: &[&str]) -> [u32; 4] {
             unmatched,
             waiting,
             repeated,
+            ..
         }) => [
             joined,
             unmatched,
@@ -187,6 +189,7 @@ fn predictions_of_an_earlier_release_are_still_labelled() {
         windows,
         predictions: vec![prediction],
         served: None,
+        details: Vec::new(),
     };
     apply(&mut world, legacy).expect("the flush is accepted");
     apply(&mut world, flush_predictions(2, [1, 2])).expect("the flush is accepted");
@@ -218,6 +221,7 @@ fn alert_remains_only_while_the_full_window_has_drifted() {
         )],
         predictions: Vec::new(),
         served: None,
+        details: Vec::new(),
     };
     let drift_report = |rows, preliminary: Option<bool>, alerts: bool| Command::ReportDrift {
         deployment: deployment(),
@@ -229,6 +233,7 @@ fn alert_remains_only_while_the_full_window_has_drifted() {
             drifted: true,
             scored_at: START,
             preliminary,
+            details: None,
         },
         alert: alerts.then(|| Alert {
             monitor: "fraud-drift".to_owned(),
@@ -236,6 +241,7 @@ fn alert_remains_only_while_the_full_window_has_drifted() {
             window,
             features: Vec::new(),
             at: START,
+            segments: Vec::new(),
         }),
     };
     let mut world = TestGroup::after([flush(1), drift_report(5, Some(true), false)]);

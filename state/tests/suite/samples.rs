@@ -271,6 +271,7 @@ pub(crate) fn dataset() -> DatasetManifest {
         masked: Vec::new(),
         erased_at: None,
         service_revision: None,
+        labels: None,
     }
 }
 
@@ -297,6 +298,7 @@ pub(crate) fn deployment(replicas: u32) -> Deployment {
         ensemble: None,
         rollout: None,
         scaling: None,
+        labels: None,
     }
 }
 
@@ -313,6 +315,10 @@ pub(crate) fn monitor() -> Monitor {
         drift_share: 0.5,
         watch: ["payments__amount".to_owned()].into(),
         pipeline: Some("retrain".to_owned()),
+        quality: None,
+        segments: Vec::new(),
+        reference: None,
+        defaults: Default::default(),
     }
 }
 
@@ -331,6 +337,7 @@ pub(crate) fn pipeline() -> Pipeline {
         gate_metric: "auc".to_owned(),
         gate_margin: 0.0,
         cooldown_micros: HOUR,
+        label_maturity_micros: None,
         text_parameters: BTreeMap::new(),
         schedule: None,
         run: None,

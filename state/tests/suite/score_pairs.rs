@@ -66,6 +66,7 @@ fn with_predictions() -> TestGroup {
             kept_micros: DAY,
             rows: vec![prediction_log::rows(0..2, START)],
         }),
+        details: Vec::new(),
     }])
 }
 

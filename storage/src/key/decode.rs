@@ -54,10 +54,17 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::DRIFT_WINDOW => Key::DriftWindow(reader.text()?, timestamp(reader)?, version(reader)?),
         tag::DRIFT_FLUSH => Key::DriftFlush(reader.text()?, NodeId::new(reader.u64()?)),
         tag::DRIFT_REPORT => Key::DriftReport(reader.text()?, timestamp(reader)?, version(reader)?),
+        tag::DRIFT_SEGMENT => Key::DriftSegment(
+            reader.text()?,
+            reader.text()?,
+            timestamp(reader)?,
+            version(reader)?,
+        ),
         tag::ALERT => Key::Alert(reader.text()?, timestamp(reader)?, version(reader)?),
         tag::PREDICTION => Key::Prediction(reader.text()?, reader.text()?),
         tag::OUTCOME => Key::Outcome(reader.text()?, timestamp(reader)?, reader.text()?),
         tag::PIPELINE_RUN => Key::PipelineRun(reader.text()?, reader.u64()?),
+        tag::LOG_CHANGES => Key::LogChanges(reader.text()?),
         tag::DRIFT_BOOK => Key::DriftBook(reader.text()?),
         tag::DRIFT_OPEN => Key::DriftOpen(reader.text()?, timestamp(reader)?, version(reader)?),
         tag::PREDICTION_AGE => Key::PredictionAge(reader.text()?, timestamp(reader)?, reader.text()?),
@@ -86,10 +93,21 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::ALERT_RULE => Key::AlertRule(reader.text()?),
         tag::STORED_ROWS => Key::StoredRows(reader.text()?, timestamp(reader)?),
         tag::DERIVED => Key::Derived(reader.text()?, reader.text()?),
-        tag::SOURCE => Key::Source(reader.text()?),
         tag::RETIRED => Key::Retired(view(reader)?),
         tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
+        tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
+        tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
+    })
+}
+
+/// The keys of sources and dead letters.
+fn ingestion(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    Ok(match tag {
+        tag::SOURCE => Key::Source(reader.text()?),
         tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
+        tag::LETTER_COUNTS => Key::LetterCounts(view(reader)?),
+        tag::RECEIPT => Key::Receipt(timestamp(reader)?, digest(reader)?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
@@ -102,6 +120,15 @@ fn lifecycle(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::BACKFILL => Key::Backfill(view(reader)?),
         tag::OMISSIONS => Key::Omissions(view(reader)?),
         tag::LAST_NUMBER => Key::LastNumber(reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
+    })
+}
+
+/// The keys of a rollout's score pairs.
+fn score_pairs(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    Ok(match tag {
+        tag::PAIR_SET => Key::PairSet(reader.text()?),
+        tag::SCORE_PAIR => Key::ScorePair(reader.text()?, reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
@@ -197,6 +224,7 @@ fn due(reader: &mut Reader<'_>) -> Result<Expiry, KeyDecodeError> {
         tag::DUE_EARLY_RESPONSES => Expiry::EarlyAnswers,
         tag::DUE_PRODUCER => Expiry::Producer(reader.text()?),
         tag::DUE_DEAD_LETTERS => Expiry::DeadLetters(view(reader)?, reader.u64()?),
+        tag::DUE_RECEIPTS => Expiry::Receipts(timestamp(reader)?),
         tag::DUE_JOB => Expiry::Job(reader.text()?),
         tag::DUE_PIPELINE_RUN => Expiry::PipelineRun(reader.text()?, reader.u64()?),
         tag::DUE_SERVED => Expiry::Served(reader.text()?, timestamp(reader)?, reader.u64()?),
@@ -207,6 +235,7 @@ fn due(reader: &mut Reader<'_>) -> Result<Expiry, KeyDecodeError> {
         tag::DUE_EXPERIMENT => Expiry::Experiment(reader.u64()?, timestamp(reader)?),
         tag::DUE_RUN => Expiry::Run(reader.text()?, timestamp(reader)?),
         tag::DUE_STORED_ROWS => Expiry::StoredRows(reader.text()?),
+        tag::DUE_SCORE_PAIRS => Expiry::ScorePairs(reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }

@@ -125,6 +125,8 @@ impl StateUsage {
                 | Key::PredictionAge(name, ..)
                 | Key::Outcome(name, ..)
                 | Key::EarlyLabel(name, ..)
+                | Key::ScorePair(name, _)
+                | Key::DriftSegment(name, ..)
                 | Key::DriftWindow(name, ..),
             ) => self.deployments.entry(name).or_default(),
             Ok(_) | Err(_) => &mut self.other,

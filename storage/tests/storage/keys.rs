@@ -64,6 +64,8 @@ fn due() -> impl Strategy<Value = Expiry> {
         number().prop_map(Expiry::Audit),
         text().prop_map(Expiry::Token),
         text().prop_map(Expiry::StoredRows),
+        time().prop_map(Expiry::Receipts),
+        text().prop_map(Expiry::ScorePairs),
     ]
 }
 
@@ -136,11 +138,14 @@ fn data_key() -> impl Strategy<Value = Key> {
         (text(), time(), version()).prop_map(|(name, start, version)| Key::DriftWindow(name, start, version)),
         (text(), number()).prop_map(|(name, node)| Key::DriftFlush(name, NodeId::new(node))),
         (text(), time(), version()).prop_map(|(name, start, version)| Key::DriftReport(name, start, version)),
+        (text(), text(), time(), version())
+            .prop_map(|(name, segment, start, version)| Key::DriftSegment(name, segment, start, version)),
         (text(), time(), version()).prop_map(|(name, start, version)| Key::Alert(name, start, version)),
         (text(), text()).prop_map(|(name, id)| Key::Prediction(name, id)),
         (text(), time(), text()).prop_map(|(name, start, id)| Key::Outcome(name, start, id)),
         (text(), number()).prop_map(|(name, number)| Key::PipelineRun(name, number)),
         text().prop_map(Key::DriftBook),
+        text().prop_map(Key::LogChanges),
         (text(), time(), version()).prop_map(|(name, start, version)| Key::DriftOpen(name, start, version)),
         (text(), time(), text()).prop_map(|(name, at, id)| Key::PredictionAge(name, at, id)),
         text().prop_map(Key::OpenJob),
@@ -149,6 +154,8 @@ fn data_key() -> impl Strategy<Value = Key> {
         (text(), time(), number(), small())
             .prop_map(|(name, day, index, ordinal)| Key::Served(name, day, index, ordinal)),
         (text(), time(), text()).prop_map(|(name, span, id)| Key::EarlyLabel(name, span, id)),
+        text().prop_map(Key::PairSet),
+        (text(), text()).prop_map(|(name, id)| Key::ScorePair(name, id)),
     ]
 }
 

@@ -66,6 +66,7 @@ impl Change {
             (_, Some(Object::Namespace(existing))) if is_same_namespace(desired, existing) => Self::Keep,
             (_, Some(Object::Training(_, existing))) if is_same_job(desired, existing) => Self::Keep,
             (_, Some(Object::Pipeline(existing))) if is_same_pipeline(desired, existing) => Self::Keep,
+            (_, Some(Object::Monitor(existing))) if is_same_monitor(desired, existing) => Self::Keep,
             (_, Some(_)) => Self::Update,
         }
     }
@@ -97,6 +98,18 @@ fn is_same_job(desired: &Object, existing: &v1::JobSpec) -> bool {
         ..existing.clone()
     };
     *desired == newest
+}
+
+/// Whether a monitor is declared as defined, in a cluster that cannot store which of its settings are defaults.
+fn is_same_monitor(desired: &Object, existing: &v1::Monitor) -> bool {
+    let Object::Monitor(desired) = desired else {
+        return false;
+    };
+    let stored = v1::Monitor {
+        defaults: None,
+        ..desired.clone()
+    };
+    stored == *existing
 }
 
 /// Whether a pipeline is declared as defined. A program without a role matches any role.

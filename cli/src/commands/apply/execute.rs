@@ -202,14 +202,9 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
             client.monitoring().apply_monitor(request).await?;
             Ok(Some(0))
         }
-        Object::Source(source) => {
-            let source = Some(source.clone());
-            client
-                .sources()
-                .apply_source(v1::ApplySourceRequest { source })
-                .await?;
-            Ok(Some(0))
-        }
+        Object::Source(source) => crate::commands::source::apply(client, source)
+            .await
+            .map(|()| Some(0)),
         Object::AlertRule(rule) => {
             let rule = Some(rule.clone());
             let request = v1::ApplyAlertRuleRequest { rule };

@@ -77,6 +77,31 @@ pub(super) async fn check_outside_tables(store: &Store) -> Result<(), FileReadEr
     Ok(())
 }
 
+/// Rejects the data files of an Iceberg table whose `write.metadata.path` or `write.data.path` separates them from its metadata.
+pub(super) fn check_no_iceberg_files(listing: &Listing) -> Result<(), FileReadError> {
+    let Some(file) = listing.files.iter().find(|file| is_iceberg_data(&file.path)) else {
+        return Ok(());
+    };
+    Err(FileReadError::new(
+        format!(
+            "`{}` is a data file of an Iceberg table whose metadata is elsewhere",
+            file.name()
+        ),
+        "use the table's metadata directory or `.metadata.json` file as the address, or declare a source with `catalog`",
+    ))
+}
+
+/// Whether a file has the name that Iceberg's writers use: `00000-7-<uuid>`, possibly more numbers, and `.parquet`.
+fn is_iceberg_data(path: &str) -> bool {
+    let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
+    let parts: Vec<&str> = name.trim_end_matches(".parquet").split('-').take(7).collect();
+    let [partition, task, uuid @ ..] = parts.as_slice() else {
+        return false;
+    };
+    let has_numbers = partition.len() == 5 && partition.parse::<u32>().is_ok() && task.parse::<u64>().is_ok();
+    has_numbers && name.ends_with(".parquet") && uuid.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12])
+}
+
 fn check_contains_no_table(store: &Store, contents: &Contents) -> Result<(), FileReadError> {
     let iceberg_table = contents.entries.iter().find_map(|entry| {
         let (directory, name) = entry.path.rsplit_once('/')?;

@@ -9,12 +9,20 @@ use covey_state::producer::SOURCE_PREFIX;
 use tonic::{Code, Status};
 
 /// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must
-/// retry the rest, unless access was denied.
+/// retry the rest, unless access was denied or the batch can never fit.
 pub(crate) fn broken_stream(status: Status) -> Failure {
     let reason = status.message().to_owned();
     match status.code() {
         Code::PermissionDenied => return Failure::Denied { reason },
         Code::Unauthenticated => return Failure::Unauthenticated { reason },
+        // The gRPC decoder's message size limit.
+        Code::OutOfRange => {
+            let what = "send smaller batches: this batch's size in bytes".to_owned();
+            let limit = super::REQUEST_BYTES_MAX as u64;
+            return Failure::Rejected(covey_state::Rejection::Limit { what, limit });
+        }
+        // The batch exceeds the caller's memory share, or cannot be decompressed within the limit.
+        Code::InvalidArgument => return Failure::invalid("rows", format!("{reason}; send smaller batches")),
         _ => {}
     }
     Failure::Unavailable {

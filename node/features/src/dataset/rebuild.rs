@@ -133,6 +133,7 @@ async fn recorded_inputs(
         log_indexes: dataset.log_indexes.clone(),
         cutoff: dataset.cutoff,
         masked: dataset.masked.clone(),
+        labels: dataset.labels.clone(),
     })
 }
 

@@ -71,6 +71,7 @@ impl UsageRecorder {
             Query::Point
             | Query::Vectors(_)
             | Query::Letters { .. }
+            | Query::LetterDetails(_)
             | Query::NewRows(_)
             | Query::Traces(_)
             | Query::Current(_) => {

@@ -84,11 +84,17 @@ fn of_source(record: &SourceRecord, view: Option<&InstalledView>, health: &Healt
             "if the lag does not shrink, add nodes or reduce the input",
         );
     }
-    if status.skipped_marks > 0 {
+    if status.skipped_marks > 0 && source.is_topic() {
+        let what = "its offsets cannot be published to its consumer group";
+        add(Severity::Notice, what.to_owned(), &show);
+    } else if status.skipped_marks > 0 {
         let what = format!("it skips {}", parts(record, status.skipped_marks));
         add(Severity::Notice, what, &show);
     }
-    if status.counts.unapplied > 0 {
+    if status.counts.unapplied > 0 && source.is_topic() {
+        let what = "its table was truncated, which the view does not reflect";
+        add(Severity::Notice, what.to_owned(), &show);
+    } else if status.counts.unapplied > 0 {
         let what = format!(
             "table changes that were not applied, because it only appends: {}",
             status.counts.unapplied

@@ -34,7 +34,7 @@ pub async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, F
 }
 
 /// Reads a version's model without starting a process.
-pub(super) async fn read(context: &Context, name: &str, spec: &VersionSpec) -> Result<Scorer, Failure> {
+pub async fn read(context: &Context, name: &str, spec: &VersionSpec) -> Result<Scorer, Failure> {
     let file = spec
         .artifacts
         .first()

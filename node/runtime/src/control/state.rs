@@ -114,7 +114,7 @@ impl ControlState {
             (Key::Deployment(name), Record::Deployment(deployment)) => {
                 self.deployments.insert(name, *deployment);
             }
-            (Key::Monitor(name), Record::Monitor(monitor)) => drop(self.monitors.insert(name, monitor)),
+            (Key::Monitor(name), Record::Monitor(monitor)) => drop(self.monitors.insert(name, *monitor)),
             (Key::Pipeline(name), Record::Pipeline(pipeline)) => drop(self.pipelines.insert(name, *pipeline)),
             // Only the kinds above have keys between that of the cluster and the first schema.
             (key, record) => tracing::error!(?key, ?record, "catalog key and record do not match"),

@@ -246,6 +246,7 @@ mod tests {
             ensemble: Some(ensemble),
             rollout: None,
             scaling: None,
+            labels: None,
         }
     }
 

@@ -19,6 +19,7 @@ pub(crate) fn live() -> Deployment {
         ensemble: None,
         rollout: None,
         scaling: None,
+        labels: None,
     }
 }
 

@@ -348,7 +348,7 @@ impl RunnerState {
 }
 
 /// The job that trains the candidate on this version of the pipeline's dataset.
-fn build_job_spec(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
+pub fn build_job_spec(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
     let training = JobSpec {
         dataset: pipeline.dataset.clone(),
         dataset_version,

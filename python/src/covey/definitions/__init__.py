@@ -7,8 +7,20 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from .catalog import Aggregate, Column, Entity, FeatureService, FeatureView, Namespace, Selection, Source
+from .catalog import (
+    Aggregate,
+    Column,
+    Entity,
+    FeatureService,
+    FeatureView,
+    IcebergCatalog,
+    Namespace,
+    Selection,
+    Source,
+)
 from .data import Dataset, Gate, Pipeline, Schedule, Search, Spine, Training
+from .labels import LabelPolicy, Quality
+from .monitor import DriftReference, Monitor
 from .rights import Grant, Limits, Role, RoleBinding
 from .serving import (
     Average,
@@ -17,7 +29,6 @@ from .serving import (
     Fallback,
     Member,
     Model,
-    Monitor,
     Rollout,
     Scaling,
     Step,
@@ -48,18 +59,22 @@ __all__ = [
     "Dataset",
     "Definition",
     "Deployment",
+    "DriftReference",
     "Entity",
     "Fallback",
     "FeatureService",
     "FeatureView",
     "Gate",
     "Grant",
+    "IcebergCatalog",
+    "LabelPolicy",
     "Limits",
     "Member",
     "Model",
     "Monitor",
     "Namespace",
     "Pipeline",
+    "Quality",
     "Role",
     "RoleBinding",
     "Rollout",

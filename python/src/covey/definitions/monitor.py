@@ -9,6 +9,7 @@ from ..arguments import Normalized
 from ..errors import InvalidError
 from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import monitoring_pb2 as monitoring
+from .labels import Quality
 
 # The values that the API carries for unset fields. They apply before cluster version 3.
 _PSI_THRESHOLD = 0.25
@@ -55,6 +56,7 @@ class Monitor(Normalized):
     segments: Sequence[str] = ()
     reference: DriftReference | None = None
     pipeline: str | None = None
+    quality: Quality | None = None
 
     def wire(self) -> monitoring.Monitor:
         """Converts this definition to its protobuf message."""
@@ -76,6 +78,7 @@ class Monitor(Normalized):
             js_threshold=_JS_THRESHOLD if self.js_threshold is None else self.js_threshold,
             drift_share=_DRIFT_SHARE if self.drift_share is None else self.drift_share,
             watch=self.watch,
+            quality=self.quality.wire() if self.quality else None,
             pipeline=self.pipeline or "",
             ks_threshold=self.ks_threshold,
             new_category_share=self.new_category_share,

@@ -1,17 +1,17 @@
-"""Imported models, deployments and monitors."""
+"""Imported models and deployments."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from ..arguments import Normalized
 from ..errors import InvalidError
 from ..lengths import Duration, duration_micros
 from ..wire import common_pb2 as common
-from ..wire import monitoring_pb2 as monitoring
 from ..wire import serving_pb2 as serving
+from .labels import LabelPolicy
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -136,7 +136,9 @@ class Rollout(Normalized):
 
     A share of 0 is shadow mode: predictions are only compared. A step without a duration lasts until manual
     promotion. The version is rolled back automatically if it exceeds a limit: the rate of `errors`, the mean
-    `latency`, the mean `difference` between the versions' predictions, or the drop in AUC.
+    `latency`, the mean `difference` between the versions' predictions, the drop in AUC, or the
+    tolerated loss of a metric in `quality`, such as `{"mae": 0.5}`. A step waits until labels show that the
+    limits on AUC and quality hold.
     """
 
     steps: Sequence[tuple[float, Duration | None]]
@@ -147,6 +149,7 @@ class Rollout(Normalized):
     requests_min: int = 0
     labels_min: int = 0
     by: Sequence[str] = ()
+    quality: Mapping[str, float] | None = None
 
     def wire(self) -> serving.Rollout:
         """Converts this definition to its protobuf message."""
@@ -162,6 +165,7 @@ class Rollout(Normalized):
             difference=self.difference,
             auc_loss=self.auc_loss,
             labels_min=self.labels_min,
+            quality=self.quality,
         )
         return proto(steps=steps, limits=limits, by=self.by)
 
@@ -178,6 +182,7 @@ class Deployment(Normalized):
     queue_limit: int = 1024
     log_predictions: bool = False
     log_retention: Duration | None = None
+    labels: LabelPolicy | None = None
     service: str | None = None
     steps: Sequence[Step] = ()
     switch: Switch | None = None
@@ -196,6 +201,7 @@ class Deployment(Normalized):
             rollout=self.rollout.wire() if self.rollout else None,
             queue_limit=self.queue_limit,
             log_predictions=self.log_predictions,
+            labels=self.labels.wire() if self.labels else None,
             ensemble=self._ensemble(),
         )
         if self.alias is not None:
@@ -230,39 +236,6 @@ class Deployment(Normalized):
         elif self.fallback:
             ensemble.fallback.CopyFrom(proto.Fallback(value=self.fallback.value))
         return ensemble
-
-
-@dataclass(frozen=True, kw_only=True)
-class Monitor(Normalized):
-    """Drift detection on a deployment."""
-
-    name: str
-    deployment: str
-    window: Duration
-    rows_min: int = 200
-    psi_threshold: float = 0.25
-    js_threshold: float = 0.2
-    ks_threshold: float | None = None
-    new_category_share: float | None = None
-    drift_share: float = 0.5
-    watch: Sequence[str] = ()
-    pipeline: str | None = None
-
-    def wire(self) -> monitoring.Monitor:
-        """Converts this definition to its protobuf message."""
-        return monitoring.Monitor(
-            name=self.name,
-            deployment=self.deployment,
-            window_micros=duration_micros("window", self.window),
-            rows_min=self.rows_min,
-            psi_threshold=self.psi_threshold,
-            js_threshold=self.js_threshold,
-            drift_share=self.drift_share,
-            watch=self.watch,
-            pipeline=self.pipeline or "",
-            ks_threshold=self.ks_threshold,
-            new_category_share=self.new_category_share,
-        )
 
 
 def _require_alias_or_version(subject: str, alias: str | None, version: int | None) -> None:

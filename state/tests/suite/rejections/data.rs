@@ -235,6 +235,7 @@ fn drift_report_requires_its_window() {
         drifted: false,
         scored_at: START,
         preliminary: None,
+        details: None,
     };
     let command = Command::ReportDrift {
         deployment: "fraud-live".to_owned(),
@@ -267,6 +268,7 @@ fn a_label_is_joined_once_and_the_others_are_counted() {
         windows: Vec::new(),
         predictions: vec![prediction],
         served: None,
+        details: Vec::new(),
     }]);
     let labels = ["q1", "q1", "q2"].map(|id| (id.to_owned(), 1.0)).to_vec();
     let record = |labels| Command::RecordLabels {
@@ -281,6 +283,7 @@ fn a_label_is_joined_once_and_the_others_are_counted() {
             unmatched: 1,
             waiting: Some(1),
             repeated: Some(1),
+            corrected: None,
         })
     );
     assert_eq!(
@@ -290,6 +293,7 @@ fn a_label_is_joined_once_and_the_others_are_counted() {
             unmatched: 0,
             waiting: None,
             repeated: Some(3),
+            corrected: None,
         })
     );
     assert_eq!(

@@ -133,6 +133,7 @@ impl RequestGenerator {
             windows: (0..count).map(|_| self.delta()).collect(),
             predictions: Vec::new(),
             served: None,
+            details: Vec::new(),
         };
         self.request(now, command)
     }

@@ -124,7 +124,9 @@ impl EnsembleRequest<'_> {
     }
 
     fn tally(&self, served: &ScoredBatch<'_>) {
-        if self.local.tally.count(served) {
+        let catalog = self.context.control.current();
+        let segments = covey_drift::segments_of(&catalog, &self.models.spec.name);
+        if self.local.tally.count(served, segments) {
             covey_drift::flush_soon(self.context, &self.models.spec.name);
         }
     }
