@@ -123,7 +123,7 @@ fn dead_letters(
                 if *owner == view && found.len() < ERASURE_BATCH_MAX =>
             {
                 let strings: Vec<String> = letter.row.key.iter().map(key_to_string).collect();
-                if keys.contains(&strings) {
+                if keys.contains(&strings) || super::dead_letters::mentions(letter, keys) {
                     found.insert((*index, *ordinal));
                 }
                 ControlFlow::Continue(())
