@@ -12,12 +12,13 @@ use super::{BenchOptions, run};
     after_help = "Examples:\n  covey bench --all --output-dir results\n  covey bench predict\n  covey bench idle\n  \
                   covey bench serving\n  covey bench features\n  \
                   covey bench trees\n  covey bench training\n  covey bench tracking\n  \
+                  covey bench monitoring --seed 7\n  \
                   covey bench restart --small-entries 100000 --large-entries 1000\n  \
                   covey bench entities --entities 10000000\n  \
                   covey bench age --binary covey-0.1.0"
 )]
 pub struct Bench {
-    /// Benchmark to run: predict, serving, scaling, features, trees, training, training-job, tracking, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
+    /// Benchmark to run: predict, serving, scaling, features, trees, training, training-job, tracking, monitoring, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
     #[arg(required_unless_present = "all")]
     name: Option<String>,
     /// Run all benchmarks in sequence
@@ -44,6 +45,12 @@ pub struct Bench {
     /// Number of training rows in the `training-job` benchmark, at least 1000
     #[arg(long, default_value_t = 2_700_000, value_name = "ROWS")]
     training_rows: usize,
+    /// Seed of the simulated data in the `monitoring` benchmark [default: a fresh seed, recorded in the results]
+    #[arg(long, value_name = "NUMBER")]
+    seed: Option<u32>,
+    /// Largest window that Evidently and NannyML score in the `monitoring` benchmark, at least 250. With 100000 they take several minutes longer
+    #[arg(long, default_value_t = 10_000, value_name = "ROWS")]
+    peer_rows: usize,
 }
 
 impl Bench {
@@ -58,6 +65,8 @@ impl Bench {
             group_mib: self.group_mib,
             entities: self.entities,
             training_rows: self.training_rows,
+            seed: self.seed,
+            peer_rows: self.peer_rows,
         };
         run(options)
             .await

@@ -11,6 +11,7 @@ mod idle;
 pub mod kv_node;
 mod large_group;
 mod memory;
+mod monitoring;
 mod outcomes;
 mod overload;
 mod populate;
@@ -48,10 +49,14 @@ pub struct BenchOptions {
     pub entities: usize,
     /// For `training-job`: the number of training rows.
     pub training_rows: usize,
+    /// For `monitoring`: the seed of all simulated data. Defaults to a fresh one.
+    pub seed: Option<u32>,
+    /// For `monitoring`: the number of rows in the largest window that the other libraries score.
+    pub peer_rows: usize,
 }
 
 /// The names of the benchmarks.
-const NAMES: [&str; 18] = [
+const NAMES: [&str; 19] = [
     "predict",
     "serving",
     "scaling",
@@ -60,6 +65,7 @@ const NAMES: [&str; 18] = [
     "training",
     "training-job",
     "tracking",
+    "monitoring",
     "consensus",
     "failover",
     "idle",
@@ -120,6 +126,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "training" => training::measure().await?,
         "training-job" => training::job::measure(options.training_rows).await?,
         "tracking" => tracking::measure().await?,
+        "monitoring" => monitoring::measure(options.seed, options.peer_rows).await?,
         "consensus" => consensus::measure().await?,
         "failover" => with_owned_names(failover::measure().await?),
         "idle" => with_owned_names(idle::measure().await?),

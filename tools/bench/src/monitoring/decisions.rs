@@ -8,10 +8,9 @@ use covey_ml::quality::{Metric, Sample};
 use covey_ml::{Error, Output};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use serde::Serialize;
 
 /// The number of trials per scenario in the published results.
-pub(crate) const TRIALS: u64 = 200;
+pub(super) const TRIALS: u64 = 200;
 
 const BASELINE_AUC: f64 = 0.9;
 /// The distance between the classes' mean scores that gives the baseline's AUC, which is √2 times its normal quantile.
@@ -40,35 +39,31 @@ const LOOK_GROWTH: usize = 10;
 const PILOT_POSITIVES: f64 = 2_000.0;
 
 /// The results of all scenarios, and the worst rate among them.
-#[derive(Debug, Serialize)]
-pub(crate) struct Decisions {
-    pub(crate) first_seed: u64,
-    pub(crate) trials: u64,
-    pub(crate) equal_model_rollback_rate: f64,
-    pub(crate) equal_model_promotion_rate: f64,
-    pub(crate) worse_model_promotion_rate: f64,
-    pub(crate) scenarios: Vec<ScenarioResult>,
+#[derive(Debug)]
+pub(super) struct Decisions {
+    pub(super) equal_model_rollback_rate: f64,
+    pub(super) equal_model_promotion_rate: f64,
+    pub(super) worse_model_promotion_rate: f64,
+    pub(super) scenarios: Vec<ScenarioResult>,
 }
 
 /// The results of one scenario, within twice the labels that a fixed-sample test needs.
-#[derive(Debug, Serialize)]
-pub(crate) struct ScenarioResult {
-    pub(crate) candidate: Candidate,
-    pub(crate) positive_share: f64,
-    pub(crate) auc_loss_limit: f64,
-    pub(crate) fixed_sample_labels: usize,
-    pub(crate) promotion_rate: f64,
-    pub(crate) rollback_rate: f64,
+#[derive(Debug)]
+pub(super) struct ScenarioResult {
+    pub(super) candidate: Candidate,
+    pub(super) positive_share: f64,
+    pub(super) fixed_sample_labels: usize,
+    pub(super) promotion_rate: f64,
+    pub(super) rollback_rate: f64,
     /// The labels by which half of the trials were decided; `None` if fewer ever were.
-    pub(crate) labels_p50: Option<usize>,
+    pub(super) labels_p50: Option<usize>,
     /// The labels by which 90% of the trials were decided.
-    pub(crate) labels_p90: Option<usize>,
+    pub(super) labels_p90: Option<usize>,
 }
 
 /// How the candidate relates to the baseline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Candidate {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Candidate {
     /// Equally good, with independent errors.
     Independent,
     /// Equally good, with similar errors.
@@ -79,6 +74,19 @@ pub(crate) enum Candidate {
     Worse,
     /// The same scores, except that it gives the lowest score to enough positives to lose twice the limit.
     RareFailure,
+}
+
+impl Candidate {
+    /// The name in result keys.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Candidate::Independent => "independent",
+            Candidate::Correlated => "correlated",
+            Candidate::Copy => "copied",
+            Candidate::Worse => "worse",
+            Candidate::RareFailure => "rarely_failing",
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -98,7 +106,7 @@ struct Rows {
 }
 
 /// Runs every scenario with the seeds from `first_seed` to `first_seed + trials`.
-pub(crate) fn measure(first_seed: u64, trials: u64) -> Result<Decisions> {
+pub(super) fn measure(first_seed: u64, trials: u64) -> Result<Decisions> {
     anyhow::ensure!(trials > 0, "the number of trials must be at least 1");
     let mut scenarios = Vec::new();
     for (positive_share, limit, worse_separation) in POPULATIONS {
@@ -116,8 +124,6 @@ pub(crate) fn measure(first_seed: u64, trials: u64) -> Result<Decisions> {
         |result: &&ScenarioResult| matches!(result.candidate, Candidate::Worse | Candidate::RareFailure);
     let (worse, equal): (Vec<&ScenarioResult>, Vec<&ScenarioResult>) = scenarios.iter().partition(is_worse);
     Ok(Decisions {
-        first_seed,
-        trials,
         equal_model_rollback_rate: equal.iter().map(|it| it.rollback_rate).fold(0.0, f64::max),
         equal_model_promotion_rate: equal.iter().map(|it| it.promotion_rate).fold(1.0, f64::min),
         worse_model_promotion_rate: worse.iter().map(|it| it.promotion_rate).fold(0.0, f64::max),
@@ -142,7 +148,6 @@ impl Scenario {
         Ok(ScenarioResult {
             candidate: self.candidate,
             positive_share: self.positive_share,
-            auc_loss_limit: self.limit,
             fixed_sample_labels,
             promotion_rate: rate(Outcome::Pass),
             rollback_rate: rate(Outcome::Fail),
