@@ -13,6 +13,29 @@ use crate::id::{Digest, Timestamp};
 pub const ACTIVE_ALERTS_MAX: usize = 1_000;
 /// Maximum number of receivers per rule.
 pub const RECEIVERS_MAX: usize = 20;
+/// Maximum number of labels per rule, and of details per alert.
+pub const LABELS_MAX: usize = 20;
+/// The labels that Covey sets on every alert.
+const RESERVED_LABELS: [&str; 4] = ["alertname", "cluster", "severity", "subject"];
+
+/// Checks the name of a custom alert label.
+///
+/// # Errors
+/// The reason, if it is not a Prometheus label name or is reserved.
+pub fn check_label_name(name: &str) -> Result<(), String> {
+    let has_valid_chars = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if !has_valid_chars || !name.starts_with(|first: char| first.is_ascii_alphabetic()) {
+        return Err(format!(
+            "`{name}` must start with a letter and contain only letters, digits and `_`"
+        ));
+    }
+    match RESERVED_LABELS.contains(&name) {
+        true => Err(format!("`{name}` is set by Covey; choose another name")),
+        false => Ok(()),
+    }
+}
 
 /// The signal that a rule monitors.
 #[derive(
@@ -23,7 +46,7 @@ pub enum AlertSignal {
     /// A deployment's latest final drift report.
     #[n(0)]
     Drift,
-    /// The AUC of a deployment's latest labeled window.
+    /// A quality metric of a deployment's latest mature labeled window.
     #[n(1)]
     Quality,
     /// A deployment's p99 prediction latency, in seconds.
@@ -59,11 +82,35 @@ pub enum AlertSignal {
     /// Conflicting settings.
     #[n(12)]
     Settings,
+    /// The number of a view's stored dead letters.
+    #[n(13)]
+    DeadLetters,
+    /// A source that is stopped, lagging, or unable to read a file or partition.
+    #[n(14)]
+    Source,
+    /// The age of a source's oldest unread item, in seconds.
+    #[n(15)]
+    SourceLag,
+    /// A rollback in the last day.
+    #[n(16)]
+    Rollback,
+    /// A job that failed in the last day.
+    #[n(17)]
+    Job,
+    /// A pipeline whose last finished run failed.
+    #[n(18)]
+    Pipeline,
+    /// The age of the newest completed backup, in seconds.
+    #[n(19)]
+    Backup,
+    /// The lag of the most current mirror, in seconds.
+    #[n(20)]
+    Mirror,
 }
 
 impl AlertSignal {
     /// All signals.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 21] = [
         Self::Drift,
         Self::Quality,
         Self::Latency,
@@ -77,9 +124,17 @@ impl AlertSignal {
         Self::Certificate,
         Self::Replicas,
         Self::Settings,
+        Self::DeadLetters,
+        Self::Source,
+        Self::SourceLag,
+        Self::Rollback,
+        Self::Job,
+        Self::Pipeline,
+        Self::Backup,
+        Self::Mirror,
     ];
 
-    /// Its name in declarations. Names from `node` onward are also finding topics.
+    /// Its name in declarations. Names from `node` to `settings` are also finding topics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Drift => "drift",
@@ -95,6 +150,14 @@ impl AlertSignal {
             Self::Certificate => "certificate",
             Self::Replicas => "replicas",
             Self::Settings => "settings",
+            Self::DeadLetters => "dead_letters",
+            Self::Source => "source",
+            Self::SourceLag => "source_lag",
+            Self::Rollback => "rollback",
+            Self::Job => "job",
+            Self::Pipeline => "pipeline",
+            Self::Backup => "backup",
+            Self::Mirror => "mirror",
         }
     }
 
@@ -102,8 +165,20 @@ impl AlertSignal {
     pub const fn has_limit(self) -> bool {
         matches!(
             self,
-            Self::Quality | Self::Latency | Self::Errors | Self::Freshness
+            Self::Quality
+                | Self::Latency
+                | Self::Errors
+                | Self::Freshness
+                | Self::DeadLetters
+                | Self::SourceLag
+                | Self::Backup
+                | Self::Mirror
         )
+    }
+
+    /// Whether the signal is a topic of `covey doctor` findings.
+    pub fn is_finding(self) -> bool {
+        (Self::Node..=Self::Settings).contains(&self)
     }
 }
 
@@ -119,6 +194,17 @@ pub enum Urgency {
     Critical,
 }
 
+/// The metric of a quality rule, and the side of the limit on which it fires.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct QualityCondition {
+    /// The metric's name. The node that applies the rule validates it.
+    #[n(0)]
+    pub metric: String,
+    /// Whether the rule fires above its limit, instead of below it.
+    #[n(1)]
+    pub is_above: bool,
+}
+
 /// A rule as declared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct AlertRule {
@@ -131,7 +217,7 @@ pub struct AlertRule {
     /// The deployment, view, method or node. A trailing `*` is a wildcard, and an empty string matches all.
     #[n(2)]
     pub of: String,
-    /// The maximum acceptable value (the minimum for quality); 0 if unused.
+    /// The maximum acceptable value (for quality the minimum, unless `quality` says otherwise); 0 if unused.
     #[n(3)]
     pub limit: f64,
     /// How long the condition must hold before an alert fires, in microseconds.
@@ -146,6 +232,15 @@ pub struct AlertRule {
     /// Receiver names, as configured on the nodes.
     #[n(7)]
     pub receivers: Vec<String>,
+    /// The metric of a quality rule. With `None`, the point estimate of the AUC is compared with the limit.
+    #[n(8)]
+    #[serde(skip)]
+    pub quality: Option<QualityCondition>,
+    /// Custom labels for its notifications.
+    #[n(9)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
+    pub labels: BTreeMap<String, String>,
 }
 
 impl AlertRule {
@@ -170,6 +265,11 @@ pub struct AlertInstance {
     /// When it was resolved; `None` while firing.
     #[n(2)]
     pub ended: Option<Timestamp>,
+    /// What it refers to, such as the version and window that drifted. Empty below cluster version 3.
+    #[n(3)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
+    pub details: BTreeMap<String, String>,
 }
 
 /// A rule and the state of its alerts.
@@ -196,7 +296,19 @@ impl AlertRuleState {
     }
 }
 
-/// A change to rules or their alerts.
+/// A copy of the cluster's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cbor(index_only)]
+pub enum CopyKind {
+    /// A completed backup.
+    #[n(0)]
+    Backup,
+    /// A mirror.
+    #[n(1)]
+    Mirror,
+}
+
+/// A change to rules, their alerts, or the recovery points that rules watch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum AlertCommand {
     /// Declares or changes a rule. Its alerts are preserved.
@@ -208,7 +320,7 @@ pub enum AlertCommand {
     /// Silences a rule's alerts until this time.
     #[n(2)]
     Silence(#[n(0)] String, #[n(1)] Timestamp),
-    /// Raises an alert for a subject, unless it is already firing.
+    /// Raises an alert for a subject, or updates a firing one whose details have changed.
     #[n(3)]
     Raise {
         /// The rule.
@@ -220,6 +332,11 @@ pub enum AlertCommand {
         /// The finding.
         #[n(2)]
         what: String,
+        /// See [`AlertInstance::details`].
+        #[n(3)]
+        #[cbor(skip_if = "BTreeMap::is_empty")]
+        #[serde(skip)]
+        details: BTreeMap<String, String>,
     },
     /// Resolves an alert, if it is firing.
     #[n(4)]
@@ -227,15 +344,33 @@ pub enum AlertCommand {
     /// Deletes a resolved alert once its receivers are notified.
     #[n(5)]
     Forget(#[n(0)] String, #[n(1)] String),
+    /// Records that a copy has every write that was acknowledged before this time.
+    #[n(6)]
+    RecoveryPoint(#[n(0)] CopyKind, #[n(1)] Timestamp),
 }
 
 impl AlertCommand {
-    /// The name of the rule.
-    pub const fn rule(&self) -> &String {
+    /// The name of the rule, if it concerns one.
+    pub const fn rule(&self) -> Option<&String> {
         match self {
-            Self::Put(rule) => &rule.name,
-            Self::Raise { rule, .. } => rule,
-            Self::Remove(name) | Self::Silence(name, _) | Self::End(name, _) | Self::Forget(name, _) => name,
+            Self::Put(rule) => Some(&rule.name),
+            Self::Raise { rule, .. } => Some(rule),
+            Self::Remove(name) | Self::Silence(name, _) | Self::End(name, _) | Self::Forget(name, _) => {
+                Some(name)
+            }
+            Self::RecoveryPoint(..) => None,
+        }
+    }
+
+    /// Whether it needs cluster version 3.
+    pub(crate) fn needs_v3(&self) -> bool {
+        match self {
+            Self::Put(rule) => {
+                rule.watch > AlertSignal::Settings || rule.quality.is_some() || !rule.labels.is_empty()
+            }
+            Self::Raise { details, .. } => !details.is_empty(),
+            Self::RecoveryPoint(..) => true,
+            Self::Remove(_) | Self::Silence(..) | Self::End(..) | Self::Forget(..) => false,
         }
     }
 }

@@ -66,6 +66,24 @@ impl Alert {
     }
 }
 
+/// Reports a completed backup to the cluster, for its metrics and alerts. A failure does not affect the backup.
+pub(crate) async fn report_backup(client: &Client, cluster_id: &str, as_of_micros: i64) {
+    let request = v1::ReportRecoveryPointRequest {
+        kind: v1::report_recovery_point_request::Kind::Backup.into(),
+        as_of_micros,
+        cluster_id: cluster_id.to_owned(),
+    };
+    // Earlier releases do not have this call.
+    if let Err(status) = client.alerting().report_recovery_point(request).await
+        && status.code() != tonic::Code::Unimplemented
+    {
+        print_notice(&format!(
+            "the cluster's backup age does not include this backup: {}",
+            status.message()
+        ));
+    }
+}
+
 /// The rules with their alerts.
 pub(crate) async fn list(client: &Client) -> Result<Vec<Listed>, CliError> {
     let request = v1::ListAlertRulesRequest {};
@@ -102,6 +120,7 @@ fn rules_table(rules: &[Listed]) -> Listing {
         "receivers",
         "alerts",
         "silent until",
+        "metric",
     ]);
     for entry in rules {
         let rule = entry.rule.clone().unwrap_or_default();
@@ -114,6 +133,7 @@ fn rules_table(rules: &[Listed]) -> Listing {
             rule.receivers.clone().into(),
             entry.raised.len().into(),
             timestamp_json(if is_silent { entry.silent_until_micros } else { 0 }),
+            rule.metric.clone().into(),
         ]);
     }
     listing

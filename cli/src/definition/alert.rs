@@ -1,5 +1,8 @@
 //! `kind: AlertRule`: an alert condition and its receivers.
 
+use std::collections::BTreeMap;
+
+use covey_ml::quality::Metric;
 use covey_proto::v1;
 use covey_proto::v1::Severity;
 use covey_state::TimeSpan;
@@ -18,6 +21,8 @@ pub(super) struct AlertDefinition {
     watch: String,
     #[serde(default)]
     of: String,
+    /// The quality metric.
+    metric: Option<String>,
     /// The upper threshold, as a number or a duration.
     above: Option<Limit>,
     /// The lower threshold.
@@ -28,6 +33,8 @@ pub(super) struct AlertDefinition {
     repeat: Option<TimeSpan>,
     #[serde(default)]
     send_to: Vec<String>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
@@ -57,25 +64,51 @@ impl AlertDefinition {
         let watch = AlertSignal::ALL
             .into_iter()
             .find(|watch| watch.name() == self.watch);
+        if let Some(metric) = &self.metric {
+            return self.metric_limit(metric);
+        }
+        let is_duration = |watch| {
+            use AlertSignal::{Backup, Freshness, Latency, Mirror, SourceLag};
+            matches!(watch, Latency | Freshness | SourceLag | Backup | Mirror)
+        };
         match (watch, self.above, self.below) {
             (Some(AlertSignal::Quality), None, Some(min)) => Ok(min),
-            (Some(AlertSignal::Quality), ..) => {
-                Err("`quality` needs the field `below`, an AUC such as 0.8, and no `above`".to_owned())
-            }
+            (Some(AlertSignal::Quality), ..) => Err(
+                "`quality` needs the field `below`, an AUC such as 0.8, and no `above`; or a `metric`"
+                    .to_owned(),
+            ),
             (Some(AlertSignal::Errors), Some(Limit::Number(rate)), None) => Ok(rate),
             (Some(AlertSignal::Errors), ..) => {
                 Err("`errors` needs the field `above`, a fraction such as 0.01, and no `below`".to_owned())
             }
-            (Some(AlertSignal::Latency | AlertSignal::Freshness), Some(Limit::Time(time)), None) => {
+            (Some(watch), Some(Limit::Time(time)), None) if is_duration(watch) => {
                 Ok(time.duration().as_secs_f64())
             }
-            (Some(AlertSignal::Latency | AlertSignal::Freshness), ..) => Err(format!(
+            (Some(watch), ..) if is_duration(watch) => Err(format!(
                 "`{}` needs the field `above`, a duration such as 50ms or 2h, and no `below`",
                 self.watch
             )),
+            (Some(AlertSignal::DeadLetters), Some(Limit::Number(count)), None) => Ok(count),
             // The node validates `watch` and lists the valid values.
-            (_, None, None) => Ok(0.0),
+            (None, ..) | (_, None, None) => Ok(0.0),
+            (Some(AlertSignal::DeadLetters), ..) => Err(
+                "`dead_letters` accepts the field `above`, a count such as 100, and no `below`".to_owned(),
+            ),
             (..) => Err(format!("`{}` has no limit: omit `above` and `below`", self.watch)),
+        }
+    }
+
+    /// Returns the threshold of a rule with a metric.
+    fn metric_limit(&self, metric: &str) -> Result<f64, String> {
+        if self.watch != AlertSignal::Quality.name() {
+            return Err(format!("`metric` needs `watch: quality`, not `{}`", self.watch));
+        }
+        metric.parse::<Metric>().map_err(|error| error.to_string())?;
+        match (self.above, self.below) {
+            (Some(Limit::Number(limit)), None) | (None, Some(limit)) => Ok(limit),
+            _ => Err(format!(
+                "metric `{metric}` needs a number in either `above` or `below`"
+            )),
         }
     }
 }
@@ -90,6 +123,9 @@ impl TryFrom<AlertDefinition> for v1::AlertRule {
         };
         Ok(Self {
             limit: rule.limit()?,
+            above: rule.metric.is_some() && rule.above.is_some(),
+            metric: rule.metric.unwrap_or_default(),
+            labels: rule.labels.into_iter().collect(),
             name: rule.name,
             watch: rule.watch,
             of: rule.of,
@@ -117,7 +153,18 @@ mod tests {
         assert_eq!(read("watch: errors\nabove: 0.01").unwrap().limit, 0.01);
         assert_eq!(read("watch: quality\nbelow: 0.8").unwrap().limit, 0.8);
         assert_eq!(read("watch: disk").unwrap().limit, 0.0);
+        assert_eq!(read("watch: backup\nabove: 1h").unwrap().limit, 3_600.0);
+        assert_eq!(read("watch: dead_letters\nabove: 100").unwrap().limit, 100.0);
+        let rmse = read("watch: quality\nmetric: rmse\nabove: 2.5").unwrap();
+        assert_eq!(
+            (rmse.metric.as_str(), rmse.above, rmse.limit),
+            ("rmse", true, 2.5)
+        );
         for (text, part) in [
+            ("watch: mirror", "duration"),
+            ("watch: drift\nmetric: rmse", "`watch: quality`"),
+            ("watch: quality\nmetric: rsme\nabove: 1", "`rsme`"),
+            ("watch: quality\nmetric: bias\nabove: 1\nbelow: -1", "either"),
             ("watch: latency", "50ms"),
             ("watch: latency\nabove: 3", "duration"),
             ("watch: quality\nabove: 0.8", "`below`"),

@@ -7,7 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
-use covey_state::alerting::AlertRule;
+use covey_state::alerting::{AlertRule, CopyKind};
 use tonic::{Request, Response, Status};
 
 /// The implementation of the service.
@@ -60,5 +60,16 @@ impl Alerting for AlertingApi {
         let caller = Caller::of(&request);
         alerts::remove(&self.context, &caller, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveAlertRuleReply {}))
+    }
+
+    async fn report_recovery_point(
+        &self,
+        request: Request<v1::ReportRecoveryPointRequest>,
+    ) -> Result<Response<v1::ReportRecoveryPointReply>, Status> {
+        let (caller, report) = (Caller::of(&request), request.into_inner());
+        let kind = CopyKind::try_from(report.kind()).map_err(Failure::from)?;
+        let as_of = Timestamp::from_micros(report.as_of_micros);
+        alerts::record_recovery_point(&self.context, &caller, &report.cluster_id, (kind, as_of)).await?;
+        Ok(Response::new(v1::ReportRecoveryPointReply {}))
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: delivery is at least once, and an alert keeps its id across nodes and retries.
 
+mod delivery;
+mod diagnosis;
 mod evaluator;
 mod load;
 mod measure;
@@ -10,33 +12,35 @@ mod notification;
 
 use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
-use covey_runtime::config::{AlertTransport, Receiver, Receivers};
 use covey_runtime::context::Context;
-use covey_runtime::error::{BoxError, Failure, chain};
+use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::alerting::{AlertCommand, AlertRule, AlertRuleState};
-use covey_state::{Command, GroupId, Key, Record, Timestamp};
+use covey_state::alerting::{AlertCommand, AlertRule, AlertRuleState, CopyKind};
+use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Timestamp};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use uuid::Uuid;
 
+use self::delivery::{Outcome, deliver};
 use self::evaluator::RuleEvaluator;
 use self::measure::Measurements;
 use self::message::Message;
 use self::notification::{Notification, Notifier};
 
+pub use self::delivery::run_alertmanager_refresh;
+pub use self::diagnosis::{ineffective_settings, receivers_by_node, unknown_receivers};
+
 /// How often the rules are checked.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(2);
-/// The timeout for a receiver's response.
-const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of rules evaluated per cluster.
 const RULES_MAX: usize = 1_000;
 
 /// Creates or updates a rule.
 pub async fn apply(context: &Context, caller: &Caller, rule: AlertRule) -> Result<AlertRule, Failure> {
+    diagnosis::check_metric(&rule)?;
     change(context, caller, AlertCommand::Put(rule.clone())).await?;
     Ok(rule)
 }
@@ -56,13 +60,45 @@ pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<
     change(context, caller, AlertCommand::Remove(name)).await
 }
 
-/// The rules with their alerts.
+/// Records how current a backup or mirror of this cluster is. Below cluster version 3 it has no effect.
+pub async fn record_recovery_point(
+    context: &Context,
+    caller: &Caller,
+    cluster_id: &str,
+    (kind, as_of): (CopyKind, Timestamp),
+) -> Result<(), Failure> {
+    let catalog = context.control.current();
+    let own = catalog
+        .cluster
+        .as_ref()
+        .map(|cluster| Uuid::from_u128(cluster.id).to_string());
+    if own.as_deref() != Some(cluster_id) {
+        return Err(Failure::invalid(
+            "cluster_id",
+            format!("`{cluster_id}` is not this cluster"),
+        ));
+    }
+    if catalog.version() < ClusterVersion::V3 {
+        return Ok(());
+    }
+    change(context, caller, AlertCommand::RecoveryPoint(kind, as_of)).await
+}
+
+/// The stored rules with their alerts.
+pub async fn rules(context: &Context, caller: &Caller) -> Result<Vec<AlertRuleState>, Failure> {
+    read_rules(context, caller, Consistency::Linearizable).await
+}
+
+/// The rules with their alerts, for clients.
 pub async fn list(
     context: &Context,
     caller: &Caller,
 ) -> Result<Vec<v1::list_alert_rules_reply::Listed>, Failure> {
-    let books = read_rules(context, caller, Consistency::Linearizable).await?;
-    Ok(books.into_iter().map(Into::into).collect())
+    Ok(rules(context, caller)
+        .await?
+        .into_iter()
+        .map(Into::into)
+        .collect())
 }
 
 async fn change(context: &Context, caller: &Caller, command: AlertCommand) -> Result<(), Failure> {
@@ -82,11 +118,15 @@ async fn read_rules(
     let from = Key::AlertRule(String::new());
     let groups = &context.groups;
     let found = groups.scan(caller, GroupId::CONTROL, from, same_kind, RULES_MAX, consistency);
-    let books = found.await?.into_iter().filter_map(|(_, record)| match record {
-        Record::AlertRule(rule_state) => Some(rule_state),
+    Ok(rule_states(found.await?))
+}
+
+fn rule_states(records: Vec<(Key, Record)>) -> Vec<AlertRuleState> {
+    let states = records.into_iter().filter_map(|(_, record)| match record {
+        Record::AlertRule(rule_state) => Some(*rule_state),
         _ => None,
     });
-    Ok(books.collect())
+    states.collect()
 }
 
 /// Evaluates the rules and notifies their receivers while this node leads the control group.
@@ -103,8 +143,12 @@ pub async fn run_alerting(context: Context) {
                     tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
                 }
             }
-            Some(Ok((notification, is_delivered))) = alert_loop.deliveries.join_next() => {
-                alert_loop.notifier.record_result(notification, is_delivered, Instant::now());
+            Some(Ok((notification, outcome))) = alert_loop.deliveries.join_next() => {
+                let now = Instant::now();
+                if let Outcome::Failed(Some(pause)) = outcome {
+                    alert_loop.notifier.pause(&notification.receiver, now + pause);
+                }
+                alert_loop.notifier.record_result(notification, outcome == Outcome::Delivered, now);
             }
         }
     }
@@ -116,8 +160,8 @@ struct AlertLoop {
     measures: Measurements,
     evaluator: RuleEvaluator,
     notifier: Notifier,
-    /// In-flight notifications. Each task returns whether it was delivered.
-    deliveries: JoinSet<(Notification, bool)>,
+    /// In-flight notifications.
+    deliveries: JoinSet<(Notification, Outcome)>,
 }
 
 impl AlertLoop {
@@ -139,7 +183,21 @@ impl AlertLoop {
             self.measures = Measurements::default();
             return Ok(());
         }
-        let violations = self.measures.violations(&self.context, &rules).await;
+        // A fenced cluster cannot record changes, but still repeats its firing alerts.
+        if !self.context.control.current().is_fenced {
+            self.update(&rules).await;
+        }
+        // Send new alerts now instead of at the next evaluation.
+        let caller = Caller::internal("alerts");
+        let current = read_rules(&self.context, &caller, Consistency::Linearizable).await?;
+        self.notifier.prune(&current);
+        self.send(&current);
+        Ok(())
+    }
+
+    /// Raises, resolves and deletes alerts. A change that fails is decided again at the next evaluation.
+    async fn update(&mut self, rules: &[AlertRuleState]) {
+        let violations = self.measures.violations(&self.context, rules).await;
         let now = Instant::now();
         let checked = rules
             .iter()
@@ -148,79 +206,62 @@ impl AlertLoop {
             .flat_map(|(rule_state, violations)| self.evaluator.evaluate(rule_state, violations, now))
             .collect();
         let (receivers, clock) = (&self.context.config.receivers, self.context.clock.now());
-        for rule_state in &rules {
+        for rule_state in rules {
             let settled = self
                 .notifier
                 .settled(rule_state, |name| receivers.get(name).is_some(), clock);
             let forget = |subject| AlertCommand::Forget(rule_state.rule.name.clone(), subject);
             changes.extend(settled.into_iter().map(forget));
         }
+        let caller = Caller::internal("alerts");
         for command in changes {
-            if let AlertCommand::Raise { rule, subject, what } = &command {
+            if let AlertCommand::Raise {
+                rule, subject, what, ..
+            } = &command
+            {
                 tracing::warn!(rule, subject, what, "an alert is raised");
             }
-            change(&self.context, &caller, command).await?;
+            if let Err(failure) = change(&self.context, &caller, command).await {
+                tracing::warn!(
+                    reason = chain(&failure),
+                    "failed to record a change of an alert; retrying"
+                );
+                if failure.is_transient() {
+                    return;
+                }
+            }
         }
-        // Send new alerts now instead of at the next evaluation.
-        let current = read_rules(&self.context, &caller, Consistency::Linearizable).await?;
-        self.notifier.prune(&current);
-        self.send(&current);
-        Ok(())
     }
 
     fn send(&mut self, rules: &[AlertRuleState]) {
-        let clock = self.context.clock.now();
-        let catalog = self.context.control.current();
-        let cluster = catalog.cluster.as_ref().map_or("", |cluster| &cluster.name);
+        let times = (Instant::now(), self.context.clock.now());
         let receivers = self.context.config.receivers.clone();
         for rule_state in rules {
             let format = |name: &str| receivers.get(name).map(|receiver| receiver.format);
-            for notification in self.notifier.due(rule_state, format, (Instant::now(), clock)) {
+            for receiver in self
+                .notifier
+                .undeliverable(rule_state, |name| format(name).is_some(), times.0)
+            {
+                let rule = &rule_state.rule.name;
+                tracing::warn!(
+                    rule,
+                    receiver,
+                    "an alert is not delivered: its receiver is not in this node's --alert-receivers file"
+                );
+            }
+            for notification in self.notifier.due(rule_state, format, times) {
                 let Some(alert) = rule_state.raised.get_key_value(&notification.subject) else {
                     continue;
                 };
-                let message = Message::new(rule_state, alert, cluster);
-                self.deliveries
-                    .spawn(deliver(receivers.clone(), message, notification, clock));
+                let (context, message) = (
+                    self.context.clone(),
+                    Message::new(&self.context, rule_state, alert),
+                );
+                self.deliveries.spawn(async move {
+                    let outcome = deliver(&context, &notification.receiver, &message).await;
+                    (notification, outcome)
+                });
             }
-        }
-    }
-}
-
-/// Sends an alert to one receiver, and returns whether it was delivered.
-async fn deliver(
-    receivers: Receivers,
-    message: Message,
-    notification: Notification,
-    now: Timestamp,
-) -> (Notification, bool) {
-    let Some(receiver) = receivers.get(&notification.receiver) else {
-        return (notification, false);
-    };
-    let sent = send(receiver, &message, now).await;
-    if let Err(error) = &sent {
-        let (receiver, reason) = (&notification.receiver, chain(&**error));
-        tracing::warn!(receiver, reason, "failed to deliver an alert; retrying");
-    }
-    let is_delivered = sent.is_ok();
-    (notification, is_delivered)
-}
-
-async fn send(receiver: &Receiver, message: &Message, now: Timestamp) -> Result<(), BoxError> {
-    match &receiver.transport {
-        AlertTransport::Webhook(webhook) => {
-            let (headers, body) = message.payload(receiver, now);
-            let headers = headers.into_iter().filter_map(|(name, value)| {
-                let value = HeaderValue::try_from(value).ok()?;
-                Some((HeaderName::from_static(name), value))
-            });
-            Ok(webhook
-                .send(HeaderMap::from_iter(headers), body, SEND_TIMEOUT)
-                .await?)
-        }
-        AlertTransport::Mail(mail) => {
-            let (mail, email) = (mail.clone(), message.mail());
-            tokio::task::spawn_blocking(move || mail.send(email, SEND_TIMEOUT)).await?
         }
     }
 }

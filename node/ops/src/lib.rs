@@ -1,7 +1,8 @@
-//! Operator services: alerts, diagnostics, cost reports, data erasure and garbage collection.
+//! Operator services: alerts, cluster-wide metrics, diagnostics, cost reports, data erasure and garbage collection.
 
 pub mod alerts;
 pub mod cost;
 pub mod doctor;
 pub mod erasure;
 pub mod garbage;
+pub mod signals;

@@ -5,14 +5,16 @@ mod activity;
 mod artifacts;
 mod inference;
 mod models;
+mod signals;
 mod usage;
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 
 use covey_state::NodeId;
 use prometheus::{
-    Encoder, GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
-    Registry, TextEncoder, exponential_buckets,
+    Counter, Encoder, GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
+    IntGaugeVec, Opts, Registry, TextEncoder, exponential_buckets,
 };
 
 use crate::clock::Offset;
@@ -23,6 +25,7 @@ pub use activity::PROBES;
 pub use artifacts::ArtifactMetrics;
 pub use inference::{InferenceGuard, InferenceMetrics, InferenceStats, Meter};
 pub use models::{LoadedModelGuard, ModelFault, ModelMetrics};
+pub use signals::{Sample, SignalGauge, SignalMetrics};
 pub use usage::{Account, UsageAccounts};
 
 /// The metrics of a node.
@@ -55,6 +58,10 @@ pub struct Metrics {
     pub older_key_bytes: IntGauge,
     /// Resource usage by model and view.
     pub usage: UsageAccounts,
+    /// The cluster-wide gauges, on the leader of the control group.
+    pub signals: SignalMetrics,
+    /// The lock keeps concurrent scrapes from adding the same time twice.
+    cpu_seconds: Mutex<Counter>,
 }
 
 /// The metrics of the node's memory, by pool.
@@ -122,7 +129,14 @@ pub struct DiskMetrics {
 impl Metrics {
     /// Creates all metrics in a new registry.
     pub fn new() -> Result<Self, Failure> {
+        let cpu_seconds = Counter::new(
+            "process_cpu_seconds_total",
+            "User and system CPU time in seconds.",
+        )
+        .map_err(metrics_error)?;
         let metrics = Self {
+            signals: SignalMetrics::default(),
+            cpu_seconds: Mutex::new(cpu_seconds.clone()),
             registry: Registry::new(),
             requests: request_counter("covey_requests_total", "Requests by method and gRPC code.")?,
             request_seconds: request_histogram(
@@ -163,7 +177,14 @@ impl Metrics {
         metrics.register(Box::new(metrics.older_key_bytes.clone()))?;
         metrics.register(Box::new(metrics.requests.clone()))?;
         metrics.register(Box::new(metrics.request_seconds.clone()))?;
+        metrics.register(Box::new(cpu_seconds))?;
         Ok(metrics)
+    }
+
+    /// Sets the CPU time that the process has used, in seconds.
+    pub fn set_cpu_seconds(&self, seconds: f64) {
+        let counter = self.cpu_seconds.lock().unwrap_or_else(PoisonError::into_inner);
+        counter.inc_by((seconds - counter.get()).max(0.0));
     }
 
     /// The registry, for the collectors of other crates and of services.
@@ -178,9 +199,10 @@ impl Metrics {
 
     /// All metrics in Prometheus' text format.
     pub fn text(&self) -> Result<String, Failure> {
-        let mut bytes = Vec::new();
+        let (mut families, mut bytes) = (self.registry.gather(), Vec::new());
+        families.extend(self.signals.families().map_err(metrics_error)?);
         TextEncoder::new()
-            .encode(&self.registry.gather(), &mut bytes)
+            .encode(&families, &mut bytes)
             .map_err(metrics_error)?;
         String::from_utf8(bytes).map_err(|error| Failure::internal("encoding the metrics", error))
     }

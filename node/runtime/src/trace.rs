@@ -1,27 +1,37 @@
-//! OpenTelemetry tracing: a span for each request on each node that it reaches, and for each log entry that it writes.
+//! OpenTelemetry tracing: a span for each request on each node that it reaches, and for its feature reads, scoring and log entries.
 //!
 //! Invariants: spans contain call, group and node names, and no user data except the request id. A request never waits for the
 //! collector; spans that it does not accept in time are dropped.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::http::Uri;
+use axum::http::{HeaderMap, Method, Response, Uri};
 use covey_state::{GroupId, NodeId};
+use covey_tls::ExternalConnector;
 use opentelemetry::propagation::TextMapPropagator as _;
 use opentelemetry::trace::{
     Span as _, SpanKind, Status, TraceContextExt as _, Tracer as _, TracerProvider as _,
 };
 use opentelemetry::{Context, KeyValue};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span};
+use tonic::transport::Endpoint;
 
-use crate::error::Failure;
+use crate::error::{BoxError, Failure, chain};
 
 /// The W3C Trace Context header with the caller's trace and span.
 pub const PARENT: &str = "traceparent";
+/// The W3C Trace Context header with vendor-specific data.
+const STATE: &str = "tracestate";
+/// OpenTelemetry's standard variable for the CA bundle that verifies the collector.
+const CA_VARIABLE: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";
+/// The timeout of an export over TLS, which is OpenTelemetry's default.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// By default, one in this many requests is traced.
 const SAMPLE_ONE_IN_DEFAULT: u32 = 100;
 
@@ -47,7 +57,25 @@ pub struct Trace {
 
 /// An open span, which ends when dropped.
 #[derive(Debug)]
-pub struct SpanGuard(Span);
+pub struct SpanGuard(Box<Span>);
+
+/// The span of a request.
+#[derive(Debug)]
+pub struct RequestSpan {
+    span: SpanGuard,
+    is_grpc: bool,
+}
+
+/// How a request was sent.
+#[derive(Debug, Clone, Copy)]
+pub enum Protocol<'a> {
+    /// gRPC.
+    Grpc,
+    /// A gRPC method over the Connect protocol.
+    Connect(&'a Method),
+    /// Plain HTTP.
+    Http(&'a Method),
+}
 
 impl Collector {
     /// The collector that the options name, if any.
@@ -57,10 +85,10 @@ impl Collector {
                 Err(Failure::invalid("trace-one-in", "it needs --otlp-endpoint"))
             });
         };
-        let is_plain = |address: Uri| address.scheme_str() == Some("http") && address.port().is_some();
-        if endpoint.contains('@') || !endpoint.parse().is_ok_and(is_plain) {
-            let reason =
-                "expected http://HOST:PORT; for TLS or passwords, forward traces through a local collector";
+        let is_valid =
+            |address: Uri| matches!(address.scheme_str(), Some("http" | "https")) && address.port().is_some();
+        if endpoint.contains('@') || !endpoint.parse().is_ok_and(is_valid) {
+            let reason = "expected http://HOST:PORT or https://HOST:PORT; pass credentials in OTEL_EXPORTER_OTLP_HEADERS";
             return Err(Failure::invalid("otlp-endpoint", reason));
         }
         let one_in = one_in.unwrap_or(SAMPLE_ONE_IN_DEFAULT);
@@ -72,14 +100,13 @@ impl Tracer {
     /// Starts exporting a node's spans. The collector need not be running yet.
     pub fn start(collector: Option<&Collector>, node: NodeId) -> Self {
         let tracer = collector.and_then(|Collector { endpoint, one_in }| {
-            let exporter = SpanExporter::builder()
-                .with_tonic()
-                .with_endpoint(endpoint)
-                .build();
-            let exporter = exporter
-                .inspect_err(
-                    |error| tracing::error!(%error, "cannot create the trace exporter; tracing is disabled"),
-                )
+            let exporter = exporter(endpoint, std::env::var_os(CA_VARIABLE).map(PathBuf::from))
+                .inspect_err(|error| {
+                    tracing::error!(
+                        error = chain(&**error),
+                        "cannot create the trace exporter; tracing is disabled"
+                    );
+                })
                 .ok()?;
             let ratio = if *one_in == 0 {
                 0.0
@@ -93,6 +120,7 @@ impl Tracer {
                     Resource::builder()
                         .with_service_name("covey")
                         .with_attribute(instance)
+                        .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
                         .build(),
                 )
                 .with_batch_exporter(exporter);
@@ -101,35 +129,70 @@ impl Tracer {
         Self(tracer)
     }
 
-    /// Starts the span of a call with this id, if it is sampled. `parent` is the value of the [`PARENT`] header.
+    /// Starts the span of a call with this id, if it is sampled. `method` is the gRPC method or the HTTP route.
     pub fn start_request(
         &self,
-        method: &str,
+        (method, protocol): (&str, Protocol<'_>),
         id: &str,
-        parent: Option<&str>,
-    ) -> Option<(SpanGuard, Arc<Trace>)> {
+        headers: &HeaderMap,
+    ) -> Option<(RequestSpan, Arc<Trace>)> {
         let tracer = self.0.as_ref()?;
-        let headers = parent.map(|parent| (PARENT.to_owned(), parent.to_owned()));
-        let headers: HashMap<String, String> = headers.into_iter().collect();
-        let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &headers);
         let span = tracer.span_builder(method.to_owned()).with_kind(SpanKind::Server);
-        let mut span = span.start_with_context(tracer, &parent);
+        let mut span = span.start_with_context(tracer, &remote_context(headers));
         if !span.span_context().is_sampled() {
             return None;
         }
         span.set_attribute(KeyValue::new("covey.request.id", id.to_owned()));
+        span.set_attributes(protocol.attributes(method));
         let context = Context::new().with_remote_span_context(span.span_context().clone());
         let tracer = tracer.clone();
-        Some((SpanGuard(span), Arc::new(Trace { tracer, context })))
+        let request = RequestSpan {
+            span: SpanGuard(Box::new(span)),
+            is_grpc: matches!(protocol, Protocol::Grpc),
+        };
+        Some((request, Arc::new(Trace { tracer, context })))
+    }
+}
+
+impl Protocol<'_> {
+    /// The attributes of OpenTelemetry's semantic conventions for RPC and HTTP servers.
+    fn attributes(self, method: &str) -> Vec<KeyValue> {
+        let (system, http_method) = match self {
+            Self::Grpc => (Some("grpc"), None),
+            Self::Connect(http_method) => (Some("connect_rpc"), Some(http_method)),
+            Self::Http(http_method) => (None, Some(http_method)),
+        };
+        let mut attributes = Vec::new();
+        if let Some(system) = system {
+            let (service, name) = method.split_once('/').unwrap_or(("", method));
+            attributes.push(KeyValue::new("rpc.system", system));
+            attributes.push(KeyValue::new("rpc.service", service.to_owned()));
+            attributes.push(KeyValue::new("rpc.method", name.to_owned()));
+        }
+        if let Some(http_method) = http_method {
+            attributes.push(KeyValue::new("http.request.method", http_method.to_string()));
+            attributes.push(KeyValue::new("http.route", format!("/{method}")));
+        }
+        attributes
     }
 }
 
 impl Trace {
-    /// The value of [`PARENT`] for a call to another node.
-    pub fn parent(&self) -> Option<String> {
-        let mut headers: HashMap<String, String> = HashMap::new();
-        TraceContextPropagator::new().inject_context(&self.context, &mut headers);
-        headers.remove(PARENT)
+    /// The Trace Context headers for a call to another node.
+    pub fn headers(&self) -> Vec<(&'static str, String)> {
+        let mut injected: HashMap<String, String> = HashMap::new();
+        TraceContextPropagator::new().inject_context(&self.context, &mut injected);
+        let headers = [PARENT, STATE]
+            .into_iter()
+            .filter_map(|name| Some((name, injected.remove(name)?)));
+        headers.filter(|(_, value)| !value.is_empty()).collect()
+    }
+
+    /// Starts the span of a step of the request that handles this many rows.
+    pub fn step(&self, name: &'static str, rows: usize) -> SpanGuard {
+        let rows = KeyValue::new("covey.rows", i64::try_from(rows).unwrap_or(i64::MAX));
+        let span = self.tracer.span_builder(name).with_attributes([rows]);
+        SpanGuard(Box::new(span.start_with_context(&self.tracer, &self.context)))
     }
 
     /// Starts the span of a log entry, covering forwarding to the leader, replication and apply.
@@ -139,17 +202,57 @@ impl Trace {
             .into_iter()
             .chain([KeyValue::new("covey.group", group.to_string())]);
         let span = self.tracer.span_builder("commit").with_attributes(attributes);
-        SpanGuard(span.start_with_context(&self.tracer, &self.context))
+        SpanGuard(Box::new(span.start_with_context(&self.tracer, &self.context)))
     }
 }
 
-impl SpanGuard {
-    /// Ends the span of a call with the name of its status code.
-    pub fn end(mut self, code: &str) {
+impl RequestSpan {
+    /// Ends the span with the response and the name of its status code.
+    pub fn end<B>(self, code: &str, response: &Response<B>) {
+        let SpanGuard(mut span) = self.span;
+        span.set_attribute(match self.is_grpc {
+            true => {
+                let status = response.headers().get("grpc-status");
+                let status = status.and_then(|status| status.to_str().ok()?.parse::<i64>().ok());
+                KeyValue::new("rpc.grpc.status_code", status.unwrap_or(0))
+            }
+            false => KeyValue::new("http.response.status_code", i64::from(response.status().as_u16())),
+        });
         if code != "Ok" {
-            self.0.set_status(Status::error(code.to_owned()));
+            span.set_status(Status::error(code.to_owned()));
         }
     }
+}
+
+/// The caller's trace context. A header that is repeated counts as one list.
+fn remote_context(headers: &HeaderMap) -> Context {
+    let mut carrier: HashMap<String, String> = HashMap::new();
+    for name in [PARENT, STATE] {
+        let values: Vec<&str> = headers
+            .get_all(name)
+            .iter()
+            .filter_map(|value| value.to_str().ok())
+            .collect();
+        if !values.is_empty() {
+            carrier.insert(name.to_owned(), values.join(","));
+        }
+    }
+    TraceContextPropagator::new().extract_with_context(&Context::new(), &carrier)
+}
+
+/// An exporter that connects when it first has spans. An HTTPS collector is verified against `ca` or the system trust store.
+fn exporter(endpoint: &str, ca: Option<PathBuf>) -> Result<SpanExporter, BoxError> {
+    let builder = SpanExporter::builder().with_tonic();
+    let Some(authority) = endpoint.strip_prefix("https://") else {
+        return Ok(builder.with_endpoint(endpoint).build()?);
+    };
+    // The connector adds TLS, so the transport must not see an HTTPS address.
+    let channel = Endpoint::from_shared(format!("http://{authority}"))?
+        .origin(endpoint.parse()?)
+        .timeout(EXPORT_TIMEOUT)
+        .connect_timeout(EXPORT_TIMEOUT)
+        .connect_with_connector_lazy(ExternalConnector::new(ca.as_deref())?);
+    Ok(builder.with_channel(channel).build()?)
 }
 
 #[cfg(test)]
@@ -157,15 +260,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_has_a_plain_address_without_a_password() {
+    fn collector_has_an_http_or_https_address_without_a_password() {
         let parse = |endpoint: &str| Collector::from_options(Some(endpoint.to_owned()), None);
         assert_eq!(
             parse("http://127.0.0.1:4317").unwrap().unwrap().one_in,
             SAMPLE_ONE_IN_DEFAULT
         );
+        assert!(parse("https://127.0.0.1:4317").is_ok());
         for invalid in [
             "127.0.0.1:4317",
-            "https://127.0.0.1:4317",
+            "ftp://127.0.0.1:4317",
             "http://ada:secret@127.0.0.1:4317",
         ] {
             assert!(
@@ -174,5 +278,17 @@ mod tests {
             );
         }
         assert!(Collector::from_options(None, Some(1)).is_err());
+    }
+
+    #[test]
+    fn http_requests_have_a_route_and_no_rpc_attributes() {
+        let expected = [
+            KeyValue::new("http.request.method", "POST"),
+            KeyValue::new("http.route", "/v2/models/{model}/infer"),
+        ];
+        assert_eq!(
+            Protocol::Http(&Method::POST).attributes("v2/models/{model}/infer"),
+            expected
+        );
     }
 }

@@ -1,11 +1,15 @@
 //! Drift, quality, freshness, latency and error alerts reach a receiver and resolve when their cause clears, even if a node
 //! fails.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_proto::v1;
 use covey_proto::v1::alerting_client::AlertingClient;
 use covey_proto::v1::cluster_client::ClusterClient;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use crate::durability::receiver::{self, Receiver, WebhookNotification};
@@ -36,6 +40,10 @@ async fn apply_rule(cluster: &Cluster, node: usize, name: &str, (watch, of, limi
         receivers: vec![receiver::NAME.to_owned()],
         ..v1::AlertRule::default()
     };
+    declare(cluster, node, rule).await;
+}
+
+async fn declare(cluster: &Cluster, node: usize, rule: v1::AlertRule) {
     let alerting = AlertingClient::connect(format!("http://{}", cluster.address(node))).await;
     let request = v1::ApplyAlertRuleRequest { rule: Some(rule) };
     alerting.unwrap().apply_alert_rule(request).await.unwrap();
@@ -135,13 +143,98 @@ pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) ->
     let label = |trip: &Trip| v1::Label {
         id: trip.id.clone(),
         label: f64::from(u8::from(is_late(trip))),
+        class_name: String::new(),
     };
     let labels = v1::RecordLabelsRequest {
         deployment,
         labels: day.iter().map(label).collect(),
         request_id: i128::from(day[0].at).to_be_bytes().to_vec().into(),
+        correct: false,
     };
     cluster.monitoring(0).record_labels(labels).await.unwrap();
+}
+
+async fn scrape(cluster: &Cluster, node: usize) -> String {
+    let mut stream = TcpStream::connect(cluster.address(node)).await.unwrap();
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.unwrap();
+    text
+}
+
+/// Checks the details of the drift alert, the alert on a metric, and that one node exports the gauges.
+async fn assert_model_signals(cluster: &Cluster, receiver: &Receiver) {
+    let drift = wait_for_notification(receiver, ("drifts", LIVE, "raised"))
+        .await
+        .body;
+    let details = &drift["details"];
+    assert!(
+        details["deployment"] == "live" && details["version"] == "1",
+        "{drift}"
+    );
+    assert!(
+        details["features"].as_str().unwrap().contains("trips__wind"),
+        "{drift}"
+    );
+    let brier = wait_for_notification(receiver, ("brier", LIVE, "raised"))
+        .await
+        .body;
+    assert_eq!(brier["details"]["metric"], "brier");
+    let series = [
+        "covey_drift_feature_detected{deployment=\"live\",feature=\"trips__wind\"} 1",
+        "covey_quality{deployment=\"live\",metric=\"auc\",",
+        "covey_recent_rollbacks{deployment=\"live\"} 0",
+    ];
+    until("exactly one node to export the gauges", || async {
+        let mut exporters = 0;
+        for node in 0..3 {
+            let text = scrape(cluster, node).await;
+            exporters += usize::from(series.iter().all(|series| text.contains(series)));
+        }
+        (exporters == 1).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alertmanager_is_refreshed_without_a_quorum() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let (name, address) = (receiver::NAME, listener.local_addr().unwrap());
+    std::fs::write(
+        file.path(),
+        format!("{name}:\n  url: http://{address}/\n  format: alertmanager\n"),
+    )
+    .unwrap();
+    let posts = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&posts);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut request = Vec::new();
+            while !request.ends_with(b"}]")
+                && stream.read_buf(&mut request).await.is_ok_and(|bytes| bytes > 0)
+            {}
+            counter.fetch_add(usize::from(request.ends_with(b"}]")), Ordering::Relaxed);
+            drop(stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await);
+        }
+    });
+    let path: &'static str = file.path().to_str().unwrap().to_owned().leak();
+    let mut cluster = Cluster::start_with_options(3, vec!["--alert-receivers", path].leak()).await;
+    let more_than = async |count: usize| (posts.load(Ordering::Relaxed) > count).then_some(());
+    apply_rule(&cluster, 0, "no-backup", ("backup", "", 0.0)).await;
+    until("the alert", || more_than(0)).await;
+    let leader = leader(&cluster).await;
+    let survivor = AlertingClient::connect(format!("http://{}", cluster.address((leader + 2) % 3))).await;
+    // A linearizable read brings the survivor's replica up to date.
+    survivor
+        .unwrap()
+        .list_alert_rules(v1::ListAlertRulesRequest {})
+        .await
+        .unwrap();
+    cluster.kill((leader + 1) % 3).await;
+    cluster.kill(leader).await;
+    let before = posts.load(Ordering::Relaxed);
+    until("a refresh by the last node", || more_than(before)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -154,6 +247,17 @@ async fn drift_quality_and_freshness_alerts_fire_and_resolve() {
     apply_rule(&cluster, 0, "drifts", ("drift", "li*", 0.0)).await;
     apply_rule(&cluster, 0, "bad", ("quality", "live", 0.6)).await;
     apply_rule(&cluster, 0, "stale", ("freshness", "trips", 3_600.0)).await;
+    let brier = v1::AlertRule {
+        name: "brier".to_owned(),
+        watch: "quality".to_owned(),
+        metric: "brier".to_owned(),
+        above: true,
+        limit: 0.01,
+        repeat_micros: DAY,
+        receivers: vec![receiver::NAME.to_owned()],
+        ..v1::AlertRule::default()
+    };
+    declare(&cluster, 0, brier).await;
 
     serve(&cluster, &trips(4..5, 8.0), |trip| !trip.late).await;
     let triggered_at = Instant::now();
@@ -177,6 +281,8 @@ async fn drift_quality_and_freshness_alerts_fire_and_resolve() {
         "{:?}",
         triggered_at.elapsed()
     );
+
+    assert_model_signals(&cluster, &receiver).await;
 
     serve(&cluster, &trips(5..6, 0.0), |trip| trip.late).await;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();

@@ -8,6 +8,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -15,7 +16,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
 use crate::serving::cluster::{Cluster, until};
-use crate::serving::world::{inputs, trips};
+use crate::serving::world::{keys, trips};
 use crate::serving::{request, train_and_deploy};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -44,10 +45,18 @@ impl TraceService for Collector {
     }
 }
 
+fn attribute(span: &Span, name: &str) -> Option<Value> {
+    let found = span.attributes.iter().find(|attribute| attribute.key == name)?;
+    found.value.clone()?.value
+}
+
 fn traced<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     let parent = format!("00-{TRACE}-{CLIENT}-01").parse().unwrap();
     request.metadata_mut().insert("traceparent", parent);
+    request
+        .metadata_mut()
+        .insert("tracestate", "vendor=7".parse().unwrap());
     request
 }
 
@@ -64,7 +73,7 @@ async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_t
     let cluster = Cluster::start_with_options(2, options).await;
     train_and_deploy(&cluster, 1).await;
     for node in 0..2 {
-        let predict_request = traced(request(inputs(&trips(0..1, 0.0)[..1]), true));
+        let predict_request = traced(request(keys(&trips(0..1, 0.0)[..1]), false));
         cluster.serving(node).predict(predict_request).await.unwrap();
     }
     let model = covey_proto::v1::CreateModelRequest {
@@ -89,7 +98,28 @@ async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_t
         })
         .await;
     }
+    for step in ["read features", "score"] {
+        until(step, async || {
+            let spans = collector.0.lock().unwrap();
+            let child = spans.iter().find(|span| span.name == step)?;
+            let parent = spans.iter().find(|span| span.span_id == child.parent_span_id)?;
+            let text = |text: &str| Some(Value::StringValue(text.to_owned()));
+            assert_eq!(attribute(child, "covey.rows"), Some(Value::IntValue(1)));
+            assert_eq!(attribute(parent, "rpc.system"), text("grpc"));
+            assert_eq!(attribute(parent, "rpc.method"), text("Predict"));
+            assert_eq!(
+                attribute(parent, "rpc.grpc.status_code"),
+                Some(Value::IntValue(0))
+            );
+            Some(())
+        })
+        .await;
+    }
     let spans = collector.0.lock().unwrap();
+    assert!(
+        spans.iter().all(|span| span.trace_state == "vendor=7"),
+        "{spans:?}"
+    );
     assert!(
         spans.iter().all(|span| hex::encode(&span.trace_id) == TRACE),
         "{spans:?}"

@@ -1,10 +1,11 @@
 //! Alert rules and their alerts.
 
-use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal, Urgency};
+use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal, CopyKind, QualityCondition, Urgency};
 
 use super::InvalidField;
 use crate::v1;
 use crate::v1::list_alert_rules_reply::{Listed, Raised};
+use crate::v1::report_recovery_point_request::Kind;
 
 impl TryFrom<v1::AlertRule> for AlertRule {
     type Error = InvalidField;
@@ -27,7 +28,14 @@ impl TryFrom<v1::AlertRule> for AlertRule {
                 ));
             }
         };
+        if rule.above && rule.metric.is_empty() {
+            return Err(InvalidField::new("above", "it needs a `metric`, such as rmse"));
+        }
+        let is_above = rule.above;
+        let metric = Some(rule.metric).filter(|metric| !metric.is_empty());
         Ok(Self {
+            quality: metric.map(|metric| QualityCondition { metric, is_above }),
+            labels: rule.labels.into_iter().collect(),
             name: rule.name,
             watch,
             of: rule.of,
@@ -47,6 +55,9 @@ impl From<AlertRule> for v1::AlertRule {
             Urgency::Critical => v1::Severity::Critical,
         };
         Self {
+            above: rule.quality.as_ref().is_some_and(|condition| condition.is_above),
+            metric: rule.quality.map(|condition| condition.metric).unwrap_or_default(),
+            labels: rule.labels.into_iter().collect(),
             name: rule.name,
             watch: rule.watch.name().to_owned(),
             of: rule.of,
@@ -67,11 +78,24 @@ impl From<AlertRuleState> for Listed {
             what: raised.what.clone(),
             since_micros: raised.since.micros(),
             ended_micros: raised.ended.map_or(0, |ended| ended.micros()),
+            details: raised.details.clone().into_iter().collect(),
         });
         Self {
             raised: raised.collect(),
             silent_until_micros: book.silent_until.micros(),
             rule: Some(book.rule.into()),
+        }
+    }
+}
+
+impl TryFrom<Kind> for CopyKind {
+    type Error = InvalidField;
+
+    fn try_from(kind: Kind) -> Result<Self, InvalidField> {
+        match kind {
+            Kind::Backup => Ok(Self::Backup),
+            Kind::Mirror => Ok(Self::Mirror),
+            Kind::Unspecified => Err(InvalidField::new("kind", "it must be KIND_BACKUP or KIND_MIRROR")),
         }
     }
 }
@@ -92,6 +116,11 @@ mod tests {
                 urgency: Urgency::Critical,
                 repeat_micros: 2,
                 receivers: vec!["oncall".to_owned()],
+                quality: (watch == AlertSignal::Quality).then(|| QualityCondition {
+                    metric: "rmse".to_owned(),
+                    is_above: true,
+                }),
+                labels: [("team".to_owned(), "risk".to_owned())].into(),
             };
             assert_eq!(AlertRule::try_from(v1::AlertRule::from(rule.clone())), Ok(rule));
         }

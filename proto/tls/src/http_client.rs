@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::external;
 use crate::identity::provider;
 
-pub use webhook::Webhook;
+pub use webhook::{DeliveryError, Webhook};
 
 type BoxError = Box<dyn StdError + Send + Sync>;
 

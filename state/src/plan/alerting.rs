@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use crate::alerting::{
-    ACTIVE_ALERTS_MAX, AlertCommand, AlertInstance, AlertRule, AlertRuleState, RECEIVERS_MAX,
+    ACTIVE_ALERTS_MAX, AlertCommand, AlertInstance, AlertRule, AlertRuleState, AlertSignal, CopyKind,
+    LABELS_MAX, RECEIVERS_MAX, check_label_name,
 };
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::{check_label, check_limit, check_name, check_text, ensure};
+use crate::plan::field::{check_label, check_limit, check_name, check_text, ensure, invalid};
 use crate::rejection::Rejection;
+use crate::topology::Cluster;
 use crate::window::{DAY, MINUTE};
 
 /// Maximum time that a rule can require a condition to hold before firing.
@@ -36,7 +38,8 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &AlertCommand) -> PlanResul
             rule,
             subject,
             what: finding,
-        } => raise(draft, rule, (subject, finding))?,
+            details,
+        } => raise(draft, rule, (subject, finding), details)?,
         AlertCommand::End(rule, subject) => update_alert(draft, rule, subject, |raised| {
             let ended = raised.ended.or(Some(now));
             Some(AlertInstance { ended, ..raised })
@@ -44,8 +47,24 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &AlertCommand) -> PlanResul
         AlertCommand::Forget(rule, subject) => update_alert(draft, rule, subject, |raised| {
             Some(raised).filter(|raised| raised.ended.is_none())
         })?,
+        AlertCommand::RecoveryPoint(kind, as_of) => record_recovery_point(draft, *kind, *as_of)?,
     }
     Ok(CommandOutput::Done)
+}
+
+/// Advances a recovery point. It never moves back, and never lies in the future.
+fn record_recovery_point(draft: &mut Draft<'_>, kind: CopyKind, as_of: Timestamp) -> Result<(), PlanError> {
+    let mut cluster: Cluster = draft.require(&Key::Cluster, "cluster", "-")?;
+    let point = match kind {
+        CopyKind::Backup => &mut cluster.backup_as_of,
+        CopyKind::Mirror => &mut cluster.mirror_as_of,
+    };
+    let reported = Some(as_of.min(draft.now));
+    if reported > *point {
+        *point = reported;
+        draft.put(Key::Cluster, cluster);
+    }
+    Ok(())
 }
 
 fn require_rule(draft: &Draft<'_>, name: &str) -> Result<AlertRuleState, PlanError> {
@@ -81,10 +100,19 @@ fn check(rule: &AlertRule) -> Result<(), Rejection> {
     rule.receivers
         .iter()
         .try_for_each(|name| check_label("receivers", name))?;
+    check_labels(rule)?;
+    if let Some(condition) = &rule.quality {
+        check_label("metric", &condition.metric)?;
+        ensure(rule.watch == AlertSignal::Quality, "metric", || {
+            format!("it needs `watch: quality`, not `{}`", rule.watch.name())
+        })?;
+    }
     let (limit, pending, repeat) = (rule.limit, rule.lasts_micros, rule.repeat_micros);
-    ensure(limit.is_finite() && limit >= 0.0, "limit", || {
-        format!("{limit} is no number from zero on")
-    })?;
+    ensure(
+        limit.is_finite() && (limit >= 0.0 || rule.quality.is_some()),
+        "limit",
+        || format!("{limit} is no number from zero on"),
+    )?;
     ensure(
         (0..=PENDING_MICROS_MAX).contains(&pending),
         "lasts_micros",
@@ -95,19 +123,41 @@ fn check(rule: &AlertRule) -> Result<(), Rejection> {
     })
 }
 
+fn check_labels(rule: &AlertRule) -> Result<(), Rejection> {
+    check_limit(rule.labels.len(), LABELS_MAX, "labels of an alert rule")?;
+    for (name, value) in &rule.labels {
+        check_label("labels", name)?;
+        check_label_name(name).map_err(|reason| invalid("labels", reason))?;
+        check_label("labels", value)?;
+    }
+    Ok(())
+}
+
 /// Raises an alert. One that was resolved but not yet reported as such resumes under the same id.
-fn raise(draft: &mut Draft<'_>, rule: &str, (subject, finding): (&String, &String)) -> Result<(), PlanError> {
+fn raise(
+    draft: &mut Draft<'_>,
+    rule: &str,
+    (subject, finding): (&String, &String),
+    details: &BTreeMap<String, String>,
+) -> Result<(), PlanError> {
     check_text("subject", subject)?;
     check_text("what", finding)?;
+    check_limit(details.len(), LABELS_MAX, "details of an alert")?;
+    details
+        .values()
+        .try_for_each(|value| check_text("details", value))?;
     let mut state = require_rule(draft, rule)?;
     let existing = state.raised.get(subject);
-    if existing.is_some_and(|raised| raised.ended.is_none()) {
+    if existing
+        .is_some_and(|raised| raised.ended.is_none() && (details.is_empty() || raised.details == *details))
+    {
         return Ok(());
     }
     let raised = AlertInstance {
         since: existing.map_or(draft.now, |existing| existing.since),
         what: finding.clone(),
         ended: None,
+        details: details.clone(),
     };
     state.raised.insert(subject.clone(), raised);
     check_limit(state.raised.len(), ACTIVE_ALERTS_MAX, "alerts of one rule")?;

@@ -1,13 +1,17 @@
 //! Alert rules and alerts. An alert fires once, keeps its id, and is deleted after its resolution is reported.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use covey_state::alerting::{
-    ACTIVE_ALERTS_MAX, AlertCommand, AlertRule, AlertRuleState, AlertSignal, Urgency,
+    ACTIVE_ALERTS_MAX, AlertCommand, AlertRule, AlertRuleState, AlertSignal, CopyKind, QualityCondition,
+    Urgency,
 };
 use covey_state::window::MINUTE;
 use covey_state::{Command, Key, Record, Timestamp};
 
+use crate::suite::samples;
 use crate::suite::world::TestGroup;
 
 fn rule() -> AlertRule {
@@ -20,6 +24,8 @@ fn rule() -> AlertRule {
         urgency: Urgency::Critical,
         repeat_micros: MINUTE,
         receivers: vec!["oncall".to_owned()],
+        quality: None,
+        labels: BTreeMap::new(),
     }
 }
 
@@ -32,6 +38,7 @@ fn raise(subject: &str) -> Command {
         rule: "slow".to_owned(),
         subject: subject.to_owned(),
         what: "too slow".to_owned(),
+        details: BTreeMap::new(),
     })
 }
 
@@ -58,7 +65,7 @@ pub(crate) fn changes() -> impl Strategy<Value = Command> {
 
 fn rule_state(world: &TestGroup) -> AlertRuleState {
     match world.get(&Key::AlertRule("slow".to_owned())) {
-        Some(Record::AlertRule(state)) => state,
+        Some(Record::AlertRule(state)) => *state,
         other => panic!("{other:?}"),
     }
 }
@@ -170,4 +177,59 @@ fn rule_matches_names_by_its_pattern() {
     };
     assert!(applies("", "any") && applies("fraud", "fraud") && applies("fraud*", "fraud-2"));
     assert!(!applies("fraud", "fraud-2") && !applies("fraud*", "risk"));
+}
+
+#[test]
+fn firing_alert_follows_its_details_and_keeps_its_id() {
+    let in_window = |window: &str| {
+        Command::Alert(AlertCommand::Raise {
+            rule: "slow".to_owned(),
+            subject: "fraud".to_owned(),
+            what: format!("window {window}"),
+            details: [("window".to_owned(), window.to_owned())].into(),
+        })
+    };
+    let mut world = TestGroup::after([put(rule()), in_window("1")]);
+    let first = ids(&world);
+    world.execute(in_window("2")).unwrap();
+    world.execute(raise("fraud")).unwrap();
+    assert_eq!(rule_state(&world).raised["fraud"].what, "window 2");
+    assert_eq!(ids(&world), first);
+}
+
+#[test]
+fn metric_needs_a_quality_rule_and_labels_need_free_prometheus_names() {
+    let mut world = TestGroup::after([put(rule())]);
+    let bias = AlertRule {
+        limit: -2.0,
+        quality: Some(QualityCondition {
+            metric: "bias".to_owned(),
+            is_above: false,
+        }),
+        ..rule()
+    };
+    assert!(world.rejection(put(bias.clone())).contains("`watch: quality`"));
+    let watch = AlertSignal::Quality;
+    world.execute(put(AlertRule { watch, ..bias })).unwrap();
+    for name in ["severity", "on-call", "__name__"] {
+        let labels = [(name.to_owned(), "x".to_owned())].into();
+        let error = world.rejection(put(AlertRule { labels, ..rule() }));
+        assert!(error.contains(name), "{error}");
+    }
+}
+
+#[test]
+fn recovery_point_never_moves_back_or_into_the_future() {
+    let report = |kind, as_of| Command::Alert(AlertCommand::RecoveryPoint(kind, as_of));
+    let world = TestGroup::after([
+        samples::init(),
+        report(CopyKind::Backup, Timestamp::from_micros(9)),
+        report(CopyKind::Backup, Timestamp::from_micros(8)),
+        report(CopyKind::Mirror, Timestamp::MAX),
+    ]);
+    let Some(Record::Cluster(cluster)) = world.get(&Key::Cluster) else {
+        panic!("the cluster is missing");
+    };
+    assert_eq!(cluster.backup_as_of, Some(Timestamp::from_micros(9)));
+    assert!(cluster.mirror_as_of.is_some_and(|as_of| as_of < Timestamp::MAX));
 }

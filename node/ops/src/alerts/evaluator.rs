@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_state::alerting::{AlertCommand, AlertRuleState};
+use covey_state::alerting::{ACTIVE_ALERTS_MAX, AlertCommand, AlertRuleState};
 use tokio::time::Instant;
 
 /// A violation of an alert rule.
@@ -13,6 +13,19 @@ pub(super) struct RuleViolation {
     pub(super) subject: String,
     /// A description of the violation.
     pub(super) description: String,
+    /// What it refers to, for links.
+    pub(super) details: BTreeMap<String, String>,
+}
+
+impl RuleViolation {
+    /// A violation without details.
+    pub(super) const fn new(subject: String, description: String) -> Self {
+        Self {
+            subject,
+            description,
+            details: BTreeMap::new(),
+        }
+    }
 }
 
 /// Tracks the start time of each pending violation, by rule and subject. A new leader restarts the timers.
@@ -36,22 +49,30 @@ impl RuleEvaluator {
             .iter()
             .filter(|(_, raised)| raised.ended.is_none());
         let resolved = open
-            .clone()
             .filter(|(subject, _)| !persists(subject))
             .map(|(subject, _)| AlertCommand::End(name.clone(), subject.clone()));
         let mut changes: Vec<AlertCommand> = resolved.collect();
         let min_duration = Duration::from_micros(rule_state.rule.lasts_micros.unsigned_abs());
+        let mut capacity = ACTIVE_ALERTS_MAX.saturating_sub(rule_state.raised.len());
         for violation in violations {
-            if open.clone().any(|(subject, _)| *subject == violation.subject) {
-                continue;
-            }
-            let key = (name.clone(), violation.subject.clone());
-            let since = *self.0.entry(key).or_insert(now);
-            if now.saturating_duration_since(since) >= min_duration {
+            let stored = rule_state.raised.get(&violation.subject);
+            let is_due = match stored.filter(|alert| alert.ended.is_none()) {
+                Some(firing) => !violation.details.is_empty() && firing.details != violation.details,
+                None => {
+                    let since = *self
+                        .0
+                        .entry((name.clone(), violation.subject.clone()))
+                        .or_insert(now);
+                    now.saturating_duration_since(since) >= min_duration && (stored.is_some() || capacity > 0)
+                }
+            };
+            if is_due {
+                capacity -= usize::from(stored.is_none());
                 changes.push(AlertCommand::Raise {
                     rule: name.clone(),
                     subject: violation.subject.clone(),
                     what: violation.description.clone(),
+                    details: violation.details.clone(),
                 });
             }
         }
@@ -78,12 +99,15 @@ pub(super) mod tests {
             urgency: Urgency::Warning,
             repeat_micros: MINUTE,
             receivers: vec!["oncall".to_owned()],
+            quality: None,
+            labels: BTreeMap::new(),
         };
         let alert = |subject: &&str| {
             let raised = AlertInstance {
                 since: Timestamp::from_micros(5),
                 what: "full".to_owned(),
                 ended: None,
+                details: BTreeMap::new(),
             };
             ((*subject).to_owned(), raised)
         };
@@ -95,10 +119,19 @@ pub(super) mod tests {
     }
 
     fn violation(subject: &str) -> RuleViolation {
-        RuleViolation {
-            subject: subject.to_owned(),
-            description: "full".to_owned(),
-        }
+        RuleViolation::new(subject.to_owned(), "full".to_owned())
+    }
+
+    #[test]
+    fn firing_alert_is_updated_at_once_when_its_details_change() {
+        let (mut evaluator, mut rule_state) = (RuleEvaluator::default(), rule_with_alerts(&["n1"]));
+        let found = [RuleViolation {
+            details: [("version".to_owned(), "2".to_owned())].into(),
+            ..violation("n1")
+        }];
+        assert_eq!(evaluator.evaluate(&rule_state, &found, Instant::now()).len(), 1);
+        rule_state.raised.get_mut("n1").unwrap().details = found[0].details.clone();
+        assert_eq!(evaluator.evaluate(&rule_state, &found, Instant::now()), []);
     }
 
     #[test]

@@ -3,35 +3,41 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_features::profile;
-use covey_files::format_timestamp;
 use covey_membership::activity;
 use covey_proto::v1;
 use covey_proto::v1::Severity;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::Timestamp;
+use covey_state::ClusterVersion;
 use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use tokio::time::Instant;
 
 use super::evaluator::RuleViolation;
 use super::load::RequestWindow;
 use crate::doctor;
+use crate::signals::{self, Scope, quality};
 
-/// The interval between the more expensive checks of rows and labels.
+/// The interval between the more expensive checks, such as those of rows, labels and jobs.
 const SLOW_CHECK_INTERVAL: Duration = Duration::from_secs(6);
-/// The minimum number of labels for a meaningful quality estimate.
-const LABELS_MIN: u64 = 100;
+/// The interval of such a check is at least this many times as long as it took.
+const PAUSE_FACTOR: u32 = 4;
+/// The maximum interval between those checks.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// State retained between evaluations.
 #[derive(Debug, Default)]
 pub(super) struct Measurements {
     load: RequestWindow,
-    /// The cached violations of slow rules, and when they were computed.
-    slow: Option<(Instant, BTreeMap<String, Vec<RuleViolation>>)>,
-    /// By deployment, the newest window that had labels.
-    labelled: BTreeMap<String, Timestamp>,
+    /// The last check of each slow rule, by name.
+    slow: BTreeMap<String, SlowCheck>,
+}
+
+#[derive(Debug)]
+struct SlowCheck {
+    rule: AlertRule,
+    valid_until: Instant,
+    violations: Vec<RuleViolation>,
 }
 
 impl Measurements {
@@ -43,7 +49,7 @@ impl Measurements {
     ) -> BTreeMap<String, Vec<RuleViolation>> {
         let caller = Caller::internal("alerts");
         let watches = |is: fn(AlertSignal) -> bool| rules.iter().any(|rule_state| is(rule_state.rule.watch));
-        let findings = match watches(is_finding) {
+        let findings = match watches(AlertSignal::is_finding) {
             true => ok_or_warn(doctor::examine(context, &caller, doctor::ArtifactCounts::Cached).await),
             false => None,
         };
@@ -53,11 +59,12 @@ impl Measurements {
         } else {
             self.load = RequestWindow::default();
         }
-        let mut violations = self.slow_violations(context, &caller, rules).await;
+        self.slow
+            .retain(|name, _| rules.iter().any(|it| it.rule.name == *name));
+        let mut violations = BTreeMap::new();
         for rule_state in rules {
             let rule = &rule_state.rule;
             let found = match rule.watch {
-                AlertSignal::Quality | AlertSignal::Freshness => continue,
                 AlertSignal::Latency => Some(self.with_unmeasured_alerts(
                     rule_state,
                     &self.load.latency(),
@@ -68,10 +75,11 @@ impl Measurements {
                     &self.load.error_rates(),
                     self.failing(rule),
                 )),
-                AlertSignal::Drift => ok_or_warn(drifted(context, &caller, rule).await),
-                _ => findings
+                AlertSignal::Drift => ok_or_warn(signal_violations(context, rule_state).await),
+                watch if watch.is_finding() => findings
                     .as_ref()
                     .map(|findings| finding_violations(rule, findings)),
+                _ => self.slow_violations(context, rule_state).await,
             };
             if let Some(found) = found {
                 violations.insert(rule.name.clone(), found);
@@ -80,31 +88,28 @@ impl Measurements {
         violations
     }
 
-    /// Quality and freshness violations, which may be a few seconds old.
+    /// The violations of a rule that is expensive to check, which may be a few seconds old.
     async fn slow_violations(
         &mut self,
         context: &Context,
-        caller: &Caller,
-        rules: &[AlertRuleState],
-    ) -> BTreeMap<String, Vec<RuleViolation>> {
-        if let Some((at, found)) = &self.slow
-            && at.elapsed() < SLOW_CHECK_INTERVAL
+        rule_state: &AlertRuleState,
+    ) -> Option<Vec<RuleViolation>> {
+        let (rule, started) = (&rule_state.rule, Instant::now());
+        if let Some(last) = self.slow.get(&rule.name)
+            && last.rule == *rule
+            && started < last.valid_until
         {
-            return found.clone();
+            return Some(last.violations.clone());
         }
-        let mut violations = BTreeMap::new();
-        for AlertRuleState { rule, .. } in rules {
-            let found = match rule.watch {
-                AlertSignal::Quality => ok_or_warn(self.quality_violations(context, caller, rule).await),
-                AlertSignal::Freshness => ok_or_warn(stale_views(context, caller, rule).await),
-                _ => continue,
-            };
-            if let Some(found) = found {
-                violations.insert(rule.name.clone(), found);
-            }
-        }
-        self.slow = Some((Instant::now(), violations.clone()));
-        violations
+        let violations = ok_or_warn(signal_violations(context, rule_state).await)?;
+        let pause = (started.elapsed() * PAUSE_FACTOR).clamp(SLOW_CHECK_INTERVAL, PAUSE_MAX);
+        let check = SlowCheck {
+            rule: rule.clone(),
+            valid_until: started + pause,
+            violations: violations.clone(),
+        };
+        self.slow.insert(rule.name.clone(), check);
+        Some(violations)
     }
 
     /// Adds the firing alerts that have no measurement yet. A new leader has not seen the last minute's requests, and must not
@@ -119,7 +124,7 @@ impl Measurements {
             let is_known = self.load.is_full() || measured.iter().any(|(known, _)| known == subject);
             if raised.ended.is_none() && !is_known {
                 let (subject, description) = (subject.clone(), raised.what.clone());
-                found.push(RuleViolation { subject, description });
+                found.push(RuleViolation::new(subject, description));
             }
         }
         found
@@ -132,7 +137,7 @@ impl Measurements {
             let (latency, limit) = (seconds * 1e3, rule.limit * 1e3);
             let description =
                 format!("p99 prediction latency is about {latency:.1} ms, above the limit of {limit} ms");
-            is_slow.then_some(RuleViolation { subject, description })
+            is_slow.then_some(RuleViolation::new(subject, description))
         });
         found.collect()
     }
@@ -148,32 +153,39 @@ impl Measurements {
                 error_rate * 100.0,
                 rule.limit * 100.0
             );
-            (applies && error_rate > rule.limit).then(|| RuleViolation {
-                subject: subject.clone(),
-                description,
-            })
+            (applies && error_rate > rule.limit).then(|| RuleViolation::new(subject.clone(), description))
         });
         found.collect()
     }
+}
 
-    async fn quality_violations(
-        &mut self,
-        context: &Context,
-        caller: &Caller,
-        rule: &AlertRule,
-    ) -> Result<Vec<RuleViolation>, Failure> {
-        let mut found = Vec::new();
-        for name in deployments(context, rule) {
-            let since = self.labelled.get(&name).copied().unwrap_or(Timestamp::MIN);
-            let windows = covey_drift::newest_performance(context, caller, &name, since).await?;
-            if let Some(first) = windows.first() {
-                let start = Timestamp::from_micros(first.window_start_micros);
-                self.labelled.insert(name.clone(), start);
-            }
-            found.extend(check_auc(&name, &windows, rule.limit));
-        }
-        Ok(found)
-    }
+/// The violations of a rule that watches a cluster-wide signal.
+async fn signal_violations(
+    context: &Context,
+    rule_state: &AlertRuleState,
+) -> Result<Vec<RuleViolation>, Failure> {
+    let rule = &rule_state.rule;
+    let observations = if rule.watch == AlertSignal::Quality {
+        quality::violations(context, rule_state).await?
+    } else {
+        let mut all = signals::measure(context, rule.watch, Scope(Some(rule)))
+            .await?
+            .observations;
+        let limit = if rule.watch.has_limit() { rule.limit } else { 0.0 };
+        all.retain(|observation| observation.value > limit);
+        all
+    };
+    let has_details = context.control.current().version() >= ClusterVersion::V3;
+    let violations = observations.into_iter().map(|found| RuleViolation {
+        subject: found.subject,
+        description: found.description,
+        details: if has_details {
+            found.details
+        } else {
+            BTreeMap::new()
+        },
+    });
+    Ok(violations.collect())
 }
 
 /// Logs a failure. A rule that cannot be evaluated keeps its state.
@@ -181,18 +193,6 @@ fn ok_or_warn<T>(found: Result<T, Failure>) -> Option<T> {
     found
         .inspect_err(|failure| tracing::warn!(reason = chain(failure), "failed to evaluate an alert rule"))
         .ok()
-}
-
-/// Whether a rule watches `covey doctor` findings.
-const fn is_finding(watch: AlertSignal) -> bool {
-    !watch.has_limit() && !matches!(watch, AlertSignal::Drift)
-}
-
-/// The names of the deployments that a rule applies to.
-fn deployments(context: &Context, rule: &AlertRule) -> Vec<String> {
-    let catalog = context.control.current();
-    let names = catalog.deployments.keys().filter(|name| rule.applies_to(name));
-    names.cloned().collect()
 }
 
 /// Merges a topic's findings above notice severity into one violation per subject.
@@ -208,68 +208,10 @@ fn finding_violations(rule: &AlertRule, findings: &[v1::Finding]) -> Vec<RuleVio
                 .push(&finding.what);
         }
     }
-    let violation = |(subject, description): (&str, Vec<&str>)| RuleViolation {
-        subject: subject.to_owned(),
-        description: description.join("; "),
+    let violation = |(subject, description): (&str, Vec<&str>)| {
+        RuleViolation::new(subject.to_owned(), description.join("; "))
     };
     violations.into_iter().map(violation).collect()
-}
-
-/// Evaluates the newest window with enough labels.
-fn check_auc(deployment: &str, windows: &[v1::Performance], auc_min: f64) -> Option<RuleViolation> {
-    let mut newest = windows.iter().rev();
-    let window = newest.find(|window| window.labels >= LABELS_MIN && !window.auc.is_nan())?;
-    (window.auc < auc_min).then(|| RuleViolation {
-        subject: format!("deployment/{deployment}"),
-        description: format!(
-            "the AUC of version {} is {:.3}, less than {auc_min}",
-            window.version, window.auc
-        ),
-    })
-}
-
-async fn drifted(
-    context: &Context,
-    caller: &Caller,
-    rule: &AlertRule,
-) -> Result<Vec<RuleViolation>, Failure> {
-    let mut found = Vec::new();
-    for name in deployments(context, rule) {
-        let verdict = covey_drift::newest_verdict(context, caller, &name).await?;
-        let Some(report) = verdict.filter(|report| report.drifted) else {
-            continue;
-        };
-        let features = report.scores.iter().filter(|score| score.drifted);
-        let features: Vec<&str> = features.map(|score| score.feature.as_str()).collect();
-        found.push(RuleViolation {
-            subject: format!("deployment/{name}"),
-            description: format!("its data has drifted: {}", features.join(", ")),
-        });
-    }
-    Ok(found)
-}
-
-async fn stale_views(
-    context: &Context,
-    caller: &Caller,
-    rule: &AlertRule,
-) -> Result<Vec<RuleViolation>, Failure> {
-    let catalog = context.control.current();
-    let oldest = context.clock.now().micros() as f64 - rule.limit * 1e6;
-    let mut found = Vec::new();
-    for name in catalog.views.keys().filter(|name| rule.applies_to(name)) {
-        // The values do not matter here, so all columns are hidden.
-        let newest = profile::compute(context, caller, name, |_| true)
-            .await?
-            .newest_micros;
-        if let Some(newest) = newest.filter(|newest| (*newest as f64) < oldest) {
-            found.push(RuleViolation {
-                subject: format!("view/{name}"),
-                description: format!("its newest row is from {}", format_timestamp(newest)),
-            });
-        }
-    }
-    Ok(found)
 }
 
 #[cfg(test)]
@@ -295,10 +237,8 @@ mod tests {
             finding(Severity::Notice, "disk", "node/n2", "new"),
             finding(Severity::Critical, "clock", "node/n3", "late"),
         ];
-        let violation = |subject: &str, description: &str| RuleViolation {
-            subject: subject.to_owned(),
-            description: description.to_owned(),
-        };
+        let violation =
+            |subject: &str, description: &str| RuleViolation::new(subject.to_owned(), description.to_owned());
         let mut rule = rule_with_alerts(&[]).rule;
         assert_eq!(
             finding_violations(&rule, &findings),
@@ -306,19 +246,5 @@ mod tests {
         );
         rule.of = "n2".to_owned();
         assert_eq!(finding_violations(&rule, &findings), []);
-    }
-
-    #[test]
-    fn quality_uses_the_newest_window_with_enough_labels() {
-        let window = |labels, auc| v1::Performance {
-            labels,
-            auc,
-            ..v1::Performance::default()
-        };
-        let few = [window(500, 0.7), window(10, 0.2)];
-        assert!(check_auc("d", &few, 0.8).unwrap().description.contains("0.700"));
-        assert_eq!(check_auc("d", &few, 0.6), None);
-        assert_eq!(check_auc("d", &[window(10, 0.2)], 0.6), None);
-        assert_eq!(check_auc("d", &[window(500, f64::NAN)], 0.6), None);
     }
 }

@@ -45,7 +45,13 @@ enum DeliveryState {
 
 /// Tracks this node's notifications. A new leader resends all of them with the same ids.
 #[derive(Debug, Default)]
-pub(super) struct Notifier(BTreeMap<Notification, DeliveryState>);
+pub(super) struct Notifier {
+    states: BTreeMap<Notification, DeliveryState>,
+    /// The receivers that have requested a pause, with its end.
+    paused: BTreeMap<String, Instant>,
+    /// When each unknown receiver was last reported, by rule and receiver.
+    reported: BTreeMap<(String, String), Instant>,
+}
 
 impl Notifier {
     /// Returns a rule's due notifications and marks them in flight. `format` returns `None` for unknown receivers.
@@ -64,11 +70,18 @@ impl Notifier {
             let Some(format) = format(&notification.receiver) else {
                 continue;
             };
+            if self
+                .paused
+                .get(&notification.receiver)
+                .is_some_and(|until| *until > now)
+            {
+                continue;
+            }
             let interval = match format {
                 AlertFormat::Alertmanager => ALERTMANAGER_RESEND_INTERVAL,
                 AlertFormat::Webhook | AlertFormat::Slack | AlertFormat::Email => repeat,
             };
-            let (is_due, failed) = match self.0.get(&notification) {
+            let (is_due, failed) = match self.states.get(&notification) {
                 None => (true, 0),
                 Some(DeliveryState::InFlight { .. }) => (false, 0),
                 Some(DeliveryState::Delivered(at)) => {
@@ -77,7 +90,7 @@ impl Notifier {
                 Some(DeliveryState::Failed { attempts, at }) => (*at + backoff(*attempts) <= now, *attempts),
             };
             if is_due {
-                self.0
+                self.states
                     .insert(notification.clone(), DeliveryState::InFlight { failed });
                 due.push(notification);
             }
@@ -85,9 +98,37 @@ impl Notifier {
         due
     }
 
+    /// Holds back all notifications to a receiver.
+    pub(super) fn pause(&mut self, receiver: &str, until: Instant) {
+        self.paused.insert(receiver.to_owned(), until);
+    }
+
+    /// The unknown receivers of a rule that has alerts. Each is returned once per repeat interval.
+    pub(super) fn undeliverable(
+        &mut self,
+        rule_state: &AlertRuleState,
+        is_known: impl Fn(&str) -> bool,
+        now: Instant,
+    ) -> Vec<String> {
+        let (rule, mut found) = (&rule_state.rule, Vec::new());
+        let repeat = Duration::from_micros(rule.repeat_micros.unsigned_abs());
+        for receiver in rule
+            .receivers
+            .iter()
+            .filter(|name| !rule_state.raised.is_empty() && !is_known(name))
+        {
+            let key = (rule.name.clone(), receiver.clone());
+            if self.reported.get(&key).is_none_or(|at| *at + repeat <= now) {
+                self.reported.insert(key, now);
+                found.push(receiver.clone());
+            }
+        }
+        found
+    }
+
     /// Records the result of a delivery attempt.
     pub(super) fn record_result(&mut self, notification: Notification, is_delivered: bool, now: Instant) {
-        let failed = match self.0.get(&notification) {
+        let failed = match self.states.get(&notification) {
             Some(DeliveryState::InFlight { failed }) => *failed,
             _ => 0,
         };
@@ -98,7 +139,7 @@ impl Notifier {
                 at: now,
             },
         };
-        self.0.insert(notification, state);
+        self.states.insert(notification, state);
     }
 
     /// The subjects of a rule's resolved alerts that need no further notification.
@@ -113,8 +154,9 @@ impl Notifier {
             let mut notifications = notifications_for(rule_state)
                 .filter(|notification| notification.subject == *subject && is_known(&notification.receiver));
             let is_expired = ended.plus_micros(RETRY_WINDOW_MICROS) <= clock;
-            let all_notified = notifications
-                .all(|notification| matches!(self.0.get(&notification), Some(DeliveryState::Delivered(_))));
+            let all_notified = notifications.all(|notification| {
+                matches!(self.states.get(&notification), Some(DeliveryState::Delivered(_)))
+            });
             (is_expired || all_notified).then(|| subject.clone())
         });
         settled.collect()
@@ -122,8 +164,13 @@ impl Notifier {
 
     /// Drops the state of removed alerts.
     pub(super) fn prune(&mut self, rules: &[AlertRuleState]) {
+        self.reported.retain(|(name, _), _| {
+            rules
+                .iter()
+                .any(|it| it.rule.name == *name && !it.raised.is_empty())
+        });
         let present: BTreeSet<Notification> = rules.iter().flat_map(notifications_for).collect();
-        self.0.retain(|notification, state| {
+        self.states.retain(|notification, state| {
             matches!(state, DeliveryState::InFlight { .. }) || present.contains(notification)
         });
     }
@@ -183,6 +230,36 @@ mod tests {
             notifier.due(&rule_state, webhook, at(76)),
             due,
             "a minute has passed"
+        );
+    }
+
+    #[test]
+    fn paused_receiver_gets_nothing_until_its_pause_ends() {
+        let (mut notifier, start) = (Notifier::default(), Instant::now());
+        let at = |seconds| (start + Duration::from_secs(seconds), CLOCK);
+        let rule_state = rule_with_alerts(&["n1", "n2"]);
+        notifier.pause("oncall", at(300).0);
+        assert_eq!(notifier.due(&rule_state, webhook, at(299)), []);
+        assert_eq!(notifier.due(&rule_state, webhook, at(300)).len(), 2);
+    }
+
+    #[test]
+    fn unknown_receiver_of_an_alert_is_reported_once_per_repeat_interval() {
+        let (mut notifier, start) = (Notifier::default(), Instant::now());
+        let mut count = |alerts: &[&str], seconds| {
+            let now = start + Duration::from_secs(seconds);
+            notifier
+                .undeliverable(&rule_with_alerts(alerts), |_| false, now)
+                .len()
+        };
+        assert_eq!(
+            [
+                count(&[], 0),
+                count(&["n1"], 0),
+                count(&["n1"], 59),
+                count(&["n1"], 60)
+            ],
+            [0, 1, 0, 1]
         );
     }
 

@@ -72,9 +72,19 @@ impl Mail {
         })
     }
 
-    /// Sends a plain-text email, with a timeout for each server response. Blocks.
-    pub fn send(&self, (subject, text): (String, String), timeout: Duration) -> Result<(), BoxError> {
-        let builder = Message::builder().from(self.from.clone()).subject(subject);
+    /// Sends a plain-text email, with a timeout for each server response. `id` is the local part of its Message-ID. Blocks.
+    pub fn send(
+        &self,
+        id: &str,
+        (subject, text): (String, String),
+        timeout: Duration,
+    ) -> Result<(), BoxError> {
+        let domain = Some(self.from.email.domain()).filter(|domain| domain.is_ascii());
+        let id = format!("<{id}@{}>", domain.unwrap_or("covey.invalid"));
+        let builder = Message::builder()
+            .from(self.from.clone())
+            .subject(subject)
+            .message_id(Some(id));
         let builder = self.to.iter().fold(builder, |builder, to| builder.to(to.clone()));
         let message = builder.header(ContentType::TEXT_PLAIN).body(text)?;
         let mut server = SmtpTransport::builder_dangerous(&self.host)
@@ -149,7 +159,7 @@ mod tests {
             "full\r\nBcc: other@example.org".to_owned(),
             "A disk is full.".to_owned(),
         );
-        let succeeded = mail.send(email, Duration::from_secs(30)).is_ok();
+        let succeeded = mail.send("5f", email, Duration::from_secs(30)).is_ok();
         (succeeded, server.join().unwrap())
     }
 
@@ -164,6 +174,15 @@ mod tests {
         );
         assert!(
             !transcript.contains("\nBcc:") && transcript.matches("RCPT").count() == 1,
+            "{transcript}"
+        );
+    }
+
+    #[test]
+    fn message_id_is_in_the_domain_of_the_sender() {
+        let (_, transcript) = send_to("127.0.0.1");
+        assert!(
+            transcript.contains("\nMessage-ID: <5f@example.org>\n"),
             "{transcript}"
         );
     }

@@ -16,6 +16,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use covey_state::alerting::check_label_name;
 use covey_tls::Webhook;
 use serde::Deserialize;
 
@@ -38,6 +39,21 @@ pub struct Receiver {
     pub format: AlertFormat,
     /// The signing secret, if any.
     pub secret: Option<String>,
+    /// The credentials for an HTTP destination.
+    pub auth: Option<ReceiverAuth>,
+    /// Labels that are added to every alert, unless its rule has one of the same name.
+    pub labels: BTreeMap<String, String>,
+    /// The base URL of links to the web UI; by default the sending node's address.
+    pub ui_url: Option<String>,
+}
+
+/// HTTP credentials.
+#[derive(Clone, PartialEq, Eq)]
+pub enum ReceiverAuth {
+    /// Basic authentication, as `USER:PASSWORD`.
+    Basic(String),
+    /// A bearer token.
+    Bearer(String),
 }
 
 /// How alerts get to a receiver.
@@ -76,6 +92,11 @@ struct ReceiverConfig {
     from: Option<String>,
     #[serde(default)]
     to: Vec<String>,
+    password: Option<String>,
+    token: Option<String>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    ui_url: Option<String>,
 }
 
 impl fmt::Debug for Receiver {
@@ -88,7 +109,13 @@ impl ReceiverConfig {
     /// Validates the receiver. The error describes the invalid setting.
     fn validate(self) -> Result<Receiver, String> {
         let format = self.format;
+        self.check_labels_and_link()?;
         if format == AlertFormat::Email {
+            if self.password.is_some() || self.token.is_some() {
+                return Err(
+                    "`password` or `token` with `format: email`, whose password is `secret`".to_owned(),
+                );
+            }
             let mail = Mail::new(
                 (&self.url, self.ca),
                 (self.user, self.secret),
@@ -99,10 +126,14 @@ impl ReceiverConfig {
                 transport,
                 format,
                 secret,
+                auth: None,
+                labels: self.labels,
+                ui_url: self.ui_url,
             });
         }
-        if self.user.is_some() || self.from.is_some() || !self.to.is_empty() {
-            return Err("`user`, `from` or `to` without `format: email`".to_owned());
+        let auth = self.auth()?;
+        if self.from.is_some() || !self.to.is_empty() {
+            return Err("`from` or `to` without `format: email`".to_owned());
         }
         let webhook = Webhook::new(&self.url, self.ca);
         let transport = AlertTransport::Webhook(
@@ -121,7 +152,39 @@ impl ReceiverConfig {
             transport,
             format,
             secret,
+            auth,
+            labels: self.labels,
+            ui_url: self.ui_url,
         })
+    }
+
+    fn auth(&self) -> Result<Option<ReceiverAuth>, String> {
+        let is_token = |token: &str| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+        match (&self.user, &self.password, &self.token) {
+            (None, None, None) => Ok(None),
+            (Some(user), Some(_), None) if user.contains(':') => Err("a `user` that contains `:`".to_owned()),
+            (Some(user), Some(password), None) => Ok(Some(ReceiverAuth::Basic(format!("{user}:{password}")))),
+            (None, None, Some(token)) if is_token(token) => Ok(Some(ReceiverAuth::Bearer(token.clone()))),
+            (None, None, Some(_)) => {
+                Err("a `token` that is empty or not printable ASCII without spaces".to_owned())
+            }
+            _ => Err("credentials other than `user` with `password`, or `token`".to_owned()),
+        }
+    }
+
+    fn check_labels_and_link(&self) -> Result<(), String> {
+        for name in self.labels.keys() {
+            check_label_name(name).map_err(|reason| format!("an invalid label ({reason})"))?;
+        }
+        if !self.labels.is_empty() && matches!(self.format, AlertFormat::Slack | AlertFormat::Email) {
+            return Err("`labels`, which only the formats webhook and alertmanager have".to_owned());
+        }
+        match &self.ui_url {
+            Some(url) if Webhook::new(url, None).is_err() => {
+                Err("a `ui_url` that is not an HTTP or HTTPS URL".to_owned())
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 }
 
@@ -142,7 +205,7 @@ impl Receivers {
         // The parser's error quotes the input, which contains secrets.
         let config: BTreeMap<String, ReceiverConfig> = serde_saphyr::from_str(text).map_err(|_| {
             "is not valid: expected receiver names, each with `url` and optionally `format` (webhook, alertmanager, slack or email), \
-             `secret` and `ca`; for email also `from`, `to` and `user`"
+             `secret`, `ca`, `user`, `password`, `token`, `labels` and `ui_url`; for email also `from` and `to`"
                 .to_owned()
         })?;
         let receivers = config.into_iter().map(|(name, config)| {
@@ -195,6 +258,13 @@ mod tests {
                 "a:\n  url: smtp://x\n  format: email\n  from: a@x.org\n  to: [b]\n",
                 "`b`",
             ),
+            (
+                "a:\n  url: http://x\n  password: secret-place\n",
+                "`user` with `password`",
+            ),
+            ("a:\n  url: http://x\n  token: secret-place 2\n", "`token`"),
+            ("a:\n  url: http://x\n  labels: {severity: low}\n", "`severity`"),
+            ("a:\n  url: http://x\n  ui_url: covey\n", "`ui_url`"),
             ("a:\n  uri: http://secret-place\n", "each with `url`"),
         ] {
             let message = Receivers::parse(text).unwrap_err();

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Uri};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderMap, StatusCode, Uri};
 use reqwest::{Client, ClientBuilder, Url};
 
 use super::{BoxError, build_client, parse_url, with_timeout};
@@ -16,6 +16,15 @@ use crate::error::Error;
 pub struct Webhook {
     url: Uri,
     ca: Option<PathBuf>,
+}
+
+/// A failed delivery.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub struct DeliveryError {
+    error: Error,
+    /// The response's `Retry-After` header: a number of seconds or an HTTP date.
+    pub retry_after: Option<String>,
 }
 
 impl fmt::Debug for Webhook {
@@ -43,19 +52,49 @@ impl Webhook {
     ///
     /// # Errors
     /// If the request fails or times out, or the status is not 2xx.
-    pub async fn send(&self, headers: HeaderMap, body: Vec<u8>, timeout: Duration) -> Result<(), Error> {
-        with_timeout(self.host(), timeout, self.post(Client::builder(), headers, body)).await
+    pub async fn send(
+        &self,
+        headers: HeaderMap,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(), DeliveryError> {
+        self.send_with(Client::builder(), (headers, body), timeout).await
     }
 
-    async fn post(&self, builder: ClientBuilder, headers: HeaderMap, body: Vec<u8>) -> Result<(), BoxError> {
+    async fn send_with(
+        &self,
+        builder: ClientBuilder,
+        (headers, body): (HeaderMap, Vec<u8>),
+        timeout: Duration,
+    ) -> Result<(), DeliveryError> {
+        let (error, retry_after) =
+            match with_timeout(self.host(), timeout, self.post(builder, headers, body)).await {
+                Ok((status, _)) if status.is_success() => return Ok(()),
+                Ok((status, retry_after)) => (
+                    Error::http(self.host(), format!("the server returned {status}")),
+                    retry_after,
+                ),
+                Err(error) => (error, None),
+            };
+        Err(DeliveryError { error, retry_after })
+    }
+
+    /// Returns the response's status and `Retry-After` header.
+    async fn post(
+        &self,
+        builder: ClientBuilder,
+        headers: HeaderMap,
+        body: Vec<u8>,
+    ) -> Result<(StatusCode, Option<String>), BoxError> {
         let url = Url::parse(&self.url.to_string())?;
         let client = build_client(builder, &url, self.ca.as_deref())?;
         let request = client.post(url).header(CONTENT_TYPE, "application/json");
-        let status = request.headers(headers).body(body).send().await?.status();
-        match status.is_success() {
-            true => Ok(()),
-            false => Err(format!("the server returned {status}").into()),
-        }
+        let response = request.headers(headers).body(body).send().await?;
+        let retry_after = response
+            .headers()
+            .get(RETRY_AFTER)
+            .and_then(|value| value.to_str().ok());
+        Ok((response.status(), retry_after.map(str::to_owned)))
     }
 }
 
@@ -110,10 +149,19 @@ mod tests {
         assert!(error.contains("403") && !error.contains("secret"), "{error}");
     }
 
-    async fn send_with_proxy(webhook: Webhook, proxy: &str) -> Result<(), Error> {
+    #[tokio::test]
+    async fn retry_after_is_returned_with_the_error() {
+        let (address, _served) = mock_server("429 Too Many Requests\r\nretry-after: 30").await;
+        let webhook = Webhook::new(&address, None).unwrap();
+        let sent = webhook.send(HeaderMap::new(), b"{}".to_vec(), TIMEOUT).await;
+        assert_eq!(sent.unwrap_err().retry_after.as_deref(), Some("30"));
+    }
+
+    async fn send_with_proxy(webhook: Webhook, proxy: &str) -> Result<(), DeliveryError> {
         let builder = Client::builder().proxy(reqwest::Proxy::all(proxy).unwrap());
-        let request = webhook.post(builder, HeaderMap::new(), b"{}".to_vec());
-        with_timeout(webhook.host(), TIMEOUT, request).await
+        webhook
+            .send_with(builder, (HeaderMap::new(), b"{}".to_vec()), TIMEOUT)
+            .await
     }
 
     #[tokio::test]

@@ -1,0 +1,151 @@
+//! Finds the settings of an alert rule that are invalid or cannot take effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use covey_membership::report::Reports;
+use covey_ml::quality::Metric;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::NodeId;
+use covey_state::alerting::{AlertRule, AlertSignal};
+
+use crate::signals::{Scope, quality};
+
+/// How long a node may take to report its receivers.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The names of the receivers that each responding node knows.
+pub async fn receivers_by_node(context: &Context, caller: &Caller) -> BTreeMap<NodeId, BTreeSet<String>> {
+    let catalog = context.control.current();
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
+    let known = catalog.nodes.keys().filter_map(|node| {
+        let names = reports.machine(*node)?.settings.get("alert-receivers")?;
+        Some((*node, names.split_whitespace().map(str::to_owned).collect()))
+    });
+    known.collect()
+}
+
+/// Describes each receiver of a rule that some node does not know.
+pub fn unknown_receivers(rule: &AlertRule, known: &BTreeMap<NodeId, BTreeSet<String>>) -> Vec<String> {
+    let describe = |receiver: &String| {
+        // Nodes separate the names with spaces, so a name that contains one arrives in parts.
+        let lacking = known
+            .iter()
+            .filter(|(_, names)| !receiver.split_whitespace().all(|part| names.contains(part)));
+        let nodes: Vec<String> = lacking.map(|(node, _)| node.to_string()).collect();
+        (!nodes.is_empty()).then(|| {
+            format!(
+                "send_to: receiver `{receiver}` is not in the --alert-receivers file of {}",
+                nodes.join(", ")
+            )
+        })
+    };
+    rule.receivers.iter().filter_map(describe).collect()
+}
+
+/// The settings of a rule that currently have no effect, each as `FIELD: REASON`. Receivers are not included.
+pub async fn ineffective_settings(
+    context: &Context,
+    caller: &Caller,
+    rule: &AlertRule,
+) -> Result<Vec<String>, Failure> {
+    let (catalog, scope, mut found) = (context.control.current(), Scope(Some(rule)), Vec::new());
+    let (watch, deployments) = (rule.watch.name(), scope.names(&catalog.deployments));
+    if !rule.watch.has_limit() && rule.limit != 0.0 {
+        found.push(format!("limit: `{watch}` has no limit"));
+    }
+    let unmatched = match rule.watch {
+        AlertSignal::Drift | AlertSignal::Quality | AlertSignal::Latency | AlertSignal::Rollback => {
+            deployments.is_empty().then_some("deployment")
+        }
+        AlertSignal::Freshness | AlertSignal::DeadLetters => {
+            scope.names(&catalog.views).is_empty().then_some("view")
+        }
+        AlertSignal::Pipeline => scope.names(&catalog.pipelines).is_empty().then_some("pipeline"),
+        AlertSignal::Source | AlertSignal::SourceLag => {
+            let sources = covey_features::sources::measure(context, caller).await?.sources;
+            (!sources.iter().any(|it| rule.applies_to(&it.source))).then_some("source")
+        }
+        AlertSignal::Backup | AlertSignal::Mirror if !rule.of.is_empty() => {
+            found.push(format!("of: `{watch}` applies to the whole cluster"));
+            None
+        }
+        // Jobs and calls need not exist yet, and findings have several kinds of subjects.
+        _ => None,
+    };
+    if let Some(kind) = unmatched.filter(|_| !rule.of.is_empty()) {
+        found.push(format!("of: `{}` matches no {kind}", rule.of));
+    }
+    if rule.watch == AlertSignal::Quality {
+        for name in &deployments {
+            let reason = quality::ineffective(context, caller, rule, name).await?;
+            found.extend(reason.map(|reason| format!("metric: for deployment `{name}`, {reason}")));
+        }
+    }
+    Ok(found)
+}
+
+/// Rejects an unknown metric, and a limit that the metric cannot cross.
+pub(super) fn check_metric(rule: &AlertRule) -> Result<(), Failure> {
+    let Some(condition) = &rule.quality else {
+        return Ok(());
+    };
+    let metric = condition.metric.parse::<Metric>();
+    let metric = metric.map_err(|error| Failure::invalid("metric", error.to_string()))?;
+    let ((lowest, highest), limit) = (metric.range(), rule.limit);
+    let (field, is_reachable) = match condition.is_above {
+        true => ("above", limit < highest),
+        false => ("below", limit > lowest),
+    };
+    if is_reachable {
+        return Ok(());
+    }
+    let reason = format!("`{metric}` is from {lowest} to {highest}, so it is never {field} {limit}");
+    Err(Failure::invalid(field, reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::alerting::QualityCondition;
+
+    use super::*;
+    use crate::alerts::evaluator::tests::rule_with_alerts;
+
+    #[test]
+    fn receiver_is_reported_with_the_nodes_that_lack_it() {
+        let rule = rule_with_alerts(&[]).rule;
+        let node = |number, name: &str| (NodeId::new(number), BTreeSet::from([name.to_owned()]));
+        assert!(unknown_receivers(&rule, &[node(1, "oncall")].into()).is_empty());
+        assert_eq!(
+            unknown_receivers(&rule, &[node(1, "oncall"), node(2, "on-call")].into()),
+            ["send_to: receiver `oncall` is not in the --alert-receivers file of n2"]
+        );
+    }
+
+    #[test]
+    fn unknown_metric_and_unreachable_limit_are_rejected() {
+        let check = |metric: &str, is_above, limit| {
+            let metric = metric.to_owned();
+            check_metric(&AlertRule {
+                quality: Some(QualityCondition { metric, is_above }),
+                limit,
+                ..rule_with_alerts(&[]).rule
+            })
+        };
+        assert!(check("bias", false, -1.0).is_ok());
+        assert!(
+            check("rsme", true, 1.0)
+                .unwrap_err()
+                .to_string()
+                .contains("`rsme`")
+        );
+        assert!(
+            check("brier", true, 5.0)
+                .unwrap_err()
+                .to_string()
+                .contains("never above 5")
+        );
+    }
+}

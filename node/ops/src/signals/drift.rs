@@ -1,0 +1,184 @@
+//! The drift signal: each deployment's latest final window.
+
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::SignalGauge;
+use covey_state::Timestamp;
+use covey_state::monitor::{DriftReport, FeatureScore, segment_column};
+use covey_state::registry::VersionId;
+
+use super::{Observation, Readings, Scope, caller, flag};
+
+/// The maximum number of features per deployment whose scores are exported.
+const EXPORTED_FEATURES_MAX: usize = 50;
+/// The maximum number of features in an alert's details.
+const NAMED_FEATURES_MAX: usize = 10;
+
+pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
+    let (catalog, mut readings) = (context.control.current(), Readings::default());
+    for name in scope.names(&catalog.deployments) {
+        let verdict = covey_drift::newest_verdict(context, &caller(), &name).await?;
+        if let Some((start, version, report)) = verdict {
+            add_samples(&mut readings, (&name, start, &version), &report);
+            readings
+                .observations
+                .push(observe(&catalog, (&name, start, &version), &report));
+        }
+    }
+    Ok(readings)
+}
+
+fn add_samples(
+    readings: &mut Readings,
+    (name, start, version): (&str, Timestamp, &VersionId),
+    report: &DriftReport,
+) {
+    let number = version.number.to_string();
+    readings.sample(
+        SignalGauge::Drifted,
+        &[name, &version.model, &number],
+        flag(report.drifted),
+    );
+    readings.sample(SignalGauge::DriftWindow, &[name], start.micros() as f64 / 1e6);
+    let mut scores: Vec<&FeatureScore> = report.scores.iter().collect();
+    scores.sort_by(|one, other| {
+        other
+            .drifted
+            .cmp(&one.drifted)
+            .then(other.psi.total_cmp(&one.psi))
+    });
+    for score in scores.into_iter().take(EXPORTED_FEATURES_MAX) {
+        readings.sample(
+            SignalGauge::FeatureDrifted,
+            &[name, &score.feature],
+            flag(score.drifted),
+        );
+        for (statistic, value) in [("psi", Some(score.psi)), ("js", Some(score.js)), ("ks", score.ks)] {
+            if let Some(value) = value {
+                readings.sample(SignalGauge::DriftScore, &[name, &score.feature, statistic], value);
+            }
+        }
+    }
+}
+
+fn observe(
+    catalog: &ControlState,
+    (name, start, version): (&str, Timestamp, &VersionId),
+    report: &DriftReport,
+) -> Observation {
+    let description = format!(
+        "its data has drifted: {} (version {}, window from {})",
+        covey_drift::describe_drift(catalog, report),
+        version.number,
+        covey_files::format_timestamp(start.micros())
+    );
+    let mut observation = Observation::new(format!("deployment/{name}"), flag(report.drifted), description)
+        .with("deployment", name)
+        .with("model", &version.model)
+        .with("version", version.number)
+        .with("window_start_micros", start.micros());
+    let whole = features(report);
+    if !whole.is_empty() {
+        observation = observation.with("features", whole);
+    }
+    if let Some((segment, part)) = report.segments().iter().find(|(_, part)| part.drifted) {
+        let column = segment_column(segment);
+        observation = observation
+            .with("segment_column", column)
+            .with("segment_features", features(part));
+        if !covey_drift::may_hold_pii(catalog, column) {
+            observation = observation.with("segment", segment);
+        }
+    }
+    observation
+}
+
+fn features(report: &DriftReport) -> String {
+    let mut features = report.drifted_features();
+    features.truncate(NAMED_FEATURES_MAX);
+    features.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::monitor::{DriftStatus, ReportDetails};
+
+    use super::*;
+
+    /// A report in which only the last of this many features has drifted.
+    fn report(features: usize) -> DriftReport {
+        let score = |number: usize| FeatureScore {
+            feature: format!("f{number}"),
+            psi: 1.0 / number as f64,
+            js: 0.0,
+            ks: None,
+            new_categories: 0.0,
+            drifted: number == features,
+            evidence: None,
+        };
+        DriftReport {
+            rows: 100,
+            scores: (1..=features).map(score).collect(),
+            drifted: true,
+            scored_at: Timestamp::default(),
+            preliminary: None,
+            details: None,
+        }
+    }
+
+    fn version() -> VersionId {
+        VersionId {
+            model: "fraud".to_owned(),
+            number: 3,
+        }
+    }
+
+    #[test]
+    fn exported_features_are_limited_and_include_the_drifted_ones() {
+        let mut readings = Readings::default();
+        add_samples(
+            &mut readings,
+            ("live", Timestamp::default(), &version()),
+            &report(500),
+        );
+        readings
+            .samples
+            .retain(|sample| sample.gauge == SignalGauge::FeatureDrifted);
+        assert_eq!(readings.samples.len(), EXPORTED_FEATURES_MAX);
+        assert_eq!(readings.samples[0].labels, ["live", "f500"]);
+    }
+
+    #[test]
+    fn alert_names_the_version_window_and_drifted_segment() {
+        let details = ReportDetails {
+            window_micros: 1,
+            status: DriftStatus::Compared,
+            reference_rows: 100,
+            period: None,
+            features: Vec::new(),
+            segments: vec![("country=DE".to_owned(), report(2))],
+        };
+        let whole = DriftReport {
+            details: Some(Box::new(details)),
+            ..report(0)
+        };
+        let found = observe(
+            &ControlState::default(),
+            ("live", Timestamp::from_micros(7), &version()),
+            &whole,
+        );
+        let names = [
+            "deployment",
+            "version",
+            "window_start_micros",
+            "segment",
+            "segment_features",
+        ];
+        assert_eq!(
+            names.map(|name| found.details[name].as_str()),
+            ["live", "3", "7", "country=DE", "f2"]
+        );
+        assert!(!found.details.contains_key("features"));
+    }
+}

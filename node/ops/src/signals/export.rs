@@ -1,0 +1,109 @@
+//! Refreshes the cluster-wide gauges on the leader of the control group.
+//!
+//! Invariants: nothing is measured unless the node is being scraped; one signal is measured at a time; a node that does not lead
+//! exports none of these gauges.
+
+use std::time::Duration;
+
+use covey_runtime::context::Context;
+use covey_runtime::error::chain;
+use covey_runtime::metrics::SignalGauge;
+use covey_state::GroupId;
+use covey_state::alerting::AlertSignal;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::{Readings, Scope, flag, measure};
+
+/// How often leadership and due signals are checked.
+const TICK: Duration = Duration::from_secs(1);
+/// The minimum time between two measurements of a signal.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// A signal pauses for this many times as long as its measurement took, which limits its CPU use.
+const PAUSE_FACTOR: u32 = 50;
+/// The maximum time between two measurements of a signal.
+const PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
+/// Measuring stops when the node has not been scraped for this long.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// The maximum number of series per signal.
+const SERIES_MAX: usize = 20_000;
+
+/// Keeps the gauges current while this node leads the control group and is being scraped.
+pub async fn run_exporter(context: Context) {
+    loop {
+        context.metrics.signals.clear();
+        wait_until(|| is_exporter(&context)).await;
+        tokio::select! {
+            () = refresh(&context) => {}
+            () = wait_until(|| !is_exporter(&context)) => {}
+        }
+    }
+}
+
+fn is_exporter(context: &Context) -> bool {
+    context.metrics.signals.was_scraped_within(SCRAPE_TIMEOUT) && context.groups.leads(GroupId::CONTROL)
+}
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while !condition() {
+        ticks.tick().await;
+    }
+}
+
+async fn refresh(context: &Context) {
+    let is_exported = |signal: &AlertSignal| {
+        !signal.is_finding() && !matches!(signal, AlertSignal::Latency | AlertSignal::Errors)
+    };
+    let signals = AlertSignal::ALL.into_iter().filter(is_exported);
+    let mut schedule: Vec<(AlertSignal, Instant)> = signals.map(|signal| (signal, Instant::now())).collect();
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let mut fence = Readings::default();
+        fence.sample(
+            SignalGauge::Fenced,
+            &[],
+            flag(context.control.current().is_fenced),
+        );
+        context.metrics.signals.publish("fence", fence.samples);
+        for (signal, due) in &mut schedule {
+            if *due <= Instant::now() {
+                let pause = publish(context, *signal).await;
+                *due = Instant::now() + pause;
+            }
+        }
+    }
+}
+
+/// Measures and publishes a signal, and returns the time until its next measurement. After a failure it has no series, so that old
+/// values are not taken for current ones.
+async fn publish(context: &Context, signal: AlertSignal) -> Duration {
+    let (name, started) = (signal.name(), Instant::now());
+    let measured = measure(context, signal, Scope(None)).await;
+    let (is_up, cost) = (measured.is_ok(), started.elapsed());
+    let mut readings = measured.unwrap_or_else(|failure| {
+        tracing::warn!(
+            signal = name,
+            reason = chain(&failure),
+            "failed to measure a signal"
+        );
+        Readings::default()
+    });
+    if readings.samples.len() > SERIES_MAX {
+        tracing::warn!(
+            signal = name,
+            limit = SERIES_MAX,
+            "a signal has too many series; the rest are not exported"
+        );
+        readings.samples.truncate(SERIES_MAX);
+    }
+    readings.sample(SignalGauge::SignalUp, &[name], flag(is_up));
+    context.metrics.signals.publish(name, readings.samples);
+    match is_up {
+        true => (cost * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX),
+        // Most of the time of a failure is spent waiting.
+        false => cost.max(REFRESH_INTERVAL),
+    }
+}

@@ -1,0 +1,86 @@
+"""Tests alert delivery and the cluster-wide signals on a real node."""
+
+from __future__ import annotations
+
+import base64
+import json
+import queue
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import NamedTuple
+
+import pytest
+import standardwebhooks
+from manual import Shell
+
+SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()
+START = "covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init watched"
+CURL = "curl -s --noproxy '*'"
+METRICS = f"{CURL} http://127.0.0.1:7400/metrics"
+DEFINITIONS = """
+{kind: Entity, name: card, join_keys: [{name: id, type: int64}]}
+---
+{kind: FeatureView, name: spend, entity: card, columns: [{name: x, type: int64}]}
+---
+{kind: AlertRule, name: stale, watch: freshness, above: 1h, send_to: [hook, missing], labels: {team: risk}}
+"""
+
+
+class Hook(NamedTuple):
+    """A webhook's URL, and the headers and body of each request."""
+
+    url: str
+    requests: queue.Queue[tuple[dict[str, str], bytes]]
+
+
+@pytest.fixture
+def hook() -> Iterator[Hook]:
+    """A webhook on a free local port."""
+    requests: queue.Queue[tuple[dict[str, str], bytes]] = queue.Queue()
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            requests.put((dict(self.headers), self.rfile.read(int(self.headers["content-length"]))))
+            self.send_response(204)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield Hook(f"http://127.0.0.1:{server.server_port}/", requests)
+        server.shutdown()
+
+
+def test_standard_webhooks_verifies_an_alert_and_an_unknown_receiver_is_logged(
+    shell: Shell, hook: Hook
+) -> None:
+    shell.write("receivers.yaml", json.dumps({"hook": {"url": hook.url, "secret": SECRET, "token": "t0k"}}))
+    shell.run(f"{START} --alert-receivers receivers.yaml &")
+    shell.write("definitions.yaml", DEFINITIONS)
+    shell.write("rows.csv", "id,x,event_time\n1,1,2024-01-01T00:00:00Z\n")
+    shell.run("covey apply -f definitions.yaml && covey feature push spend --file rows.csv")
+    headers, body = hook.requests.get(timeout=120)
+    alert = standardwebhooks.Webhook(SECRET).verify(body, headers)
+    assert (alert["labels"], alert["details"]) == ({"team": "risk"}, {"view": "spend"})
+    # Receivers that were written for release 0.2 use the text of the secret as the key.
+    assert standardwebhooks.Webhook(SECRET.encode()).verify(body, headers) == alert
+    assert headers["authorization"] == "Bearer t0k"
+    shell.wait_for("grep 'not delivered' node-0.log || true", "missing")
+    shell.wait_for(METRICS, 'covey_view_freshness_seconds{view="spend"}')
+    shell.wait_for(METRICS, 'covey_dead_letters{view="spend"} 0')
+
+
+def test_backup_mirror_and_fence_are_visible(shell: Shell) -> None:
+    shell.run(f"{START} &")
+    shell.run("covey backup create backups")
+    shell.run("covey mirror follow --data-dir mirror &")
+    shell.wait_for("covey mirror status --data-dir mirror --output json || true", 'Z"')
+    for series in ("covey_backup_age_seconds", "covey_mirror_lag_seconds", "process_cpu_seconds_total"):
+        shell.wait_for(METRICS, f"\n{series} ")
+    ready = f"{CURL} -w ' %{{http_code}}' http://127.0.0.1:7400/v2/health/ready"
+    assert shell.run(f"{ready}?writes=true").endswith(" 200")
+    shell.run("covey mirror fence")
+    shell.wait_for(METRICS, "covey_cluster_fenced 1")
+    assert shell.run(ready).endswith(" 200")
+    assert shell.run(f"{ready}?writes=true").endswith(" 400")
+    assert "fenced" in shell.run("covey doctor || true")
