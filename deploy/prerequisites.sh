@@ -206,6 +206,8 @@ main() {
         install_peer mlflow
         install_peer trees
         install_peer join
+        install_peer evidently
+        install_peer nannyml
     fi
 }
 

@@ -55,6 +55,7 @@ impl Command {
             self,
             Self::PushRows { .. }
                 | Self::PushTraced(_)
+                | Self::Alert(crate::alerting::AlertCommand::RecoveryPoint(..))
                 | Self::RecordLabels { .. }
                 | Self::SubmitLabels(_)
                 | Self::Track(TrackingCommand::ChangeRun(

@@ -227,7 +227,7 @@ pub enum Record {
     Notes(#[n(0)] Notes),
     /// See [`crate::Key::AlertRule`].
     #[n(53)]
-    AlertRule(#[n(0)] AlertRuleState),
+    AlertRule(#[n(0)] Box<AlertRuleState>),
     /// See [`crate::Key::Source`].
     #[n(54)]
     Source(#[n(0)] Box<SourceRecord>),
@@ -339,7 +339,6 @@ kinds! {
     DatasetInput(DatasetInput);
     RunFile(RunFile);
     Notes(Notes);
-    AlertRule(AlertRuleState);
     SourceMark(Mark);
     Backfill(BackfillCursor);
     PairSet(PairSet);
@@ -362,6 +361,7 @@ kinds! {
     AuditCount(AuditRecord);
     Run(Run);
     Source(SourceRecord);
+    AlertRule(AlertRuleState);
     Revision(ServiceRevision);
 }
 

@@ -43,6 +43,8 @@ pub fn plan_restore(
     let cluster = Cluster {
         id: cluster,
         next_node: former.next_node + 1,
+        // A promoted mirror is no longer a copy.
+        mirror_as_of: None,
         ..former
     };
     let mut changes = remove_former_nodes(control)?;

@@ -39,6 +39,14 @@ pub struct Cluster {
     /// When it was created.
     #[n(8)]
     pub created_at: Timestamp,
+    /// The newest completed backup has every write that was acknowledged before this time. Since cluster version 3.
+    #[n(9)]
+    #[serde(skip)]
+    pub backup_as_of: Option<Timestamp>,
+    /// The same for the most current mirror.
+    #[n(10)]
+    #[serde(skip)]
+    pub mirror_as_of: Option<Timestamp>,
 }
 
 /// A node's membership state.

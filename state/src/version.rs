@@ -151,6 +151,7 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutDataset(manifest) if manifest.labels.is_some() => true,
         Command::Lifecycle(_) | Command::Rollout(_, RolloutChange::Revert { .. }) => true,
         Command::PutView(view) => view.has_renames(),
+        Command::Alert(command) => command.needs_v3(),
         Command::PutDeployment(spec) => spec.ensemble.as_ref().is_some_and(|it| it.is_service_only()),
         Command::SubmitJob { spec, .. } if spec.batch.as_ref().is_some_and(|it| it.service.is_some()) => true,
         Command::InstallSchema(view) => {

@@ -83,10 +83,13 @@ impl BackupCommand {
             } => {
                 let keys = key.read()?;
                 let client = access.connect().await?;
+                let begun_at = covey_cli_core::clock::now().micros();
                 let name = create(&client, (&folder, &keys), LogHistory::Included).await?;
                 let backup = Backup::open(&folder.join(name))?;
                 card(&backup).print(access.output);
                 report_missing(&backup, allow_missing)?;
+                let as_of = backup.manifest.cut_micros.unwrap_or(begun_at);
+                super::alert::report_backup(&client, &backup.manifest.cluster.0, as_of).await;
                 print_notice(&format!(
                     "next: covey restore {} --data-dir NEW creates a cluster from it",
                     folder.join(&backup.name).display()

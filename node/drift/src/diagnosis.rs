@@ -130,7 +130,7 @@ fn abbreviate(mut items: Vec<String>, separator: &str) -> String {
 }
 
 /// Whether any view marks a column of this name as PII, with or without a prefix, or one that it is derived from.
-fn may_hold_pii(catalog: &ControlState, column: &str) -> bool {
+pub fn may_hold_pii(catalog: &ControlState, column: &str) -> bool {
     let origins = catalog
         .derived
         .get(column)

@@ -41,7 +41,7 @@ use futures::future::join_all;
 use ractor::{ActorRef, call, cast};
 use tokio::time::Instant;
 
-pub use diagnosis::{describe_drift, ineffective_drift_settings};
+pub use diagnosis::{describe_drift, ineffective_drift_settings, may_hold_pii};
 pub use distribution::distribution;
 pub use labels::{LabelsStamp, labels_stamp, mature_labels, record_labels};
 pub use listing::{alerts, reports};
@@ -99,12 +99,12 @@ pub fn monitors(context: &Context) -> Vec<Monitor> {
     context.control.current().monitors.values().cloned().collect()
 }
 
-/// The newest final verdict on a deployment, if there is one.
+/// The newest final verdict on a deployment, if there is one, with the start and version of its window.
 pub async fn newest_verdict(
     context: &Context,
     caller: &Caller,
     deployment: &str,
-) -> Result<Option<DriftReport>, Failure> {
+) -> Result<Option<(covey_state::Timestamp, VersionId, DriftReport)>, Failure> {
     let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
     let (book, consistency) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);
     let Some(Record::DriftBook(book)) = groups.get(caller, group, book, consistency).await? else {
@@ -118,8 +118,10 @@ pub async fn newest_verdict(
     let found = groups
         .scan(caller, group, from, same_named, VERDICTS_MAX, consistency)
         .await?;
-    let mut reports = found.into_iter().rev().filter_map(|(_, record)| match record {
-        Record::DriftReport(report) if !report.is_preliminary() => Some(report),
+    let mut reports = found.into_iter().rev().filter_map(|entry| match entry {
+        (Key::DriftReport(_, start, version), Record::DriftReport(report)) if !report.is_preliminary() => {
+            Some((start, version, report))
+        }
         _ => None,
     });
     Ok(reports.next())

@@ -99,13 +99,19 @@ pub async fn performance(
 
 /// The quality of the two newest mature windows that have labels and start at `since` or later, oldest first. The newest may have
 /// only a few labels so far. It is meant for periodic readers, and may lag behind a busy log.
+/// `metrics` replaces the default metrics and the monitor's, unless it is empty.
 pub async fn newest_performance(
     context: &Context,
     caller: &Caller,
     deployment: &str,
     since: Timestamp,
+    metrics: &[String],
 ) -> Result<Vec<v1::Performance>, Failure> {
-    let plan = Arc::new(Plan::new(context, deployment, &v1::QualityQuery::default())?);
+    let query = v1::QualityQuery {
+        metrics: metrics.to_vec(),
+        ..v1::QualityQuery::default()
+    };
+    let plan = Arc::new(Plan::new(context, deployment, &query)?);
     let state = LogState::read(context, caller, deployment).await?;
     let mut spans = state.spans(context, caller, &plan).await?;
     spans.retain(|span| span.end > since && plan.is_mature(span.start));

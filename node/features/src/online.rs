@@ -81,6 +81,7 @@ pub async fn read_planned(
     plan: Arc<ServicePlan>,
     (rows, as_of, consistency): (&TableRows, Vec<Timestamp>, Freshness),
 ) -> Result<OnlineRows, Failure> {
+    let _trace_guard = caller.span("read features", rows.len());
     check_size(rows)?;
     let read_times = resolve_read_times(ctx, as_of, rows.len())?;
     retention::check_online(&plan, &read_times, rows.len(), ctx.clock.now())?;

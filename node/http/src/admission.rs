@@ -164,12 +164,11 @@ pub async fn admit(
     let mut digits = Uuid::encode_buffer();
     let id = &*request_id.simple().encode_lower(&mut digits);
     let AdmissionControl { authorizer, port, .. } = &*admission;
-    let parent = request.headers().get(PARENT);
-    let parent = parent.and_then(|value| value.to_str().ok());
     // Background peer requests do not start traces.
-    let may_trace = parent.is_some() || *port == PortKind::Clients;
+    let may_trace = *port == PortKind::Clients || request.headers().contains_key(PARENT);
+    let traced = (method, call.protocol(request.method()));
     let (hop, trace) = may_trace
-        .then(|| admission.tracer.start_request(method, id, parent))
+        .then(|| admission.tracer.start_request(traced, id, request.headers()))
         .flatten()
         .unzip();
     caller.trace = trace;
@@ -206,7 +205,7 @@ pub async fn admit(
     let metrics = &admission.context.metrics;
     admission.outcomes.count(metrics, (&call, &code), seconds);
     if let Some(hop) = hop {
-        hop.end(&code);
+        hop.end(&code, &response);
     }
     tracing::debug!(parent: &span, %code, seconds, "request completed");
     response

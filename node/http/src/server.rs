@@ -188,6 +188,10 @@ async fn metrics_page(State(admission): State<AdmissionControl>, request: Reques
     admission.membership.observe();
     let context = &admission.context;
     context.metrics.memory.update(&context.memory.pool_usage());
+    context
+        .metrics
+        .set_cpu_seconds(covey_membership::activity::cpu_seconds());
+    context.metrics.signals.record_scrape();
     let expires_at = certificate_expires_at(&context.config) / 1_000_000;
     context.metrics.certificate_expires_at.set(expires_at);
     match admission.context.metrics.text() {

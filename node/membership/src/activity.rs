@@ -37,8 +37,7 @@ async fn fetch(context: &Context, caller: &Caller, node: NodeId) -> Option<v1::N
 
 /// This node's activity.
 pub fn collect_local(context: &Context) -> v1::NodeActivity {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let times = ProcessTimes::parse(&read("/proc/self/stat"), &read("/proc/uptime")).unwrap_or_default();
+    let times = ProcessTimes::read();
     let parts = context.memory.pool_usage();
     let total = parts.iter().find(|part| part.name == "total");
     let served = context.metrics.activity();
@@ -52,6 +51,11 @@ pub fn collect_local(context: &Context) -> v1::NodeActivity {
     }
 }
 
+/// The CPU time of this process in seconds; 0 without procfs.
+pub fn cpu_seconds() -> f64 {
+    ProcessTimes::read().cpu
+}
+
 /// A process's uptime and CPU time, in seconds.
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 struct ProcessTimes {
@@ -60,6 +64,11 @@ struct ProcessTimes {
 }
 
 impl ProcessTimes {
+    fn read() -> Self {
+        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        Self::parse(&read("/proc/self/stat"), &read("/proc/uptime")).unwrap_or_default()
+    }
+
     /// Parses `/proc/self/stat` and `/proc/uptime`.
     fn parse(stat: &str, uptime: &str) -> Option<Self> {
         // The process name may contain spaces and parentheses; the third field is the first after it.

@@ -3,6 +3,7 @@
 
 mod artifacts;
 mod diagnostics;
+mod fence;
 mod groups;
 mod machines;
 mod settings;
@@ -81,7 +82,10 @@ pub async fn examine(
     {
         facts.artifacts = health;
     }
-    Ok(findings(&facts))
+    Ok(fence::examine(&catalog)
+        .into_iter()
+        .chain(findings(&facts))
+        .collect())
 }
 
 async fn recount(context: &Context, unreachable: &BTreeSet<NodeId>) -> Result<v1::ArtifactHealth, Failure> {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::error::Failure;
 use crate::memory::{Budget, Lease, LeaseOwner, Purpose};
-use crate::trace::{PARENT, Trace};
+use crate::trace::{SpanGuard, Trace};
 
 /// The timeout of requests that set no deadline of their own.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
@@ -193,6 +193,11 @@ impl Caller {
         self
     }
 
+    /// Starts the span of a step that handles this many rows, if the request is traced.
+    pub fn span(&self, name: &'static str, rows: usize) -> Option<SpanGuard> {
+        self.trace.as_ref().map(|trace| trace.step(name, rows))
+    }
+
     /// The time until the deadline.
     pub fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
@@ -218,8 +223,10 @@ impl Caller {
         if let Ok(user) = self.by.parse::<MetadataValue<Ascii>>() {
             metadata.insert(USER, user);
         }
-        if let Some(parent) = self.trace.as_ref().and_then(|trace| trace.parent()?.parse().ok()) {
-            metadata.insert(PARENT, parent);
+        for (name, value) in self.trace.iter().flat_map(|trace| trace.headers()) {
+            if let Ok(value) = value.parse::<MetadataValue<Ascii>>() {
+                metadata.insert(name, value);
+            }
         }
         request
     }

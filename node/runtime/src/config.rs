@@ -22,7 +22,7 @@ pub use certificate::received_files;
 pub use connections::Connections;
 pub use key::KeySource;
 pub use options::Options;
-pub use receivers::{AlertFormat, AlertTransport, Receiver, Receivers};
+pub use receivers::{AlertFormat, AlertTransport, Receiver, ReceiverAuth, Receivers};
 
 use covey_files::address::Address;
 use covey_proto::API_PORT;

@@ -425,7 +425,13 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     let mut source = error.source();
     while let Some(cause) = source {
         text.push_str(": ");
-        text.push_str(&cause.to_string());
+        // A status displays its fields and its source in debug format.
+        let boxed = cause.downcast_ref::<Box<Status>>().map(|status| &**status);
+        match cause.downcast_ref::<Status>().or(boxed) {
+            Some(status) if status.message().is_empty() => text.push_str(status.code().description()),
+            Some(status) => text.push_str(status.message()),
+            None => text.push_str(&cause.to_string()),
+        }
         source = cause.source();
     }
     text

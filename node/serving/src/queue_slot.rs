@@ -94,6 +94,7 @@ impl<'a> QueueSlot<'a> {
 
     /// Scores the input with this version.
     pub(super) async fn score(self, caller: &Caller, input: ScoreInput) -> Result<ScoreResponse, Failure> {
+        let _trace_guard = caller.span("score", input.inputs.rows());
         let SlotReservation {
             replica_slot,
             actor,

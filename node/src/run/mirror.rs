@@ -21,7 +21,7 @@ use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
 use covey_state::{GroupId, Timestamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::node::NodeStores;
 use super::{encryption, restore, telemetry};
@@ -29,6 +29,10 @@ pub(crate) use status::MirrorStatus;
 
 /// How often a mirror that has caught up polls for new entries.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a mirror reports its progress to the cluster.
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+/// How long such a report may delay replication.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of groups read concurrently.
 const CONCURRENT_GROUPS_MAX: usize = 16;
 /// The number of rounds between checks for expired rows.
@@ -82,7 +86,12 @@ impl Mirror {
         }
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut report_at = Instant::now();
         for round in 0.. {
+            if let Some(as_of_micros) = self.status.as_of_micros.filter(|_| report_at <= Instant::now()) {
+                report_progress(source, &self.status.cluster_id, as_of_micros).await;
+                report_at = Instant::now() + REPORT_INTERVAL;
+            }
             if round % ROUNDS_PER_EXPIRY == 0 {
                 self.stores.statedb.refresh_retention()?;
             }
@@ -241,5 +250,21 @@ impl Mirror {
         }
         page.cut |= next.is_none();
         Ok((group, page))
+    }
+}
+
+/// Reports the mirror's recovery point for the cluster's metrics and alerts. A failure only makes the lag look longer.
+async fn report_progress(source: &Client, cluster_id: &str, as_of_micros: i64) {
+    let request = v1::ReportRecoveryPointRequest {
+        kind: v1::report_recovery_point_request::Kind::Mirror.into(),
+        as_of_micros,
+        cluster_id: cluster_id.to_owned(),
+    };
+    let mut alerting = source.alerting();
+    if let Ok(Err(status)) = timeout(REPORT_TIMEOUT, alerting.report_recovery_point(request)).await {
+        tracing::debug!(
+            reason = status.message(),
+            "failed to report the mirror's progress"
+        );
     }
 }

@@ -65,6 +65,14 @@ pub(super) async fn spawn(
     let ctx = context.clone();
     root.run("alerts", move || alerts::run_alerting(ctx.clone()));
     let ctx = context.clone();
+    root.run("alertmanager refresh", move || {
+        alerts::run_alertmanager_refresh(ctx.clone())
+    });
+    let ctx = context.clone();
+    root.run("cluster metrics", move || {
+        covey_ops::signals::run_exporter(ctx.clone())
+    });
+    let ctx = context.clone();
     root.run("sources", move || {
         covey_features::sources::run_readers(ctx.clone())
     });

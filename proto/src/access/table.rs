@@ -289,6 +289,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Alerting/ListAlertRules", &[all(Describe, Cluster)]),
     row("covey.v1.Alerting/SilenceAlertRule", &[all(Alter, Cluster)]),
     row("covey.v1.Alerting/RemoveAlertRule", &[all(Alter, Cluster)]),
+    row("covey.v1.Alerting/ReportRecoveryPoint", &[all(Alter, Cluster)]),
 
     // Sources are read with the nodes' external credentials.
     row("covey.v1.Sources/ApplySource", &[to(Write, View, "source.view"), all(Alter, Cluster)]),

@@ -322,7 +322,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::AdvancePipeline { name, number, .. } => Key::PipelineRun(name.clone(), *number),
         Command::FinishGate(gate) => Key::PipelineRun(gate.name.clone(), gate.number),
         Command::Access(command) => return access_target_key(command),
-        Command::Alert(command) => Key::AlertRule(command.rule().clone()),
+        Command::Alert(command) => Key::AlertRule(command.rule()?.clone()),
         Command::Source(command) => Key::Source(command.name().clone()),
         Command::Load(command) => Key::View(command.view()?.clone()),
         Command::Track(command) => return tracking_target_key(command, output),

@@ -38,6 +38,8 @@ pub(super) fn new_cluster(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, 
         next_node: FIRST_NODE.get() + 1,
         next_view: 1,
         created_at: draft.now,
+        backup_as_of: None,
+        mirror_as_of: None,
     }
 }
 

@@ -24,13 +24,16 @@ use crate::sources;
 
 const NO_ROW: &str = "the source's current settings yield no row for it";
 
+/// The positions of dead letters in a page, and their contents.
+type Positioned<T> = (Vec<usize>, Vec<T>);
+
 /// The dead letters of a page by their form, each with its position in the page.
 #[derive(Default)]
 struct Inputs<'a> {
     /// Kafka messages, by source and partition.
-    messages: BTreeMap<(&'a str, i32), (Vec<usize>, Vec<RawMessage>)>,
+    messages: BTreeMap<(&'a str, i32), Positioned<RawMessage>>,
     /// The raw rows of files, by source.
-    file_rows: BTreeMap<&'a str, (Vec<usize>, Vec<&'a str>)>,
+    file_rows: BTreeMap<&'a str, Positioned<&'a str>>,
     /// Those that are replayed from their stored row.
     rows: Vec<usize>,
 }

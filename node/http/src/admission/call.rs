@@ -8,6 +8,7 @@ use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
 use covey_proto::access::{self, AccessRequirement};
 use covey_runtime::metrics::PROBES;
+use covey_runtime::trace::Protocol;
 use covey_state::access::Action;
 use prost::Message as _;
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
@@ -213,6 +214,15 @@ impl Call {
             rule: access::call(&method),
             index: None,
             method,
+        }
+    }
+
+    /// The protocol of a request for this call.
+    pub(super) const fn protocol<'a>(&self, http_method: &'a Method) -> Protocol<'a> {
+        match (&self.connect_format, self.is_http) {
+            (Some(_), _) => Protocol::Connect(http_method),
+            (None, true) => Protocol::Http(http_method),
+            (None, false) => Protocol::Grpc,
         }
     }
 

@@ -142,7 +142,7 @@ pub struct Options {
     /// expires. Allowed only on a loopback address
     #[arg(long, env = "COVEY_WITHOUT_AUTHENTICATION", value_parser = BoolishValueParser::new())]
     pub without_authentication: bool,
-    /// Collector to export traces to, using OTLP over gRPC without TLS, such as http://127.0.0.1:4317
+    /// Collector to export traces to, using OTLP over gRPC, such as http://127.0.0.1:4317. Use the https scheme for TLS
     #[arg(long, env = "COVEY_OTLP_ENDPOINT", value_name = "URL")]
     pub otlp_endpoint: Option<String>,
     /// Trace one in this many requests that have no `traceparent` sampling decision. Use 0 to trace none of them [default: 100]

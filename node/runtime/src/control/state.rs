@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use covey_state::catalog::{Entity, FeatureService, InstalledView};
+use covey_state::clock::GroupClock;
 use covey_state::deployment::DeploymentRecord;
 use covey_state::monitor::Monitor;
 use covey_state::namespace::Namespace;
@@ -45,6 +46,8 @@ pub struct ControlState {
     pub pipelines: BTreeMap<String, Pipeline>,
     /// The access control state.
     pub access: AccessState,
+    /// Whether the cluster is fenced, so that it rejects writes.
+    pub is_fenced: bool,
     /// The log index of group 0 that the copy includes; it may include later entries.
     pub index: u64,
 }
@@ -61,8 +64,12 @@ impl ControlState {
 
     /// Reads the copy from a consistent view of group 0 that has applied `index`.
     pub fn read(view: &dyn StateReader, index: u64) -> Result<Self, Fault> {
+        let clock = view
+            .get(&Key::Clock)?
+            .and_then(|record| GroupClock::try_from(record).ok());
         let mut state = Self {
             access: AccessState::read(view)?,
+            is_fenced: clock.is_some_and(|clock| clock.is_fenced),
             index,
             ..Self::default()
         };

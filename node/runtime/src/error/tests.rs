@@ -77,3 +77,13 @@ fn field_details_are_sent_unless_too_long() {
     );
     assert!(details("x".repeat(DETAILED_MAX)).is_empty());
 }
+
+#[test]
+fn unreachable_peer_is_described_without_debug_output() {
+    let mut status = Status::unavailable("tcp connect error");
+    status.set_source(std::sync::Arc::new(std::io::Error::other("connection refused")));
+    assert_eq!(
+        Status::from(Failure::from_peer(NodeId::new(2), status)).message(),
+        "node n2 is not available now; try again: tcp connect error: connection refused"
+    );
+}

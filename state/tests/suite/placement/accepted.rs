@@ -28,6 +28,8 @@ fn control(problem: &Problem, before: &Placements) -> TestGroup {
         next_node: 100,
         next_view: 1,
         created_at: Timestamp::default(),
+        backup_as_of: None,
+        mirror_as_of: None,
     };
     let nodes = problem.nodes.iter();
     let nodes = nodes.map(|node| (Key::Node(node.id), Record::from(node.clone())));

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
@@ -54,14 +54,22 @@ pub(super) async fn live() -> Response {
 }
 
 /// The protocol calls the field `live`, KServe's client reads `ready`.
-pub(super) async fn ready(State(api): State<InferenceApi>) -> Response {
-    let ready = api.context.control.is_caught_up();
+/// A fenced cluster still serves reads, so it is ready unless the probe has the parameter `writes=true`.
+pub(super) async fn ready(State(api): State<InferenceApi>, uri: Uri) -> Response {
+    let is_fenced = api.context.control.current().is_fenced;
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let needs_writes = parameters.any(|parameter| parameter == "writes=true");
+    let ready = api.context.control.is_caught_up() && !(is_fenced && needs_writes);
     let code = if ready {
         StatusCode::OK
     } else {
         StatusCode::BAD_REQUEST
     };
-    json_response(code, &json!({"live": ready, "ready": ready}))
+    let mut body = json!({"live": ready, "ready": ready});
+    if is_fenced {
+        body["fenced"] = Json::Bool(true);
+    }
+    json_response(code, &body)
 }
 
 async fn trace() -> Response {
