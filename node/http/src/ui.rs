@@ -47,8 +47,12 @@ macro_rules! files {
 static FILES: LazyLock<Vec<Asset>> = LazyLock::new(|| {
     let files = files![
         "index.html" "style.css" "icon.svg"
-        "app.js" "api.js" "dom.js" "words.js" "parts.js" "live.js" "chart.js" "heat.js" "rollout.js"
-        "overview.js" "cluster.js" "features.js" "models.js" "deployments.js" "drift.js" "runs.js" "usage.js" "audit.js"
+        "app.js" "api.js" "route.js" "dom.js" "words.js" "parts.js" "controls.js" "live.js" "chart.js"
+        "overview.js" "problems.js" "cluster.js" "usage.js" "audit.js"
+        "sources.js" "letters.js" "features.js" "datasets.js" "lineage.js" "layout.js"
+        "jobs.js" "runs.js" "history.js" "artifacts.js" "models.js" "pipelines.js"
+        "deployments.js" "rollout.js" "comparison.js"
+        "drift.js" "windows.js" "heat.js" "verdict.js" "distribution.js" "quality.js"
     ];
     let hashed = files.into_iter().map(|(name, text)| Asset {
         name,

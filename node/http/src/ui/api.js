@@ -32,24 +32,45 @@ export const token = {
 };
 
 /**
+ * Sends a request with the user's token, and returns a successful response.
+ * @param {string} path
+ * @param {RequestInit & {headers?: Record<string, string>}} [request]
+ */
+export async function send(path, request = {}) {
+  const headers = { ...request.headers, ...(token.get() && { authorization: `Bearer ${token.get()}` }) };
+  const response = await fetch(path, { ...request, headers }).catch(() => {
+    throw new ApiError('unavailable', 'The node is not responding.');
+  });
+  if (response.ok) return response;
+  const { code, message } = await response.json().catch(() => ({}));
+  throw new ApiError(code ?? 'internal', message ?? `The node returned HTTP ${response.status}.`);
+}
+
+/**
  * Makes a call such as `Cluster/GetStatus`.
  * @param {string} method
  * @param {object} [request]
  * @returns {Promise<Reply>}
  */
 export async function call(method, request = {}) {
-  /** @type {Record<string, string>} */
   const headers = { 'content-type': 'application/json' };
-  if (token.get()) headers.authorization = `Bearer ${token.get()}`;
-  const sent = { method: 'POST', headers, body: JSON.stringify(request) };
-  const response = await fetch(`covey.v1.${method}`, sent).catch(() => {
-    throw new ApiError('unavailable', 'The node is not responding.');
+  const response = await send(`covey.v1.${method}`, { method: 'POST', headers, body: JSON.stringify(request) });
+  return response.json().catch(() => {
+    throw new ApiError('unavailable', 'The response is incomplete.');
   });
-  const fallback = { code: 'internal', message: `The node returned HTTP ${response.status}.` };
-  const reply = await response.json().catch(() => fallback);
-  if (!response.ok) throw new ApiError(reply.code, reply.message);
-  return reply;
 }
+
+/**
+ * Returns a call's error instead of throwing it, so that the rest of a page still renders.
+ * @template T
+ * @param {Promise<T>} reply
+ * @returns {Promise<T | ApiError>}
+ */
+export const settled = (reply) =>
+  reply.catch((error) => {
+    if (error instanceof ApiError && error.code !== 'unauthenticated') return error;
+    throw error;
+  });
 
 /**
  * Like `call`, but returns `null` if permission is denied or the object does not exist.

@@ -3,21 +3,34 @@
 import { ApiError, call, token, tryCall } from './api.js';
 import { audit } from './audit.js';
 import { cluster } from './cluster.js';
+import { datasets } from './datasets.js';
 import { deployments } from './deployments.js';
 import { h, show } from './dom.js';
 import { drift } from './drift.js';
 import { features } from './features.js';
-import { clearSamples } from './live.js';
+import { jobs } from './jobs.js';
+import { lineage } from './lineage.js';
+import { clearSamples, needsSecondSample, sample } from './live.js';
 import { models } from './models.js';
 import { overview } from './overview.js';
-import { at, badge, empty, head, prose } from './parts.js';
+import { badge, empty, head, prose } from './parts.js';
+import { pipelines } from './pipelines.js';
+import { at, route } from './route.js';
 import { runs } from './runs.js';
+import { sources } from './sources.js';
 import { usage } from './usage.js';
 
 /** @typedef {import('./parts.js').Section} Section */
 
-/** Sections by the first segment of their route. @type {Record<string, Section>} */
-const SECTIONS = { '': overview, cluster, features, models, deployments, drift, runs, usage, audit };
+/** Sections by the first segment of their route, in navigation groups. @type {Record<string, Section>[]} */
+const GROUPS = [
+  { '': overview, cluster },
+  { sources, features, datasets },
+  { jobs, runs, models, pipelines },
+  { deployments, drift },
+  { lineage, usage, audit },
+];
+const SECTIONS = new Map(GROUPS.flatMap((group) => Object.entries(group)));
 
 /** The theme's key in local storage. */
 const THEME_KEY = 'covey-colours';
@@ -32,34 +45,32 @@ let next;
 /** @type {{name: string, who: any}} */
 let session = { name: '', who: null };
 
-/** The route segments after `#/`. */
-function path() {
-  try {
-    return location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent);
-  } catch {
-    return [''];
-  }
-}
+/** A URL without its query. @param {string} address */
+const pathOf = (address) => address.split('?')[0];
 
 /** Fetches and renders the current route. */
 async function refresh() {
   clearTimeout(next);
-  const [first, ...rest] = path();
-  const section = SECTIONS[first];
+  const { path, query } = route();
+  const section = SECTIONS.get(path[0]);
   const address = location.hash;
   if (address !== shown) content.setAttribute('aria-busy', 'true');
+  // Live charts also cover the time spent on other pages, which do not depend on this call.
+  if (!section?.isLive) sample().catch(() => null);
   const found = section
-    ? await section.show(rest).catch(errorView)
+    ? await section.show(path.slice(1), query).catch(errorView)
     : [head('Page not found', 'This URL does not match any section.'), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
   if (address !== location.hash) return;
-  if (address !== shown) content.replaceChildren();
+  if (pathOf(address) !== pathOf(shown)) content.replaceChildren();
   show(content, found);
   content.removeAttribute('aria-busy');
   shown = address;
-  document.title = [...path().filter(Boolean).reverse(), session.name, 'Covey'].filter(Boolean).join(' · ');
+  document.title = [...path.filter(Boolean).reverse(), session.name, 'Covey'].filter(Boolean).join(' · ');
+  clearTimeout(next);
   // Retrying would not help, and every denial adds an audit record.
   if (content.querySelector('.denied')) return;
-  next = setTimeout(() => document.hidden || refresh(), (section?.every ?? 60) * 1e3);
+  const seconds = section?.isLive && needsSecondSample() ? 1 : (section?.every ?? 60);
+  next = setTimeout(() => document.hidden || refresh(), seconds * 1e3);
 }
 
 /**
@@ -71,8 +82,11 @@ function errorView(failure) {
   if (failure.code === 'unauthenticated') return loginForm(failure.message);
   if (failure.code === 'permission_denied')
     return h('div.denied', head('Permission denied', 'Your role does not allow this.'), h('p', prose(failure.message)));
-  if (failure.code === 'not_found')
-    return [head('Not found', prose(failure.message)), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
+  const title = new Map([
+    ['not_found', 'Not found'],
+    ['invalid_argument', 'Invalid URL'],
+  ]).get(failure.code);
+  if (title) return [head(title, prose(failure.message)), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
   return [head('Request failed', 'Retrying automatically.'), empty(failure.message, 'covey status')];
 }
 
@@ -88,9 +102,9 @@ function loginForm(reason) {
   const signIn = async (/** @type {Event} */ event) => {
     event.preventDefault();
     const typed = /** @type {HTMLInputElement} */ (document.getElementById('token'));
-    token.set(typed.value.trim());
+    const text = typed.value.trim();
     typed.value = '';
-    await initialize();
+    await changeUser(text);
   };
   return h(
     'form.login.denied',
@@ -106,9 +120,15 @@ function loginForm(reason) {
   );
 }
 
+/** Signs in with a token, or out with an empty one. @param {string} text */
+function changeUser(text) {
+  token.set(text);
+  clearSamples();
+  return initialize();
+}
+
 /** Identifies the user and renders the whole UI. */
 async function initialize() {
-  clearSamples();
   shown = '';
   const who = await call('Access/WhoAmI').catch((error) => error);
   const isAuthenticated = who.code !== 'unauthenticated';
@@ -121,29 +141,27 @@ async function initialize() {
 
 /** Renders the navigation and highlights the current section. */
 function menu() {
-  const [current] = path();
+  const [current] = route().path;
   const { name, who } = session;
-  const signOut = () => {
-    token.set('');
-    initialize();
-  };
+  const entry = (/** @type {[string, Section]} */ [first, { name, key }]) =>
+    h('a', { href: at(first), 'aria-current': first === current ? 'page' : null, 'aria-keyshortcuts': key }, name);
   show(side, [
     h('a.name', { href: '#/' }, h('img', { src: 'page/icon.svg', alt: '', width: 26, height: 26 }), h('span', name || 'Covey')),
     h(
       'nav',
       { 'aria-label': 'Sections' },
-      Object.entries(SECTIONS).map(([first, section], index) =>
-        h('a', { href: at(first), 'aria-current': first === current ? 'page' : null, title: `Key ${index + 1}` }, section.name),
-      ),
+      GROUPS.map((group) => h('div', Object.entries(group).map(entry))),
     ),
     h(
       'footer',
       who && h('p', who.name, ' ', who.role && badge(who.role)),
-      token.get() && h('button', { onclick: signOut }, 'Sign out'),
+      token.get() && h('button', { onclick: () => changeUser('') }, 'Sign out'),
       h('button', { onclick: cycleTheme }, `Theme: ${document.documentElement.dataset.theme ?? 'system'}`),
       h('p', h('a', { href: 'openapi.json' }, 'API')),
     ),
   ]);
+  // On a narrow screen, the sections are a row that scrolls.
+  side.querySelector('[aria-current]')?.scrollIntoView({ inline: 'center', block: 'nearest' });
 }
 
 /** Cycles through the system, light and dark themes. */
@@ -162,18 +180,22 @@ function setTheme(chosen) {
 }
 
 addEventListener('hashchange', () => {
+  // A new query keeps the scroll position and the focus.
+  if (pathOf(location.hash) === pathOf(shown)) return void refresh();
   menu();
-  // On a phone the sections are a row that scrolls.
-  side.querySelector('[aria-current]')?.scrollIntoView({ inline: 'center' });
   scrollTo(0, 0);
   refresh().then(() => content.focus({ preventScroll: true }));
 });
+// The fragment holds the route, so the skip link must not change it.
+document.querySelector('.skip')?.addEventListener('click', (event) => {
+  event.preventDefault();
+  content.focus();
+});
 document.addEventListener('visibilitychange', () => document.hidden || refresh());
 addEventListener('keydown', (event) => {
-  const isTyping = event.target instanceof HTMLInputElement;
+  const isTyping = event.target instanceof HTMLInputElement || event.target instanceof HTMLSelectElement;
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
-  const section = Object.keys(SECTIONS)[Number(event.key) - 1];
-  if (section !== undefined) location.hash = at(section);
+  for (const [first, { key }] of SECTIONS) if (key === event.key) location.hash = at(first);
 });
 
 setTheme(localStorage.getItem(THEME_KEY));

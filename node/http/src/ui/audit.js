@@ -5,7 +5,7 @@ import { h, show } from './dom.js';
 import { badge, card, empty, head, quiet, table } from './parts.js';
 import { count, plural, timestamp } from './words.js';
 
-/** How many records are shown. */
+/** The number of records shown. */
 const SHOWN = 500;
 
 /** The search query. */
@@ -14,6 +14,7 @@ let query = '';
 /** @type {import('./parts.js').Section} */
 export const audit = {
   name: 'Audit',
+  key: '9',
   every: 15,
   async show() {
     const records = list((await call('Audit/ListNewestAudit', { limit: SHOWN })).records);
@@ -27,7 +28,7 @@ export const audit = {
         'div.tools',
         h('input', {
           type: 'search',
-          placeholder: 'Name, action, object or outcome',
+          placeholder: 'User, action, object or outcome',
           'aria-label': 'Search',
           value: query,
           oninput: search,

@@ -1,30 +1,32 @@
 // Responsive SVG charts.
 
 import { h, plot, s } from './dom.js';
-import { measure } from './words.js';
+import { measure, timestamp } from './words.js';
 
-/** @typedef {[number, number]} Point */
+/** An x and y value, and optionally the confidence bounds of y. @typedef {number[]} Point */
 /** A data series. Its index determines the default color. */
 /** @typedef {{name: string, points: Point[], color?: number}} Series */
 /**
  * @typedef {object} Options
  * @property {boolean} [time] Whether x is a time, in seconds since 1970.
- * @property {(value: number) => string} [label] How values are written.
+ * @property {(value: number) => string} [label] Formats values.
  * @property {number} [floor] A value that the axis includes, such as 0.
+ * @property {number} [gap] The distance along x above which two points are not connected.
+ * @property {{from: number, name: string}} [provisional] The x from which values may still change, and the label of that range.
  */
 
 const [HEIGHT, TOP, RIGHT, BOTTOM] = [190, 8, 10, 22];
 /** The width of a digit. */
-const DIGIT = 6.6;
+export const DIGIT = 6.6;
 
 /**
- * Lines over time or steps. The legend has the values below the pointer, else the last ones.
+ * Lines over time or steps. The legend shows the values at the pointer, or the last ones.
  * @param {string} title
  * @param {Series[]} series
  * @param {Options} options
  */
 export function lines(title, series, options = {}) {
-  const isMeasured = (/** @type {Point} */ point) => point.every(Number.isFinite);
+  const isMeasured = (/** @type {Point} */ point) => Number.isFinite(point[0]) && Number.isFinite(point[1]);
   const measured = series.map((line, index) => ({ color: index % 8, ...line, points: line.points.filter(isMeasured) }));
   return plot(title, (width, at) => draw(measured, options, width, at));
 }
@@ -35,48 +37,124 @@ export function lines(title, series, options = {}) {
  * @param {number} width
  * @param {import('./dom.js').Pointer | null} pointer
  */
-function draw(series, { time, label = measure, floor }, width, pointer) {
+function draw(series, { time, label = measure, floor, gap = Infinity, provisional }, width, pointer) {
   const all = series.flatMap(({ points }) => points);
   if (!all.length) return h('p.quiet', 'No data yet.');
-  const [xs, ys] = [all.map(([x]) => x), all.map(([, y]) => y).concat(floor ?? [])];
-  const [low, high] = [Math.min(...ys), Math.max(...ys)];
-  const ticks = steps(low === high && low ? low * 0.9 : low, high, 4);
+  const xs = all.map(([x]) => x);
+  const [low, high] = extent([...all.flatMap((point) => point.slice(1)), floor ?? NaN]);
+  const ticks = steps(low === high && low ? low - Math.abs(low) / 10 : low, high, 4);
   const left = 12 + DIGIT * Math.max(...ticks.map((tick) => label(tick).length));
-  const x = scale([Math.min(...xs), Math.max(...xs)], [left, width - RIGHT]);
+  const x = scale(extent(xs), [left, width - RIGHT]);
   const y = scale([ticks[0], ticks[ticks.length - 1]], [HEIGHT - BOTTOM, TOP]);
   const chosen = pointer && nearest(xs, x, pointer.x);
-  const written = (/** @type {number} */ value) => (time ? clock(value, x.to - x.from) : measure(value));
-  const path = (/** @type {Point[]} */ points) =>
-    points.map((point) => `${x(point[0]).toFixed(1)},${y(point[1]).toFixed(1)}`).join(' ');
-  const marked = series.map(({ points }) => points.findLast(([at]) => chosen === null || at <= chosen));
+  const tickLabel = (/** @type {number} */ value) => (time ? clock(value, x.to - x.from) : measure(value));
+  // Where lines have gaps, a series has no value between its points.
+  const marked = series.map(({ points }) =>
+    points.findLast(([at]) => chosen === null || (at <= chosen && (at === chosen || gap === Infinity))),
+  );
+  const value = (/** @type {Point | undefined} */ point) => [
+    h('b', point ? label(point[1]) : '–'),
+    point && hasBounds(point) && h('small', `${label(point[2])} to ${label(point[3])}`),
+  ];
+  const shade = provisional && provisional.from <= x.to ? Math.max(x(provisional.from), left) : null;
   return [
     h(
       'ul.legend',
-      series.map(({ name, color }, index) => h(`li.c${color}`, name, h('b', marked[index] ? label(marked[index][1]) : '–'))),
-      chosen !== null && h('li.at', written(chosen)),
+      series.map(({ name, color }, index) => h(`li.c${color}`, name, value(marked[index]))),
+      chosen !== null && h('li.at', time ? timestamp(chosen * 1e6) : measure(chosen)),
     ),
     s(
       'svg',
       { width, height: HEIGHT, viewBox: `0 0 ${width} ${HEIGHT}`, 'aria-hidden': 'true' },
-      ticks.map((tick) => [
-        s('line.grid', { x1: left, x2: width - RIGHT, y1: y(tick), y2: y(tick) }),
-        s('text.end', { x: left - 8, y: y(tick) + 4 }, label(tick)),
-      ]),
+      shade !== null && [
+        s('rect.provisional', { x: shade, y: TOP, width: width - shade, height: HEIGHT - BOTTOM - TOP }),
+        s('text.end', { x: width - 4, y: TOP + 13 }, provisional?.name),
+      ],
+      valueAxis(ticks, y, [left, width - RIGHT], label),
       axis(x, time, xs.every(Number.isInteger), width).map((tick) =>
-        s('text.middle', { x: Math.min(x(tick), width - 28), y: HEIGHT - 5 }, written(tick)),
+        s('text.middle', { x: Math.min(x(tick), width - 28), y: HEIGHT - 5 }, tickLabel(tick)),
       ),
       chosen !== null && s('line.rule', { x1: x(chosen), x2: x(chosen), y1: TOP, y2: HEIGHT - BOTTOM }),
-      // The area below a line means something only if it begins at 0.
+      // The area below a line is meaningful only if the axis starts at 0.
       floor === 0 &&
         series.length === 1 &&
-        s('polygon.area.c0', {
-          points: `${x(x.from)},${HEIGHT - BOTTOM} ${path(series[0].points)} ${x(x.to)},${HEIGHT - BOTTOM}`,
-        }),
-      series.map(({ points, color }) => s(`polyline.line.c${color}`, { points: path(points) })),
-      marked.map((point, index) => point && s(`circle.dot.c${series[index].color}`, { cx: x(point[0]), cy: y(point[1]), r: 3 })),
+        s('polygon.area.c0', { points: coordinates([[x.from, 0], ...series[0].points, [x.to, 0]], x, y) }),
+      series.map(({ points, color }) =>
+        s(
+          `g.series.c${color}`,
+          connected(points, gap).map((run) => line(run, x, y)),
+          points.filter(([at]) => at >= (provisional?.from ?? Infinity)).map((point) => dot('circle.hollow', point, x, y)),
+        ),
+      ),
+      marked.map(
+        (point, index) =>
+          point && !(point[0] >= (provisional?.from ?? Infinity)) && dot(`circle.dot.c${series[index].color}`, point, x, y),
+      ),
     ),
   ];
 }
+
+/**
+ * Grid lines with their labels.
+ * @param {number[]} ticks
+ * @param {Scale} y
+ * @param {[number, number]} range
+ * @param {(value: number) => string} label
+ */
+export const valueAxis = (ticks, y, [left, right], label) =>
+  ticks.map((tick) => [
+    s('line.grid', { x1: left, x2: right, y1: y(tick), y2: y(tick) }),
+    s('text.end', { x: left - 8, y: y(tick) + 4 }, label(tick)),
+  ]);
+
+/** @param {Point} point */
+const hasBounds = (point) => Number.isFinite(point[2]) && Number.isFinite(point[3]);
+
+/** @type {(points: Point[], x: Scale, y: Scale) => string} */
+const coordinates = (points, x, y) => points.map((point) => `${x(point[0]).toFixed(1)},${y(point[1]).toFixed(1)}`).join(' ');
+
+/** @type {(kind: string, point: Point, x: Scale, y: Scale) => Element} */
+const dot = (kind, point, x, y) => s(kind, { cx: x(point[0]), cy: y(point[1]), r: 3 });
+
+/**
+ * A line with its confidence band. A single point gets an error bar.
+ * @param {Point[]} points
+ * @param {Scale} x
+ * @param {Scale} y
+ */
+function line(points, x, y) {
+  const bounded = points.filter(hasBounds);
+  const outline = [...bounded.map(([at, , lower]) => [at, lower]), ...bounded.map(([at, , , upper]) => [at, upper]).reverse()];
+  return [
+    bounded.length > 0 && s(bounded.length > 1 ? 'polygon.band' : 'polyline.whisker', { points: coordinates(outline, x, y) }),
+    points.length > 1 ? s('polyline.line', { points: coordinates(points, x, y) }) : dot('circle.dot', points[0], x, y),
+  ];
+}
+
+/**
+ * Splits points where they are more than `gap` apart.
+ * @param {Point[]} points
+ * @param {number} gap
+ */
+function connected(points, gap) {
+  /** @type {Point[][]} */
+  const runs = [];
+  points.forEach((point, index) => {
+    if (!index || point[0] - points[index - 1][0] > gap) runs.push([]);
+    runs[runs.length - 1].push(point);
+  });
+  return runs;
+}
+
+/**
+ * The smallest and largest finite value.
+ * @param {number[]} values
+ * @returns {[number, number]}
+ */
+export const extent = (values) =>
+  values
+    .filter(Number.isFinite)
+    .reduce(([low, high], value) => [Math.min(low, value), Math.max(high, value)], [Infinity, -Infinity]);
 
 /**
  * Tick positions on the x-axis.
@@ -99,8 +177,8 @@ function axis(x, isTime, isInteger, width) {
  * @returns {Scale}
  */
 export function scale([from, to], [start, end]) {
-  const span = to - from || 1;
-  return Object.assign((/** @type {number} */ value) => start + ((value - from) / span) * (end - start), { from, to });
+  const fraction = (/** @type {number} */ value) => (to === from ? 0.5 : (value - from) / (to - from));
+  return Object.assign((/** @type {number} */ value) => start + fraction(value) * (end - start), { from, to });
 }
 
 /**
@@ -163,7 +241,8 @@ export function timeTicks(from, to, wanted) {
 export function clock(seconds, span) {
   const date = new Date(seconds * 1e3);
   if (span > 300 * DAY) return date.toISOString().slice(0, 7);
-  if (span > 2 * DAY) return date.toLocaleDateString('en', { day: 'numeric', month: 'short', timeZone: 'UTC' });
+  if (span > 2 * DAY || seconds % DAY === 0)
+    return date.toLocaleDateString('en', { day: 'numeric', month: 'short', timeZone: 'UTC' });
   return date.toISOString().slice(11, span > 10 * MINUTE ? 16 : 19);
 }
 

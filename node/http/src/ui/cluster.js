@@ -2,15 +2,17 @@
 
 import { call, list, tryCall } from './api.js';
 import { h } from './dom.js';
-import { at, badge, card, facts, head, link, table } from './parts.js';
+import { badge, card, facts, head, link, table } from './parts.js';
+import { at } from './route.js';
 import { bytes, count, number, plural, word } from './words.js';
 
-/** How many groups are listed. */
+/** The maximum number of listed groups. */
 const LISTED = 200;
 
 /** @type {import('./parts.js').Section} */
 export const cluster = {
   name: 'Cluster',
+  key: '2',
   every: 3,
   async show([group]) {
     if (group) return one(group.replace(/^g/, ''));
@@ -23,7 +25,7 @@ export const cluster = {
     const replicas = list(groups.replicas).sort((one, other) => number(one.group) - number(other.group));
     const leaders = replicas.filter(({ role }) => role === 'leader');
     const moving = new Set(leaders.filter(isMoving).map(name));
-    const placement = `${count(status.membersInPlace)} of ${count(status.membersWanted)} replicas are in place`;
+    const placement = `${count(status.membersInPlace)} of ${count(status.membersWanted)} replicas are placed`;
     return [
       head('Cluster', moving.size ? `${plural(moving.size, 'group')} rebalancing, ${placement}.` : `${placement}.`),
       h(
@@ -63,7 +65,7 @@ export const cluster = {
             namespace: (space) => space.name,
             '#groups': ({ groups }) => count(groups),
             'primary region': ({ home }) => home || '–',
-            survives: ({ survive }) => (survive ? `the loss of a ${word(survive, 'SURVIVAL_')}` : 'the loss of a node'),
+            'fault tolerance': ({ survive }) => `${survive ? word(survive, 'SURVIVAL_') : 'node'} failure`,
             '': ({ broken, made }) =>
               broken ? badge(broken, 'bad') : badge(made ? 'ready' : 'creating', made ? 'good' : 'warn'),
           }),
@@ -72,7 +74,7 @@ export const cluster = {
   },
 };
 
-/** @param {any} replica The control group is number 0, which is left out. */
+/** @param {any} replica The control group is number 0, which the API omits. */
 const name = ({ group }) => `g${group ?? 0}`;
 
 /** Whether members are being changed, or have not caught up yet. @param {any} leader */
@@ -129,8 +131,7 @@ function cardOf(node, replicas, moving) {
 async function one(group) {
   const { namespace, policy, placement, settled, replicas } = await call('Cluster/GetGroup', { group });
   const last = Math.max(...list(replicas).map(({ lastLogIndex }) => number(lastLogIndex)));
-  const about =
-    group === '0' ? 'The control group stores cluster metadata.' : `Stores a shard of namespace ${namespace}.`;
+  const about = group === '0' ? 'The control group stores cluster metadata.' : `Stores a shard of namespace ${namespace}.`;
   return [
     head(`g${group}`, about, [['#/cluster', 'Cluster']]),
     card(

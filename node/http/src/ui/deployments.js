@@ -4,14 +4,17 @@ import { call, list } from './api.js';
 import { bar, lines, spark } from './chart.js';
 import { h } from './dom.js';
 import { Sum, latency, ofDeployment, quantile, rate, sample, traffic } from './live.js';
-import { at, badge, card, empty, facts, head, link, pair, table, tiles } from './parts.js';
+import { badge, card, empty, facts, head, lineageLink, link, pair, table, tiles, versionLink, wrapped } from './parts.js';
 import { rollout, scaling } from './rollout.js';
+import { at } from './route.js';
 import { count, duration, measure, number, plural } from './words.js';
 
 /** @type {import('./parts.js').Section} */
 export const deployments = {
   name: 'Deployments',
+  key: '5',
   every: 3,
+  isLive: true,
   async show([name]) {
     const [found, nodes] = await Promise.all([call('Serving/ListDeployments', { name }), sample()]);
     const deployments = list(found.deployments);
@@ -21,12 +24,9 @@ export const deployments = {
         head('Deployments', 'Online model serving.'),
         empty('No deployments yet.', 'covey deploy fraud --model fraud --alias champion'),
       ];
-    const flow = (/** @type {any} */ { spec }) => traffic(ofDeployment(spec.name));
+    const flow = (/** @type {any} */ { spec }) => traffic(spec.name);
     return [
-      head(
-        'Deployments',
-        `${plural(deployments.length, 'deployment')}. Alias changes take effect without downtime.`,
-      ),
+      head('Deployments', `${plural(deployments.length, 'deployment')}. Alias changes take effect without downtime.`),
       card(
         'Deployments',
         table(deployments, {
@@ -46,7 +46,7 @@ export const deployments = {
 /** @param {any} spec */
 const target = ({ model, alias, version }) => [link('models', model), alias ? ` @${alias}` : ` version ${version}`];
 
-/** How many of the replicas are ready. @param {any} deployment */
+/** The number of ready replicas. @param {any} deployment */
 export function state({ spec, replicas, scaled }) {
   const ready = list(replicas).filter(({ state }) => state === 'ready').length;
   const wanted = scaled ? number(scaled.replicas) : spec.replicas || 1;
@@ -56,17 +56,51 @@ export function state({ spec, replicas, scaled }) {
 /**
  * @param {any} deployment
  * @param {string} name
- * @param {any[]} nodes
+ * @param {any[] | null} nodes `null` if the user may not read the activity counters.
  */
 function one(deployment, name, nodes) {
   const breadcrumbs = /** @type {[string, string][]} */ ([['#/deployments', 'Deployments']]);
   const { spec, replicas, revision, scaled } = deployment;
-  const counters = nodes.flatMap(ofDeployment(name));
-  const all = Sum.of(counters);
-  const flow = traffic(ofDeployment(name));
-  const note = 'since node startup';
+  const related = [h('a', { href: at('drift', name) }, 'Drift, alerts and quality'), ' · ', lineageLink('deployment', name)];
   return [
-    head(name, [target(spec), ' ', state(deployment)], breadcrumbs),
+    head(name, [target(spec), ' ', state(deployment), ' · ', related], breadcrumbs),
+    nodes && activity(spec, nodes),
+    rollout(deployment),
+    card(
+      'Replicas',
+      table(list(replicas), {
+        node: ({ node }) => node,
+        state: ({ state }) => badge(state, state === 'ready' ? 'good' : state === 'starting' ? 'warn' : 'bad'),
+        version: ({ model, version }) => (version ? versionLink('models', model, version) : '–'),
+        '#predictions': ({ predictions }) => count(predictions),
+        '#restarts': ({ restarts }) => count(restarts),
+        '': ({ error }) => error && wrapped(error),
+      }),
+    ),
+    scaling(deployment),
+    card(
+      'Configuration',
+      facts({
+        replicas: scaled ? `${count(scaled.replicas)} (autoscaled)` : count(spec.replicas || 1),
+        'queue limit': count(spec.queueLimit || 1024),
+        'prediction logging': spec.logPredictions ? 'yes' : 'no',
+        'label maturity': spec.labels ? duration(number(spec.labels.maturityMicros) / 1e6) : '',
+        'default label': String(spec.labels?.defaultClass ?? spec.labels?.defaultNumber ?? ''),
+        revision: count(revision),
+      }),
+    ),
+  ];
+}
+
+/**
+ * A deployment's requests and latency.
+ * @param {any} spec
+ * @param {any[]} nodes
+ */
+function activity({ name, model }, nodes) {
+  const counters = nodes.flatMap(ofDeployment(name));
+  const [all, flow, note] = [Sum.of(counters), traffic(name), 'since node startup'];
+  return [
     tiles(
       ['Requests', count(all.requests), note],
       ['Latency, p50', duration(quantile(all.ranges, 0.5)), note],
@@ -77,30 +111,7 @@ function one(deployment, name, nodes) {
       card('Requests per second', lines('Requests per second', rate(flow), { time: true, floor: 0 })),
       card('Latency', lines('Latency', latency(flow), { time: true, floor: 0, label: duration })),
     ),
-    card('Traffic by version', 'rows predicted since node startup', versions(spec.model, counters, name)),
-    rollout(deployment),
-    card(
-      'Replicas',
-      table(list(replicas), {
-        node: ({ node }) => node,
-        state: ({ state }) => badge(state, state === 'ready' ? 'good' : state === 'starting' ? 'warn' : 'bad'),
-        version: ({ model, version }) => (version ? h('a', { href: at('models', model, version) }, `${model} ${version}`) : '–'),
-        '#predictions': ({ predictions }) => count(predictions),
-        '#restarts': ({ restarts }) => count(restarts),
-        '': ({ error }) => error,
-      }),
-    ),
-    scaling(deployment),
-    card(
-      'Configuration',
-      facts({
-        replicas: scaled ? `${count(scaled.replicas)} (autoscaled)` : count(spec.replicas || 1),
-        'queue limit': count(spec.queueLimit || 1024),
-        'prediction logging': spec.logPredictions ? 'yes' : 'no',
-        revision: count(revision),
-      }),
-      h('p', h('a', { href: at('drift', name) }, 'Drift, alerts and quality')),
-    ),
+    card('Traffic by version', 'rows predicted since node startup', versions(model, counters, name)),
   ];
 }
 

@@ -1,6 +1,7 @@
-// DOM construction and patching. Strings always patch text nodes and are never parsed as HTML.
+// DOM construction and patching. Strings always become text nodes and are never parsed as HTML.
 
-/** @typedef {Node | string | number | null | undefined | false | Child[]} Child */
+/** @typedef {Node | string | number | null | undefined | false | Children} Child */
+/** @typedef {{[index: number]: Child} & any[]} Children */
 /** @typedef {Record<string, any>} Props */
 /** @typedef {{x: number, y: number}} Pointer */
 /** @typedef {(width: number, at: Pointer | null) => Child} Draw */
@@ -11,8 +12,8 @@ const SVG = 'http://www.w3.org/2000/svg';
 const LISTENERS = ['onclick', 'onchange', 'oninput', 'onsubmit'];
 
 /**
- * An HTML element, for instance `h('a.button', { href: '#/' }, 'Home')`. Properties that begin with `on` are listeners, all others
- * attributes; `false` and `null` leave them out.
+ * An HTML element, for example `h('a.button', { href: '#/' }, 'Home')`. Properties that begin with `on` are listeners, all others
+ * attributes; `false` and `null` omit them.
  * @param {string} kind The tag, and classes after dots.
  * @param {(Props | Child)[]} rest The properties, if there are any, and the children.
  */
@@ -80,9 +81,8 @@ export function plot(title, draw) {
 
 /** @param {Plot} element */
 function redraw(element) {
-  if (element.draw && element.clientWidth) {
-    element.replaceChildren(...nodes(element.draw(element.clientWidth, element.at ?? null)));
-  }
+  // Patching keeps the link under the pointer, which a click needs.
+  if (element.draw && element.clientWidth) show(element, element.draw(element.clientWidth, element.at ?? null));
 }
 
 /**
@@ -114,6 +114,10 @@ function patch(old, node) {
   }
   const [from, to] = [/** @type {any} */ (old), /** @type {any} */ (node)];
   if (from.id !== to.id || Boolean(from.draw) !== Boolean(to.draw)) return false;
+  // Typed text stays unless the page sets another value.
+  if (old instanceof HTMLInputElement && old.defaultValue !== to.defaultValue && old.value !== to.value) old.value = to.value;
+  if (old instanceof HTMLDetailsElement) to.open = old.open;
+  const chosen = old instanceof HTMLSelectElement ? to.value : null;
   for (const { name } of [...old.attributes]) if (!node.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of node.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   for (const name of LISTENERS) from[name] = to[name];
@@ -125,5 +129,6 @@ function patch(old, node) {
   }
   if (old instanceof HTMLInputElement) old.checked = to.checked;
   show(old, [...node.childNodes]);
+  if (chosen !== null && from.value !== chosen) from.value = chosen;
   return true;
 }

@@ -1,30 +1,52 @@
 // Drift, alerts, model quality and retraining.
 
-import { call, list, tryCall } from './api.js';
-import { lines, spark } from './chart.js';
+import { call, list, settled, tryCall } from './api.js';
+import { spark } from './chart.js';
+import { distribution } from './distribution.js';
 import { h } from './dom.js';
-import { heat } from './heat.js';
-import { at, badge, card, empty, head, link, pair, quiet, table } from './parts.js';
-import { ago, count, duration, measure, number, timestamp } from './words.js';
+import { FEATURES_MAX, excess, heat } from './heat.js';
+import { card, empty, head, link, quiet, table, time, versionLink, wrapped } from './parts.js';
+import { runTable } from './pipelines.js';
+import { loadQuality, quality } from './quality.js';
+import { at, here } from './route.js';
+import {
+  distributionUrl,
+  featureLinks,
+  featureTable,
+  segmentLinks,
+  segmentTable,
+  status,
+  summary,
+  windowQuery,
+} from './verdict.js';
+import { REPORTS_MAX, segmentChoice, select, windowChoice } from './windows.js';
+import { ago, duration, minute, number } from './words.js';
 
-/** The length of the windows of deployments without a monitor, in microseconds. */
+/** The window length of deployments without a monitor, in microseconds. */
 const DAY = 86_400e6;
-/** How many alerts and runs of a pipeline are listed. */
-const LISTED = 20;
+/** The maximum number of listed alerts, pipeline runs and segments of one alert. */
+const [ALERTS_MAX, RUNS_MAX, SEGMENTS_MAX] = [20, 5, 5];
 
 /** @type {import('./parts.js').Section} */
 export const drift = {
   name: 'Drift',
+  key: '6',
   every: 15,
-  async show([name]) {
-    const [deployed, watched] = await Promise.all([call('Serving/ListDeployments'), call('Monitoring/ListMonitors')]);
-    const monitor = (/** @type {string} */ name) => list(watched.monitors).find(({ deployment }) => deployment === name);
-    if (name) return one(name, monitor(name));
+  async show([name, feature], query) {
+    if (feature) return distribution(name, feature, query);
+    const [deployed, monitored] = await Promise.all([
+      call('Serving/ListDeployments', { name }),
+      tryCall('Monitoring/ListMonitors'),
+    ]);
+    const monitor = (/** @type {string} */ name) => list(monitored?.monitors).find(({ deployment }) => deployment === name);
     const deployments = list(deployed.deployments);
-    const title = head('Drift', 'Serving data compared with training data, per window.');
+    if (name) return one(deployments[0].spec, monitored && monitor(name), query);
+    const title = head('Drift', 'Served features and predictions compared with a reference, per window.');
     if (!deployments.length)
       return [title, empty('No deployments to monitor yet.', 'covey deploy fraud --model fraud --alias champion')];
-    const found = await Promise.all(deployments.map(({ spec }) => tryCall('Monitoring/ListDrift', { deployment: spec.name })));
+    const found = await Promise.all(
+      deployments.map(({ spec }) => tryCall('Monitoring/ListDrift', { deployment: spec.name, limit: REPORTS_MAX })),
+    );
     const last = (/** @type {number} */ index) => list(found[index]?.reports).at(-1);
     return [
       title,
@@ -33,12 +55,12 @@ export const drift = {
         table(deployments, {
           deployment: ({ spec }) => link('drift', spec.name),
           'last window': (_, index) => (last(index) ? ago(last(index).windowStartMicros) : quiet('none yet')),
-          status: (_, index) => last(index) && verdict(last(index)),
+          status: (_, index) => last(index) && status(last(index)),
           '#drifted features': (_, index) => {
             const scores = list(last(index)?.scores);
-            return `${scores.filter(({ drifted }) => drifted).length} of ${scores.length}`;
+            return scores.length ? `${scores.filter(({ drifted }) => drifted).length} of ${scores.length}` : '–';
           },
-          'most drifted feature': (_, index) => spark(list(found[index]?.reports).slice(-60).map(most)),
+          'most drifted feature': (_, index) => spark(list(found[index]?.reports).map(largest)),
           monitor: ({ spec }) => monitor(spec.name)?.name ?? quiet('none'),
         }),
       ),
@@ -46,93 +68,113 @@ export const drift = {
   },
 };
 
-/** The largest distance of a feature in a window. @param {any} report */
-const most = ({ scores }) => Math.max(0, ...list(scores).map(({ js }) => number(js)));
-
-/** @param {any} report */
-const verdict = ({ drifted, preliminary }) =>
-  preliminary ? badge('preliminary') : drifted ? badge('drifted', 'warn') : badge('within limits', 'good');
+/** The largest excess PSI in a window. @param {any} report */
+const largest = ({ scores }) => Math.max(0, ...list(scores).map(excess));
 
 /**
- * @param {string} deployment
- * @param {any} monitor
+ * @param {any} spec
+ * @param {any} monitor `null` if the user may not list monitors.
+ * @param {URLSearchParams} query
  */
-async function one(deployment, monitor) {
-  const [drifted, raised, measured, retrained] = await Promise.all([
-    call('Monitoring/ListDrift', { deployment }),
-    call('Monitoring/ListAlerts', { deployment }),
-    call('Monitoring/GetPerformance', { deployment }),
+async function one(spec, monitor, query) {
+  const deployment = spec.name;
+  const [selection, raised, retrained] = await Promise.all([
+    select(deployment, query),
+    call('Monitoring/ListAlerts', { deployment, limit: ALERTS_MAX }),
     monitor?.pipeline ? tryCall('Monitoring/ListPipelineRuns', { pipeline: monitor.pipeline }) : null,
   ]);
-  const [reports, alerts, windows, runs] = [
-    list(drifted.reports),
-    list(raised.alerts),
-    list(measured.windows),
-    list(retrained?.runs),
-  ];
-  const span = number(monitor?.windowMicros) || DAY;
+  const { reports, report, hasOlder } = selection;
+  const range = { fromMicros: hasOlder ? reports[0].windowStartMicros : undefined, untilMicros: query.get('until') ?? undefined };
+  const measured = await settled(loadQuality(deployment, range));
+  const windowMicros = number(monitor?.windowMicros) || DAY;
   const about = monitor
-    ? `Monitored by ${monitor.name} in windows of ${duration(span / 1e6)}.`
-    : 'Define a monitor to get drift alerts.';
-  const quality = (/** @type {string} */ title, /** @type {string} */ name) =>
-    card(
-      title,
-      'by event time, for labeled predictions',
-      lines(
-        title,
-        [{ name: title, points: windows.map((window) => [number(window.windowStartMicros) / 1e6, number(window[name])]) }],
-        { time: true },
-      ),
-    );
+    ? `Monitored by ${monitor.name} in windows of ${duration(windowMicros / 1e6)}. Times are in UTC.`
+    : monitor !== null && 'Define a monitor to get drift alerts.';
+  const runs = list(retrained?.runs);
   return [
     head(deployment, about, [
       ['#/drift', 'Drift'],
       [at('deployments', deployment), 'Deployment'],
     ]),
-    card(
-      'Drift by feature',
-      'Jensen-Shannon distance between serving and training data',
-      reports.length
-        ? heat(reports, span)
-        : empty(
-            'No results yet. Windows are evaluated when they end. To evaluate now, run:',
-            `covey drift flush ${deployment}`,
-          ),
-    ),
-    windows.length
-      ? pair(quality('AUC', 'auc'), quality('Log loss', 'logLoss'))
-      : card(
-          'Quality',
-          empty(
-            'No labels yet. Push labels to see AUC and log loss.',
-            `covey label push ${deployment} --file outcomes.csv`,
-          ),
-        ),
-    card(
-      'Alerts',
-      alerts.length > LISTED ? `the newest of ${count(alerts.length)}` : null,
-      alerts.length
-        ? table(alerts.slice(-LISTED).toReversed(), {
-            window: ({ windowStartMicros }) => timestamp(windowStartMicros).slice(0, 16),
-            features: ({ features }) => list(features).join(', '),
-            version: ({ model, version }) => h('a', { href: at('models', model, version) }, `${model} ${version}`),
-            monitor: ({ monitor }) => monitor,
-            raised: ({ atMicros }) => ago(atMicros),
-          })
-        : quiet('None.'),
-    ),
+    history(deployment, selection, windowMicros, query.has('until')),
+    (reports.length > 0 || selection.segment) &&
+      card(
+        'Window status',
+        h('div.tools', windowChoice(selection), segmentChoice(selection)),
+        report ? summary(report, monitor) : h('p.quiet', 'No result for this window and segment.'),
+      ),
+    report && [featureTable(deployment, report), segmentTable(deployment, report)],
+    quality(spec, measured, query),
+    alertTable(deployment, list(raised.alerts)),
     runs.length > 0 &&
       card(
         'Retraining',
-        `by the pipeline ${monitor.pipeline}`,
-        table(runs.slice(0, LISTED), {
-          run: ({ number }) => number,
-          stage: ({ stage }) => badge(stage, stage === 'promoted' ? 'good' : stage === 'failed' ? 'bad' : 'calm'),
-          reason: ({ reason, trigger }) => reason || trigger,
-          '#candidate': ({ candidateMetric }) => measure(candidateMetric ?? NaN),
-          '#champion': ({ championMetric }) => measure(championMetric ?? NaN),
-          started: ({ startedAtMicros }) => ago(startedAtMicros),
-        }),
+        'newest runs first',
+        runTable(runs.slice(0, RUNS_MAX)),
+        h('p', 'All runs of ', link('pipelines', monitor.pipeline)),
       ),
+  ];
+}
+
+/**
+ * The heat map, with links to older windows.
+ * @param {string} deployment
+ * @param {import('./windows.js').Selection} selection
+ * @param {number} windowMicros
+ * @param {boolean} hasNewer
+ */
+function history(deployment, { reports, report, segment, hasOlder }, windowMicros, hasNewer) {
+  const features = new Set(reports.flatMap(({ scores }) => list(scores).map(({ feature }) => feature)));
+  const href = (/** @type {any} */ it, /** @type {string} */ feature) => distributionUrl(deployment, it, feature, segment);
+  const page = (/** @type {string} */ label, /** @type {string | null} */ until) =>
+    h('a', { href: here({ until, window: null, version: null }) }, label);
+  const notes = [
+    'population stability index (PSI) above chance',
+    segment && `in ${segment}`,
+    features.size > FEATURES_MAX && `the ${FEATURES_MAX} most drifted of ${features.size} features`,
+  ];
+  // The next page repeats the oldest window, whose versions may span both pages.
+  const older = hasOlder && page('Older windows', String(number(reports[0].windowStartMicros) + 1));
+  return card(
+    'Drift by feature',
+    notes.filter(Boolean).join(', '),
+    features.size
+      ? heat({ reports, chosen: report, windowMicros, href })
+      : reports.length
+        ? quiet('No window has been compared with a reference yet.')
+        : empty('No results yet. Windows are evaluated when they end. To evaluate now, run:', `covey drift flush ${deployment}`),
+    (hasOlder || hasNewer) && h('p.tools', older, hasNewer && page('Newest windows', null)),
+  );
+}
+
+/**
+ * @param {string} deployment
+ * @param {any[]} alerts
+ */
+const alertTable = (deployment, alerts) =>
+  card(
+    'Alerts',
+    alerts.length === ALERTS_MAX ? `the newest ${ALERTS_MAX}` : null,
+    alerts.length
+      ? table(alerts.toReversed(), {
+          window: (alert) => h('a', { href: here({ ...windowQuery(alert), segment: null }) }, minute(alert.windowStartMicros)),
+          features: (alert) => wrapped(featureLinks(deployment, alert, list(alert.features))),
+          ...(alerts.some(({ segments }) => segments) && { segments: (alert) => wrapped(alertSegments(deployment, alert)) }),
+          version: ({ model, version }) => versionLink('models', model, version),
+          raised: ({ atMicros }) => time(atMicros),
+        })
+      : quiet('None.'),
+  );
+
+/**
+ * The drifted segments of an alert, with links to their distributions.
+ * @param {string} deployment
+ * @param {any} alert
+ */
+export function alertSegments(deployment, alert) {
+  const segments = list(alert.segments);
+  return [
+    segments.slice(0, SEGMENTS_MAX).map((it) => h('div', `${it.segment}: `, segmentLinks(deployment, alert, it))),
+    segments.length > SEGMENTS_MAX && h('div', `and ${segments.length - SEGMENTS_MAX} more segments`),
   ];
 }

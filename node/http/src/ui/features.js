@@ -3,15 +3,15 @@
 import { call, list, tryCall } from './api.js';
 import { bar, bins } from './chart.js';
 import { h } from './dom.js';
-import { at, badge, card, empty, facts, head, lineage, link, quiet, row, table } from './parts.js';
+import { deadLetters, text } from './letters.js';
+import { badge, card, empty, facts, head, lineage, lineageLink, link, quiet, row, table, time } from './parts.js';
+import { at } from './route.js';
 import { ago, count, duration, measure, number, plural, timestamp, word } from './words.js';
-
-/** The maximum number of rejected rows shown. */
-const REJECTED_MAX = 20;
 
 /** @type {import('./parts.js').Section} */
 export const features = {
   name: 'Features',
+  key: '3',
   every: 15,
   async show([name]) {
     const catalog = await call('Features/GetCatalog');
@@ -38,17 +38,17 @@ export const features = {
           view: ({ definition }) => link('features', definition.name),
           entity: ({ definition }) => definition.entity,
           '#columns': ({ definition }) => count(list(definition.columns).length),
-          '#windows': ({ definition }) => count(list(definition.aggregates).length),
-          '#entities with a row': (_, index) => entitiesOf(profiles[index]),
+          '#window aggregates': ({ definition }) => count(list(definition.aggregates).length),
+          '#entities': (_, index) => entitiesOf(profiles[index]),
           'newest row': ({ definition }, index) => freshness(profiles[index], definition),
         }),
       ),
       card(
         'Services',
-        'the features that a model reads',
+        'the input features of models',
         services.length
           ? table(services, {
-              service: (service) => service.name,
+              service: ({ name }) => h('a', { href: at('lineage', 'service', name) }, name),
               views: ({ views }) => row(list(views).map(({ view }) => link('features', view))),
               '#request features': ({ request }) => count(list(request).length),
             })
@@ -71,7 +71,7 @@ function freshness(profile, { ttlMicros }) {
   const newest = profile.newestMicros;
   if (newest === undefined) return quiet('none yet');
   const isExpired = number(ttlMicros) && number(newest) + number(ttlMicros) < Date.now() * 1e3;
-  return [h('time', { title: `${timestamp(newest)} UTC` }, ago(newest)), isExpired ? badge('expired', 'warn') : null];
+  return [time(newest), isExpired ? badge('expired', 'warn') : null];
 }
 
 /**
@@ -82,20 +82,17 @@ async function one(catalog, name) {
   const breadcrumbs = /** @type {[string, string][]} */ ([['#/features', 'Features']]);
   const view = list(catalog.views).find(({ definition }) => definition.name === name);
   if (!view)
-    return [
-      head(name, 'Feature view not found.', breadcrumbs),
-      empty('To list feature views, run:', 'covey feature list'),
-    ];
+    return [head(name, 'Feature view not found.', breadcrumbs), empty('To list feature views, run:', 'covey feature list')];
   const { definition, schemaVersion, active, changedAtMicros } = view;
-  const [profile, rejected, models] = await Promise.all([
+  const [profile, letters, models] = await Promise.all([
     tryCall('Features/ProfileView', { view: name }),
-    tryCall('Features/ListDeadLetters', { view: name, limit: REJECTED_MAX }),
+    deadLetters(name),
     tryCall('Registry/ListModels'),
   ]);
   const services = list(catalog.services).filter(({ views }) => list(views).some(({ view }) => view === name));
   const formatSpan = (/** @type {any} */ micros) => (number(micros) ? duration(number(micros) / 1e6) : 'unlimited');
   return [
-    head(name, definition.description || `Entity: ${definition.entity}.`, breadcrumbs),
+    head(name, [definition.description || `Entity: ${definition.entity}.`, ' ', lineageLink('view', name)], breadcrumbs),
     lineage(
       [{ kind: 'entity', name: definition.entity }],
       [{ kind: 'view', name }],
@@ -106,7 +103,7 @@ async function one(catalog, name) {
       'Rows',
       facts({
         newest: freshness(profile, definition),
-        'entities with a row': entitiesOf(profile),
+        entities: entitiesOf(profile),
         TTL: formatSpan(definition.ttlMicros),
         retention: formatSpan(definition.retentionMicros),
         schema: [`version ${schemaVersion}, ${ago(changedAtMicros)}`, active ? null : badge('propagating', 'warn')],
@@ -115,8 +112,8 @@ async function one(catalog, name) {
     card('Columns', 'in the current rows of all entities', columns(list(definition.columns), list(profile?.columns))),
     list(definition.aggregates).length > 0 &&
       card(
-        'Windows',
-        'trailing aggregates, computed at read time',
+        'Window aggregates',
+        'computed at read time',
         table(definition.aggregates, {
           function: (aggregate) => word(aggregate.function, 'AGGREGATE_FUNCTION_'),
           column: ({ column }) => column,
@@ -124,7 +121,7 @@ async function one(catalog, name) {
           condition: ({ condition }) => (condition ? h('code', condition) : '–'),
         }),
       ),
-    card('Rejected rows', rejected ? letters(list(rejected.letters)) : quiet('restricted')),
+    letters,
   ];
 }
 
@@ -178,7 +175,7 @@ const histogram = (ranges, shown) =>
   bins(ranges.map(({ from, to, rows }) => ({ name: `${shown(from)} to ${shown(to)}`, size: number(rows) })));
 
 /**
- * The most frequent values, with their shares of all rows that have one.
+ * The most frequent values, with their shares of the non-null rows.
  * @param {any[]} frequent
  * @param {number} all
  */
@@ -191,25 +188,3 @@ const shares = (frequent, all) =>
         h('li', h('span', text(value)), bar(number(rows) / all), h('small', `${measure((number(rows) / all) * 100)} %`)),
       ),
   );
-
-/** @param {any[]} rejected The newest is the last. */
-const letters = (rejected) =>
-  rejected.length
-    ? table(rejected.toReversed(), {
-        rejected: ({ atMicros }) => ago(atMicros),
-        reason: ({ reason }) => reason,
-        row: (letter) =>
-          h(
-            'code',
-            list(letter.row?.columns)
-              .map(({ name, values }) => `${name}=${text(list(values)[0])}`)
-              .join(' '),
-          ),
-      })
-    : quiet('None.');
-
-/** Formats a value for display. @param {any} value */
-function text(value) {
-  const [kind, found] = Object.entries(value ?? {})[0] ?? ['', 'null'];
-  return kind === 'timestampMicros' ? timestamp(/** @type {string} */ (found)) : String(found);
-}

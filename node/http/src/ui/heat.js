@@ -3,76 +3,97 @@
 import { list } from './api.js';
 import { clock, scale, timeTicks } from './chart.js';
 import { h, plot, s } from './dom.js';
-import { count, measure, number, timestamp } from './words.js';
+import { count, measure, minute, number, pValue, shortened } from './words.js';
 
-/** The Jensen-Shannon distance at which the color saturates. The maximum distance is 0.83. */
-const FULL = 0.5;
-const [ROW, GAP, AXIS] = [22, 2, 20];
+const [ROW, GAP, AXIS] = [22, 2, 26];
 /** The width of a letter. */
 const LETTER = 6.7;
+/** The maximum number of rows. */
+export const FEATURES_MAX = 30;
 
 /**
- * @param {any[]} reports The windows as the API lists them.
- * @param {number} micros How long a window is.
+ * @typedef {object} HeatMap
+ * @property {any[]} reports The drift reports, oldest first.
+ * @property {any} chosen The report that the page explains.
+ * @property {number} windowMicros The window length of reports that do not have one.
+ * @property {(report: any, feature: string) => string} href The URL that a cell links to.
  */
-export function heat(reports, micros) {
-  // If several versions served in a window, use the newest.
-  const windows = [...new Map(reports.map((report) => [report.windowStartMicros, report])).values()];
-  const features = byDrift(windows);
-  return plot(`Drift of ${features.join(', ')}`, (width, at) => draw({ windows, features, span: micros / 1e6 }, width, at));
+
+/** The PSI of a score above chance; the raw PSI before cluster version 3. @param {any} score */
+export const excess = ({ excessPsi, psi }) => Math.max(number(excessPsi ?? psi), 0);
+
+/** @param {HeatMap} map */
+export function heat(map) {
+  // If several versions served in a window, use the chosen one, or else one that drifted, or else the newest.
+  const windows = [...Map.groupBy(map.reports, (report) => number(report.windowStartMicros)).values()].map(
+    (reports) => reports.find((report) => report === map.chosen) ?? reports.findLast(({ drifted }) => drifted) ?? reports.at(-1),
+  );
+  const features = byDrift(windows).slice(0, FEATURES_MAX);
+  return plot(`Drift of ${features.join(', ')}`, (width, at) => draw({ ...map, reports: windows }, features, width, at));
 }
 
-/** All features, those that have drifted most first. @param {any[]} windows @returns {string[]} */
+/** All features, by the number of windows in which they drifted and then by size. @param {any[]} windows @returns {string[]} */
 function byDrift(windows) {
-  const most = new Map();
-  for (const { feature, js } of windows.flatMap(({ scores }) => list(scores)))
-    most.set(feature, Math.max(most.get(feature) ?? 0, number(js)));
-  return [...most].sort(([, one], [, other]) => other - one).map(([feature]) => feature);
+  const features = Map.groupBy(
+    windows.flatMap(({ scores }) => list(scores)),
+    ({ feature }) => feature,
+  );
+  const ranked = [...features].map(([feature, scores]) => ({
+    feature,
+    drifted: scores.filter(({ drifted }) => drifted).length,
+    largest: Math.max(...scores.map(excess)),
+  }));
+  return ranked.sort((one, other) => other.drifted - one.drifted || other.largest - one.largest).map(({ feature }) => feature);
 }
 
 /**
- * @param {{windows: any[], features: string[], span: number}} map
+ * @param {HeatMap} map
+ * @param {string[]} features
  * @param {number} width
  * @param {import('./dom.js').Pointer | null} at
  */
-function draw({ windows, features, span }, width, at) {
-  const left = Math.min(230, width * 0.36);
+function draw({ reports, chosen, windowMicros, href }, features, width, at) {
+  const left = Math.min(230, width * 0.36, Math.max(...features.map(({ length }) => length)) * LETTER + 24);
   const height = features.length * ROW;
-  const starts = windows.map(({ windowStartMicros }) => number(windowStartMicros) / 1e6);
-  const x = scale([Math.min(...starts), Math.max(...starts) + span], [left, width]);
-  const pointed = at && windows.find((_, index) => at.x >= x(starts[index]) && at.x < x(starts[index] + span));
-  const chosen = pointed && list(pointed.scores).find(({ feature }) => feature === features[Math.floor(at.y / ROW)]);
-  const cell = (/** @type {any} */ score, /** @type {number} */ start) => {
-    const box = {
-      x: x(start),
-      y: features.indexOf(score.feature) * ROW,
-      width: Math.max(x(start + span) - x(start) - GAP, 1),
-      height: ROW - GAP,
-      rx: 2,
-    };
-    return [
+  const start = (/** @type {any} */ report) => number(report.windowStartMicros) / 1e6;
+  const end = (/** @type {any} */ report) => start(report) + (number(report.windowMicros) || windowMicros) / 1e6;
+  const x = scale([start(reports[0]), Math.max(...reports.map(end))], [left, width]);
+  const column = (/** @type {any} */ report) => ({
+    x: x(start(report)),
+    width: Math.max(x(end(report)) - x(start(report)) - GAP, 1),
+  });
+  const pointed = at && reports.find((report) => at.x >= x(start(report)) && at.x < x(end(report)));
+  const score = pointed && list(pointed.scores).find(({ feature }) => feature === features[Math.floor(at.y / ROW)]);
+  const cell = (/** @type {any} */ report, /** @type {any} */ each) => {
+    const box = { ...column(report), y: features.indexOf(each.feature) * ROW, height: ROW - GAP, rx: 2 };
+    return s(
+      'a',
+      { href: href(report, each.feature), tabindex: -1 },
       s('rect.ground', box),
-      s(score === chosen ? 'rect.heat.chosen' : 'rect.heat', {
+      s(each === score ? 'rect.heat.chosen' : 'rect.heat', {
         ...box,
-        'fill-opacity': Math.min(number(score.js) / FULL, 1).toFixed(3),
+        'fill-opacity': Math.sqrt(Math.min(excess(each), 1)).toFixed(3),
       }),
-      score.drifted &&
+      each.drifted &&
         s('circle.drifted', { cx: box.x + box.width / 2, cy: box.y + box.height / 2, r: Math.min(2.2, box.width / 3) }),
-    ];
+    );
   };
+  const shown = (/** @type {any} */ report) => list(report.scores).filter(({ feature }) => features.includes(feature));
   return [
+    // The tables below provide the same links to keyboard and screen reader users.
     s(
       'svg',
       { width, height: height + AXIS, viewBox: `0 0 ${width} ${height + AXIS}`, 'aria-hidden': 'true' },
       features.map((feature, index) =>
         s('text.name', { x: 0, y: index * ROW + 15 }, s('title', feature), shortened(feature, (left - 8) / LETTER)),
       ),
-      windows.map(({ scores }, index) => list(scores).map((score) => cell(score, starts[index]))),
+      reports.map((report) => shown(report).map((each) => cell(report, each))),
+      reports.includes(chosen) && s('rect.marker', { ...column(chosen), y: height + 1, height: 3, rx: 1.5 }),
       timeTicks(x.from, x.to, (width - left) / 80)
         .filter((tick) => x(tick) < width - 20)
-        .map((tick) => s('text.middle', { x: Math.max(x(tick), left + 14), y: height + 15 }, clock(tick, x.to - x.from))),
+        .map((tick) => s('text.middle', { x: Math.max(x(tick), left + 14), y: height + 20 }, clock(tick, x.to - x.from))),
     ),
-    h('p.details', chosen ? details(pointed, chosen) : 'A dot marks a drifted feature. Hover over a cell for details.'),
+    h('p.details', score ? details(pointed, score) : 'A dot marks a drifted feature. Click a cell to compare its distributions.'),
   ];
 }
 
@@ -80,15 +101,13 @@ function draw({ windows, features, span }, width, at) {
  * @param {any} report
  * @param {any} score
  */
-const details = ({ windowStartMicros, rows, version }, { feature, js, psi, masked }) => [
-  h('b', feature),
-  `, ${timestamp(windowStartMicros).slice(0, 16)}: `,
-  masked ? 'restricted' : `Jensen-Shannon ${measure(js)}, PSI ${measure(psi)}, ${count(rows)} rows of version ${version}`,
+const details = ({ windowStartMicros, rows, version }, score) => [
+  h('b', score.feature),
+  `, ${minute(windowStartMicros)}: `,
+  score.masked
+    ? 'restricted'
+    : [
+        score.excessPsi === undefined ? '' : `excess PSI ${measure(score.excessPsi)}, p-value ${pValue(score.pValue)}, `,
+        `Jensen-Shannon ${measure(score.js)}, PSI ${measure(score.psi)}, ${count(rows)} rows of version ${version}`,
+      ],
 ];
-
-/**
- * Truncates a name from the left, because its end is more distinctive.
- * @param {string} text
- * @param {number} letters
- */
-const shortened = (text, letters) => (text.length <= letters ? text : `…${text.slice(text.length - Math.floor(letters) + 1)}`);

@@ -1,55 +1,89 @@
-// Live metrics. API counters are cumulative, so rates are differences between recent samples.
+// Live metrics. API counters are cumulative, so rates are differences between consecutive samples. The recent rates are kept in
+// the tab's session storage, so that charts continue across pages and reloads.
 
-import { call } from './api.js';
+import { list, tryCall } from './api.js';
 import { number } from './words.js';
 
 /** @typedef {{at: number, rate: number, failed: number, p50: number, p99: number}} TrafficPoint */
 /** @typedef {{requests?: string, failed?: string, refused?: string, durations?: any}} Counters */
 /** @typedef {(node: any) => Counters[]} Pick */
+/** The rate, error rate, p50 and p99 of each flow that had requests. JSON stores NaN as null. */
+/** @typedef {{at: number, flows: [string, ...(number | null)[]][]}} Interval */
 
-const SAMPLES_MAX = 150;
+/** How long intervals are kept, and the shortest that gives a useful rate, in seconds. */
+const [HISTORY_SECONDS, INTERVAL_SECONDS_MIN] = [900, 0.5];
+/** The history's key in session storage. */
+const HISTORY_KEY = 'covey-activity';
+/** The flow of all client requests. Other flows are named after their deployment. */
+export const CLIENTS = '';
 
-/** @type {{at: number, nodes: Map<string, any>}[]} */
-const samples = [];
+/** The last sample, and the intervals up to it. @type {{at: number, nodes: any[], intervals: Interval[]}} */
+let history = JSON.parse(sessionStorage.getItem(HISTORY_KEY) ?? 'null') ?? { at: 0, nodes: [], intervals: [] };
 
-/** Samples and returns every node's activity counters. */
+/** Samples and returns every node's activity counters; `null` without permission. */
 export async function sample() {
-  const { nodes = [] } = await call('Cluster/GetActivity');
-  samples.push({ at: Date.now() / 1e3, nodes: new Map(nodes.map((/** @type {any} */ node) => [node.node, node])) });
-  if (samples.length > SAMPLES_MAX) samples.shift();
+  const reply = await tryCall('Cluster/GetActivity');
+  if (!reply) return null;
+  const [at, nodes] = [Date.now() / 1e3, list(reply.nodes)];
+  const seconds = at - history.at;
+  if (seconds >= 0 && seconds < INTERVAL_SECONDS_MIN) return nodes;
+  const intervals = history.intervals.filter((interval) => interval.at > at - HISTORY_SECONDS && interval.at < at);
+  if (seconds > 0 && seconds < HISTORY_SECONDS) intervals.push({ at, flows: flows(history.nodes, nodes, seconds) });
+  history = { at, nodes, intervals };
+  try {
+    sessionStorage.setItem(HISTORY_KEY, JSON.stringify(history));
+  } catch {
+    // The storage is full, so the history lasts until the next reload.
+    sessionStorage.removeItem(HISTORY_KEY);
+  }
   return nodes;
 }
 
-/** Clears the samples when the user changes. */
-export const clearSamples = () => samples.splice(0);
+/** Whether one more sample gives the first rate. */
+export const needsSecondSample = () => history.at > 0 && !history.intervals.length;
+
+/** Clears the history when the user changes. */
+export function clearSamples() {
+  history = { at: 0, nodes: [], intervals: [] };
+  sessionStorage.removeItem(HISTORY_KEY);
+}
 
 /**
- * Rate and latency between consecutive samples, for the counters that `pick` selects.
- * @param {Pick} pick
- * @returns {TrafficPoint[]}
+ * The flows between two samples.
+ * @param {any[]} before
+ * @param {any[]} now
+ * @param {number} seconds
+ * @returns {Interval['flows']}
  */
-export function traffic(pick) {
-  return samples.slice(1).map((now, index) => {
-    const before = samples[index];
-    const sum = new Sum();
-    for (const [name, node] of now.nodes) {
-      const earlier = before.nodes.get(name);
+function flows(before, now, seconds) {
+  const deployments = new Set(now.flatMap((node) => list(node.deployments).map(({ deployment }) => deployment)));
+  return [CLIENTS, ...deployments].flatMap((name) => {
+    const [pick, sum] = [name === CLIENTS ? ofClients : ofDeployment(name), new Sum()];
+    for (const node of now) {
+      const earlier = before.find((other) => other.node === node.node);
       // A rate needs a previous sample.
       if (!earlier) continue;
       pick(node).forEach((counters) => sum.add(counters, 1));
-      const isSameStart = number(earlier.runningSeconds) <= number(node.runningSeconds);
-      if (isSameStart) pick(earlier).forEach((counters) => sum.add(counters, -1));
+      const hasRestarted =
+        number(earlier.runningSeconds) > number(node.runningSeconds) ||
+        Sum.of(pick(earlier)).requests > Sum.of(pick(node)).requests;
+      if (!hasRestarted) pick(earlier).forEach((counters) => sum.add(counters, -1));
     }
-    const seconds = Math.max(now.at - before.at, 1e-3);
-    return {
-      at: now.at,
-      rate: sum.requests / seconds,
-      failed: sum.failed / seconds,
-      p50: quantile(sum.ranges, 0.5),
-      p99: quantile(sum.ranges, 0.99),
-    };
+    const latencies = [quantile(sum.ranges, 0.5), quantile(sum.ranges, 0.99)];
+    return sum.requests || sum.failed ? [[name, sum.requests / seconds, sum.failed / seconds, ...latencies]] : [];
   });
 }
+
+/**
+ * The recent rate and latency of `CLIENTS` or a deployment.
+ * @param {string} name
+ * @returns {TrafficPoint[]}
+ */
+export const traffic = (name) =>
+  history.intervals.map(({ at, flows }) => {
+    const [, rate, failed, p50, p99] = flows.find(([flow]) => flow === name) ?? [];
+    return { at, rate: rate ?? 0, failed: failed ?? 0, p50: p50 ?? NaN, p99: p99 ?? NaN };
+  });
 
 /** Request counters summed over nodes. */
 export class Sum {
@@ -96,15 +130,15 @@ export function quantile(ranges, share) {
   return NaN;
 }
 
-/** Administrative methods, and those that the overview polls. */
+/** Administrative methods, and those that only list objects or report their status. */
 const ADMIN_METHODS =
-  /^(covey\.v1\.(Cluster|Access|Audit|Admin|Serving\/ListDeployments|Monitoring\/ListAlerts|Training\/ListJobs)|grpc)\b/;
+  /^(grpc\b|covey\.v1\.((Cluster|Access|Audit|Admin|Alerting|Sources|Definitions)\/|\w+\/(List|Get(Drift|Performance|Catalog|Job|Report)|Profile)))/;
 
 /**
  * Client requests, excluding administrative and web UI traffic.
  * @type {Pick}
  */
-export const ofClients = (node) => (node.calls ?? []).filter((/** @type {any} */ { call }) => !ADMIN_METHODS.test(call));
+const ofClients = (node) => (node.calls ?? []).filter((/** @type {any} */ { call }) => !ADMIN_METHODS.test(call));
 
 /**
  * The prediction requests of a deployment.

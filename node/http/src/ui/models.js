@@ -1,25 +1,45 @@
 // Models: lineage, version metrics and deployments.
 
 import { call, list, tryCall } from './api.js';
-import { bar, lines, spark } from './chart.js';
+import { bar, lines } from './chart.js';
 import { h } from './dom.js';
-import { at, badge, card, empty, facts, head, lineage, link, pair, quiet, row, table } from './parts.js';
-import { ago, bytes, count, measure, number, plural, timestamp, word } from './words.js';
+import { isActive, jobTable } from './jobs.js';
+import {
+  badge,
+  card,
+  chips,
+  empty,
+  facts,
+  head,
+  lineage,
+  lineageLink,
+  link,
+  pair,
+  quiet,
+  row,
+  table,
+  time,
+  versionLink,
+} from './parts.js';
+import { at } from './route.js';
+import { ago, bytes, count, measure, number, plural, word } from './words.js';
 
 /** Quality metrics in order of preference. */
 const QUALITY_METRICS = ['auc', 'auc_binned', 'log_loss', 'rmse', 'accuracy', 'mae', 'r2', 'ndcg'];
 /** The prefix of metrics on the rows of `holdout_fraction`. */
 const HOLDOUT = 'holdout_';
 /** The algorithms that Covey trains. */
-const TRAINED = /^(gradient_boosting(_regression)?|(linear|logistic)_regression|decision_tree|random_forest|naive_bayes|k_means)$/;
+const TRAINED =
+  /^(gradient_boosting(_regression)?|(linear|logistic)_regression|decision_tree|random_forest|naive_bayes|k_means)$/;
 /** The color of reference lines. */
-const GREY = 6;
+const GRAY = 6;
 /** The maximum number of training curves. */
 const CURVES = 5;
 
 /** @type {import('./parts.js').Section} */
 export const models = {
   name: 'Models',
+  key: '4',
   every: 15,
   async show([name, version]) {
     if (version) return one(name, version);
@@ -30,24 +50,14 @@ export const models = {
       tryCall('Training/ListJobs'),
     ]);
     const models = list(registered.models);
-    const running = list(jobs?.jobs).filter(({ state }) => ['JOB_STATE_PENDING', 'JOB_STATE_RUNNING'].includes(state));
+    const running = list(jobs?.jobs).filter(isActive);
     const serving = (/** @type {string} */ name) => list(deployed?.deployments).filter(({ spec }) => spec.model === name);
     return [
       head('Models', `${plural(models.length, 'model')}, with versions and lineage.`),
-      running.length > 0 &&
-        card(
-          'Active jobs',
-          table(running, {
-            job: ({ id }) => h('code', id),
-            algorithm: ({ spec }) => spec.algorithm || (spec.run ? 'custom job' : 'batch prediction'),
-            'training set': ({ spec }) => spec.dataset,
-            submitted: ({ submittedAtMicros }) => ago(submittedAtMicros),
-            loss: ({ losses }) => spark(list(losses).map(number).filter(Boolean)),
-          }),
-        ),
+      running.length > 0 && card('Active jobs', await jobTable(running)),
       models.length
         ? card(
-            'Registered',
+            'Registered models',
             table(models, {
               model: (model) => link('models', model.name),
               '#versions': ({ newestVersion }) => count(newestVersion),
@@ -82,7 +92,11 @@ async function all(model) {
   );
   const curves = reports.filter((report) => report?.learntLosses?.length).map(curve);
   return [
-    head(model, description || plural(versions.length, 'version'), [['#/models', 'Models']]),
+    head(
+      model,
+      [description || `${plural(versions.length, 'version')}.`, ' ', lineageLink('model', model)],
+      [['#/models', 'Models']],
+    ),
     newest.length ? origin(newest[0], serving) : empty('No versions yet.', 'covey train --help'),
     pair(
       curves.length > 0 && card('Training curves', 'loss after each step', lines('Loss after each step', curves)),
@@ -94,7 +108,8 @@ async function all(model) {
         table(newest, {
           version: ({ number }) => h('a', { href: at('models', model, number) }, `version ${number}`),
           algorithm: ({ spec }) => spec.algorithm,
-          'trained on': ({ spec }) => (spec.lineage?.dataset ? `${spec.lineage.dataset}@${spec.lineage.datasetVersion}` : '–'),
+          dataset: ({ spec }) =>
+            spec.lineage?.dataset ? versionLink('datasets', spec.lineage.dataset, spec.lineage.datasetVersion) : '–',
           ...Object.fromEntries(qualities.map(({ name, of }) => [`#${name}`, (version) => measure(of(version))])),
           ...(versions.some(verification) && { verification: (version) => verification(version) || '–' }),
           aliases: ({ number }) =>
@@ -110,7 +125,7 @@ async function all(model) {
         'Aliases',
         'newest first',
         table(await moves(model, Object.keys(aliases)), {
-          moved: ({ atMicros }) => h('time', { title: `${timestamp(atMicros)} UTC` }, ago(atMicros)),
+          moved: ({ atMicros }) => time(atMicros),
           alias: ({ alias }) => alias,
           version: ({ version, previous }) => `${previous ? `${previous} → ` : ''}${version ?? 'removed'}`,
           by: ({ by }) => by,
@@ -165,8 +180,8 @@ function verification({ spec }) {
  */
 function evaluatedOn(spec, report) {
   if (!report) return TRAINED.test(spec.algorithm) && `in-sample, except ${HOLDOUT}*`;
-  const rows = plural(number(report.rows), 'row');
-  return report.heldOut ? `on ${rows} that were held out` : `in-sample: on ${rows} that it was trained on`;
+  const rows = number(report.rows);
+  return report.heldOut ? `on ${plural(rows, 'holdout row')}` : `in-sample, on ${plural(rows, 'training row')}`;
 }
 
 /**
@@ -214,8 +229,8 @@ function origin({ model, number: version, spec }, serving) {
       href: at('features', name),
       note: `schema ${schema}`,
     })),
-    dataset ? [{ kind: 'training set', name: `${dataset}@${datasetVersion}` }] : [],
-    job ? [{ kind: 'job', name: spec.algorithm, note: job.slice(0, 12) }] : [],
+    dataset ? [{ kind: 'dataset', name: `${dataset}@${datasetVersion}`, href: at('datasets', dataset, datasetVersion) }] : [],
+    job ? [{ kind: 'job', name: spec.algorithm, href: at('jobs', job), note: job.slice(0, 12) }] : [],
     [{ kind: 'model', name: model, href: at('models', model, version), note: `version ${version}` }],
     serving.map(({ spec }) => {
       const note = spec.alias ? `@${spec.alias}` : `version ${spec.version}`;
@@ -239,7 +254,11 @@ async function one(model, version) {
   const settings = { ...report?.trainedOn?.parameters, ...report?.trainedOn?.textParameters };
   const metrics = Object.entries(report?.metrics ?? spec.metrics ?? {});
   return [
-    head(`${model} ${version}`, `${spec.algorithm}, created ${ago(createdAtMicros)} by ${createdBy}.`, breadcrumbs),
+    head(
+      `${model}@${version}`,
+      [`${spec.algorithm}, created ${ago(createdAtMicros)} by ${createdBy}. `, lineageLink('model', `${model}@${version}`)],
+      breadcrumbs,
+    ),
     origin(found, []),
     pair(
       card(
@@ -253,14 +272,11 @@ async function one(model, version) {
     pair(
       card(
         'Inputs',
-        spec.service ? `from the service ${spec.service}` : 'given with each request',
-        h(
-          'ul.chips',
-          list(spec.signature).map(({ name, kind }) => h('li', name, ' ', quiet(word(kind, 'FEATURE_KIND_')))),
-        ),
+        spec.service ? `from feature service ${spec.service}` : 'sent with each request',
+        chips(list(spec.signature).map(({ name, kind }) => [name, ' ', quiet(word(kind, 'FEATURE_KIND_'))])),
       ),
       card(
-        'Files',
+        'Artifacts',
         table(list(spec.artifacts), {
           file: ({ name }) => name,
           '#size': (artifact) => bytes(artifact.bytes),
@@ -308,7 +324,7 @@ function reportCards(report) {
     calibration.length > 0 &&
       card(
         'Calibration',
-        'observed against predicted',
+        'observed versus predicted',
         lines('Calibration', [
           ...calibration.slice(0, 4).map(({ class: name, bins }) => ({
             name: name || 'observed',
@@ -316,7 +332,7 @@ function reportCards(report) {
               list(bins).map(({ predicted, observed }) => [number(predicted), number(observed)])
             ),
           })),
-          { name: 'ideal', points: ideal.map((value) => [value, value]), color: GREY },
+          { name: 'ideal', points: ideal.map((value) => [value, value]), color: GRAY },
         ]),
       ),
   ];

@@ -1,22 +1,39 @@
 // Shared UI components.
 
 import { h } from './dom.js';
+import { at } from './route.js';
+import { ago, timestamp } from './words.js';
 
 /** @typedef {import('./dom.js').Child} Child */
-/** A UI section: its name, refresh interval in seconds and render function. */
-/** @typedef {{name: string, every: number, show: (path: string[]) => Promise<Child>}} Section */
-
 /**
- * The URL of a route.
- * @param {(string | number)[]} path
+ * @typedef {object} Section
+ * @property {string} name
+ * @property {string} key Its keyboard shortcut.
+ * @property {number} every The refresh interval in seconds.
+ * @property {boolean} [isLive] Whether `show` samples the activity counters.
+ * @property {(path: string[], query: URLSearchParams) => Promise<Child>} show
  */
-export const at = (...path) => `#/${path.map((part) => encodeURIComponent(part)).join('/')}`;
 
 /**
  * A link labeled with the last segment of its route.
  * @param {(string | number)[]} path
  */
 export const link = (...path) => h('a', { href: at(...path) }, path[path.length - 1]);
+
+/**
+ * A link to a version of a model or dataset.
+ * @param {'models' | 'datasets'} section
+ * @param {string} name
+ * @param {string | number} version
+ */
+export const versionLink = (section, name, version) => h('a', { href: at(section, name, version) }, `${name}@${version}`);
+
+/**
+ * A link to the lineage of an object.
+ * @param {string} kind
+ * @param {string} name
+ */
+export const lineageLink = (kind, name) => h('a', { href: at('lineage', kind, name) }, 'Lineage');
 
 /**
  * A comma-separated list.
@@ -91,15 +108,31 @@ export const prose = (text) => text.split('`').map((part, index) => (index % 2 ?
 /** @param {Child} text */
 export const quiet = (text) => h('span.quiet', text);
 
+/** A table cell's text that wraps instead of being cut off. @param {Child[]} children */
+export const wrapped = (...children) => h('div.wrapped', children);
+
+/** A highlighted error message. @param {string} message */
+export const errorNote = (message) => h('p.failure', { role: 'alert' }, prose(message));
+
+/** Stands in for data that the user may not read. */
+export const restricted = () => quiet('Your role does not allow reading this.');
+
+/** A relative time, with the exact one as its tooltip. @param {string | number | undefined} micros */
+export const time = (micros) => h('time', { title: `${timestamp(micros)} UTC` }, ago(micros));
+
 /**
  * A table with one cell renderer per column. A `#` prefix marks a numeric column.
  * @param {any[]} rows
  * @param {Record<string, (row: any, index: number) => Child>} columns
+ * @param {(name: string) => {label: Child, sort?: 'ascending' | 'descending'}} heading
  */
-export function table(rows, columns) {
+export function table(rows, columns, heading = (label) => ({ label })) {
   const names = Object.keys(columns);
   const kind = (/** @type {string} */ name) => ({ class: name.startsWith('#') ? 'number' : null });
-  const title = (/** @type {string} */ name) => h('th', { scope: 'col', ...kind(name) }, name.replace('#', ''));
+  const title = (/** @type {string} */ name) => {
+    const { label, sort } = heading(name.replace(/^#/, ''));
+    return h('th', { scope: 'col', 'aria-sort': sort, ...kind(name) }, label);
+  };
   const line = (/** @type {any} */ row, /** @type {number} */ index) =>
     h(
       'tr',
@@ -113,7 +146,7 @@ export function table(rows, columns) {
 }
 
 /**
- * Names with their values; empty ones are left out.
+ * A definition list. Empty values are omitted.
  * @param {Record<string, Child>} values
  */
 export const facts = (values) =>
@@ -142,4 +175,11 @@ export const lineage = (...stages) =>
           ),
         ),
       ),
+  );
+
+/** A list of short values. @param {Child[]} values */
+export const chips = (values) =>
+  h(
+    'ul.chips',
+    values.map((value) => h('li', value)),
   );

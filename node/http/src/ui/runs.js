@@ -1,17 +1,27 @@
-// Experiments and their runs, side by side.
+// Experiments and their runs: search, sorting and comparison.
 
-import { call, list } from './api.js';
+import { ApiError, call, list, settled } from './api.js';
+import { artifacts } from './artifacts.js';
 import { lines } from './chart.js';
+import { picked, picker } from './controls.js';
 import { h } from './dom.js';
-import { at, badge, card, empty, head, link, pair, quiet, table } from './parts.js';
+import { metricHistory } from './history.js';
+import { badge, card, empty, errorNote, head, link, pair, quiet, table, time } from './parts.js';
+import { at, here, update } from './route.js';
 import { ago, duration, measure, number, plural, timestamp, word } from './words.js';
 
-/** How many runs are listed, and how many can be compared: as many as there are colors. */
+/** The number of runs on a page, and the most that can be compared, which is the number of colors. */
 const [LISTED, COMPARED] = [100, 8];
-/** How many metrics and parameters a list of runs has, and how many metrics of compared runs are drawn. */
-const [COLUMNS, DRAWN] = [4, 6];
-/** How many points of a metric are drawn. */
-const POINTS = 2000;
+/** The default number of metric columns, parameter columns and charts. */
+const [COLUMNS, DRAWN] = [3, 6];
+/** The names by which the built-in columns are sorted. */
+const ATTRIBUTES = new Map([
+  ['run', 'run_name'],
+  ['status', 'status'],
+  ['started', 'start_time'],
+]);
+/** The server's order if none is requested. */
+const DEFAULT_SORT = 'start_time DESC';
 
 /** The IDs of the selected runs. @type {Set<string>} */
 const selected = new Set();
@@ -19,12 +29,13 @@ const selected = new Set();
 /** @type {import('./parts.js').Section} */
 export const runs = {
   name: 'Runs',
+  key: '7',
   every: 15,
-  async show([experiment, ids]) {
-    if (ids) return compare(experiment, ids.split(',').slice(0, COMPARED));
-    if (experiment) return all(experiment);
+  async show([experiment, ids], query) {
+    if (ids) return compare(experiment, ids.split(',').slice(0, COMPARED), query);
+    if (experiment) return all(experiment, query);
     const experiments = list((await call('Tracking/ListExperiments')).experiments);
-    const newest = await Promise.all(experiments.map(({ name }) => search(name, 1)));
+    const newest = await Promise.all(experiments.map(({ name }) => search(name, { limit: 1 })));
     return [
       head('Runs', 'Experiment runs with their parameters and metrics, including runs from MLflow clients.'),
       newest.some(({ runs }) => runs.length)
@@ -43,11 +54,11 @@ export const runs = {
 
 /**
  * @param {string} experiment
- * @param {number} limit
+ * @param {object} request
  */
-async function search(experiment, limit) {
-  const { runs, nextPageToken } = await call('Tracking/SearchRuns', { experiments: [experiment], limit });
-  return { runs: list(runs), hasMore: Boolean(nextPageToken) };
+async function search(experiment, request) {
+  const { runs, nextPageToken } = await call('Tracking/SearchRuns', { experiments: [experiment], ...request });
+  return { runs: list(runs), nextPageToken };
 }
 
 const noRuns = () =>
@@ -75,59 +86,143 @@ const metricsNotes = (runs) =>
 /** The names of the parameters of some runs. @param {any[]} runs */
 const paramsOf = (runs) => [...new Set(runs.flatMap(({ params }) => Object.keys(params ?? {})))].sort();
 
-/** @param {string} experiment */
-async function all(experiment) {
-  const { runs, hasMore } = await search(experiment, LISTED);
+/**
+ * @param {string} experiment
+ * @param {URLSearchParams} query
+ */
+async function all(experiment, query) {
+  const [filter, sort, pageToken] = ['filter', 'sort', 'page'].map((name) => query.get(name) ?? '');
+  const found = await settled(search(experiment, { filter, orderBy: sort ? [sort] : [], pageToken, limit: LISTED }));
+  if (found instanceof ApiError && found.code !== 'invalid_argument') throw found;
+  const { runs, nextPageToken } = found instanceof ApiError ? { runs: [], nextPageToken: '' } : found;
   const breadcrumbs = /** @type {[string, string][]} */ ([['#/runs', 'Runs']]);
-  if (!runs.length) return [head(experiment, 'No runs yet.', breadcrumbs), noRuns()];
+  if (!runs.length && !filter && !sort && !pageToken) return [head(experiment, 'No runs yet.', breadcrumbs), noRuns()];
+  const [metrics, params] = [metricsOf(runs).map((name) => `metrics.${name}`), paramsOf(runs).map((name) => `params.${name}`)];
+  const tags = [...new Set(runs.flatMap(({ tags }) => Object.keys(tags ?? {})))].sort().map((name) => `tags.${name}`);
+  const columns = picked(query, 'column', [...metrics.slice(0, COLUMNS), ...params.slice(0, COLUMNS)]);
+  const amount = `${plural(runs.length, filter ? 'matching run' : 'run')}${nextPageToken || pageToken ? ' on this page' : ''}.`;
+  return [
+    head(experiment, found instanceof ApiError ? 'The search is invalid.' : amount, breadcrumbs),
+    searchForm(filter),
+    found instanceof ApiError
+      ? [errorNote(found.message), h('p', h('a', { href: at('runs', experiment) }, 'Reset the search'))]
+      : runs.length
+        ? card(
+            'Runs',
+            metricsNotes(runs)[0],
+            picker('Columns', 'column', [...metrics, ...params, ...tags], columns),
+            runTable(experiment, runs, columns, sort || DEFAULT_SORT),
+            h(
+              'div.tools.actions',
+              comparison(experiment, runs),
+              pageToken && h('a', { href: here({ page: null }) }, 'First page'),
+              nextPageToken && h('a', { href: here({ page: nextPageToken }) }, 'Next page'),
+            ),
+          )
+        : empty('No runs match this filter.'),
+  ];
+}
+
+/** @param {string} filter */
+function searchForm(filter) {
+  const onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    const typed = new FormData(/** @type {HTMLFormElement} */ (event.target)).get('filter');
+    update({ filter: String(typed).trim(), page: null });
+  };
+  const placeholder = "metrics.auc > 0.9 AND params.depth = '6'";
+  return h(
+    'form.tools.search',
+    { role: 'search', onsubmit },
+    h('input', {
+      type: 'search',
+      name: 'filter',
+      value: filter,
+      placeholder,
+      'aria-label': 'MLflow filter',
+      spellcheck: 'false',
+    }),
+    h('button', 'Search'),
+  );
+}
+
+/** The kind and key of a column such as `metrics.auc`. @param {string} column */
+const columnParts = (column) => column.split(/\.(.*)/s, 2);
+
+/**
+ * @param {string} experiment
+ * @param {any[]} runs
+ * @param {string[]} columns
+ * @param {string} sort
+ */
+function runTable(experiment, runs, columns, sort) {
   const toggle = (/** @type {string} */ id) => () => {
     if (!selected.delete(id)) selected.add(id);
     document.getElementById('compare')?.replaceWith(comparison(experiment, runs));
   };
-  const columns = (/** @type {string[]} */ names, /** @type {(run: any, name: string) => string} */ shown) =>
-    Object.fromEntries(names.slice(0, COLUMNS).map((name) => [`#${name}`, (/** @type {any} */ run) => shown(run, name)]));
-  return [
-    head(experiment, `${hasMore ? 'The newest ' : ''}${plural(runs.length, 'run')}.`, breadcrumbs),
-    comparison(experiment, runs),
-    card(
-      'Runs',
-      metricsNotes(runs)[0],
-      table(runs, {
-        '': ({ id, name }) =>
-          h('input', { type: 'checkbox', 'aria-label': `Select ${name}`, checked: selected.has(id), onchange: toggle(id) }),
-        run: ({ id, name }) => h('a', { href: at('runs', experiment, id) }, name),
-        status,
-        ...columns(metricsOf(runs), value),
-        ...columns(paramsOf(runs), ({ params }, name) => params?.[name] ?? '–'),
-        started: ({ startedAtMicros }) => ago(startedAtMicros),
-        '#duration': ({ startedAtMicros, endedAtMicros }) =>
-          endedAtMicros ? duration((number(endedAtMicros) - number(startedAtMicros)) / 1e6) : '–',
-      }),
-    ),
-  ];
+  const cells = columns.map((column) => {
+    const [kind, key] = columnParts(column);
+    const text = (/** @type {any} */ run) => (Object.hasOwn(run[kind] ?? {}, key) ? run[kind][key] : '–');
+    return kind === 'metrics' ? [`#${column}`, (/** @type {any} */ run) => value(run, key)] : [column, text];
+  });
+  return table(
+    runs,
+    {
+      '': ({ id, name }) =>
+        h('input', { type: 'checkbox', 'aria-label': `Select ${name}`, checked: selected.has(id), onchange: toggle(id) }),
+      run: ({ id, name }) => h('a', { href: at('runs', experiment, id) }, name),
+      status,
+      ...Object.fromEntries(cells),
+      started: ({ startedAtMicros }) => time(startedAtMicros),
+      '#duration': ({ startedAtMicros, endedAtMicros }) =>
+        endedAtMicros ? duration((number(endedAtMicros) - number(startedAtMicros)) / 1e6) : '–',
+    },
+    (column) => sortHeading(column, sort),
+  );
 }
 
 /**
- * A link that compares the selected runs, or the newest if none is selected.
+ * A column heading that sorts by its column, or reverses the order.
+ * @param {string} column
+ * @param {string} sort The current order.
+ * @returns {{label: import('./dom.js').Child, sort?: 'ascending' | 'descending'}}
+ */
+function sortHeading(column, sort) {
+  const [kind, key] = columnParts(column);
+  const quote = /^\w+$/.test(key) ? '' : key.includes('`') ? '"' : '`';
+  const name = key ? `${kind}.${quote}${key}${quote}` : ATTRIBUTES.get(column);
+  if (!name) return { label: column };
+  const order = sort === `${name} DESC` ? 'descending' : sort === `${name} ASC` ? 'ascending' : undefined;
+  const href = here({ sort: `${name} ${order === 'descending' ? 'ASC' : 'DESC'}`, page: null });
+  return { label: h('a', { href, title: `Sort by ${column}` }, key ? [h('small', kind), key] : column), sort: order };
+}
+
+/**
+ * A link that compares the selected runs, or the first ones if none is selected.
  * @param {string} experiment
  * @param {any[]} runs
  */
 function comparison(experiment, runs) {
   const chosen = runs.filter(({ id }) => selected.has(id)).slice(0, COMPARED);
   const compared = chosen.length ? chosen : runs.slice(0, COMPARED);
-  const text = `Compare the ${chosen.length ? '' : 'newest '}${plural(compared.length, chosen.length ? 'selected run' : 'run')}`;
-  return h('p', { id: 'compare' }, h('a.button', { href: at('runs', experiment, compared.map(({ id }) => id).join(',')) }, text));
+  const text = `Compare the ${chosen.length ? '' : 'first '}${plural(compared.length, chosen.length ? 'selected run' : 'run')}`;
+  return h('a.button', { id: 'compare', href: at('runs', experiment, compared.map(({ id }) => id).join(',')) }, text);
 }
 
 /**
  * @param {string} experiment
  * @param {string[]} ids
+ * @param {URLSearchParams} query
  */
-async function compare(experiment, ids) {
+async function compare(experiment, ids, query) {
   const runs = await Promise.all(ids.map((run) => call('Tracking/GetRun', { run, experiment })));
   const [metrics, params] = [metricsOf(runs), paramsOf(runs)];
-  const curves = await Promise.all(metrics.slice(0, DRAWN).map((metric) => Promise.all(runs.map((run) => curve(run, metric)))));
+  const drawn = picked(query, 'chart', metrics.slice(0, DRAWN));
   const only = runs.length === 1 ? runs[0] : null;
+  const [charts, files] = await Promise.all([
+    Promise.all(drawn.map((metric) => chart(runs, metric))),
+    only && artifacts(only, query.get('directory') ?? ''),
+  ]);
   // Two runs may have the same name.
   const title = (/** @type {any} */ { id, name }) =>
     `#${name}${runs.filter((run) => run.name === name).length > 1 ? ` ${id.slice(0, 6)}` : ''}`;
@@ -142,7 +237,7 @@ async function compare(experiment, ids) {
     });
   return [
     head(
-      only?.name ?? `${plural(runs.length, 'run')} side by side`,
+      only?.name ?? `Comparison of ${plural(runs.length, 'run')}`,
       only
         ? [status(only), ` by ${only.user || 'an unknown user'}, ${ago(only.startedAtMicros)}`]
         : 'Metrics and parameters that differ are in bold.',
@@ -151,22 +246,19 @@ async function compare(experiment, ids) {
         [at('runs', experiment), experiment],
       ],
     ),
-    pair(
-      ...curves.map(
-        (series, index) =>
-          series.some(({ points }) => points.length > 1) && card(metrics[index], 'by step', lines(metrics[index], series)),
-      ),
-    ),
+    metrics.length > DRAWN && picker('Charts', 'chart', metrics, drawn),
+    pair(...charts),
     card(
       'Metrics',
       ['last values', ...metricsNotes(runs)].join('; '),
       metrics.length ? matrix('metric', metrics, value) : quiet('None.'),
     ),
     card('Parameters', params.length ? matrix('parameter', params, ({ params }, name) => params?.[name] ?? '–') : quiet('None.')),
+    files,
     card(
       'Runs',
       table(runs, {
-        run: ({ name }) => name,
+        run: ({ id, name }) => h('a', { href: at('runs', experiment, id) }, name),
         status,
         by: ({ user }) => user || '–',
         started: ({ startedAtMicros }) => timestamp(startedAtMicros),
@@ -177,12 +269,13 @@ async function compare(experiment, ids) {
 }
 
 /**
- * The history of a metric.
- * @param {any} run
+ * The history of a metric in each run, if any has more than one point.
+ * @param {any[]} runs
  * @param {string} metric
- * @returns {Promise<import('./chart.js').Series>}
  */
-async function curve({ id, name, experiment }, metric) {
-  const { points } = await call('Tracking/GetMetricHistory', { run: id, experiment, metric, limit: POINTS });
-  return { name, points: list(points).map(({ step, value }) => [number(step), number(value)]) };
+async function chart(runs, metric) {
+  const histories = await Promise.all(runs.map((run) => metricHistory(run, metric)));
+  const series = histories.map(({ points }, index) => ({ name: runs[index].name, points }));
+  const note = histories.every(({ isComplete }) => isComplete) ? 'by step' : 'by step; more points are loading';
+  return series.some(({ points }) => points.length > 1) && card(metric, note, lines(metric, series));
 }

@@ -7,7 +7,7 @@ import { Sum, quantile, sample } from './live.js';
 import { badge, card, head, link, quiet, row, table, tiles } from './parts.js';
 import { bytes, count, duration, measure, number, plural } from './words.js';
 
-/** How many calls and callers are listed. */
+/** The maximum number of listed methods and callers. */
 const LISTED = 15;
 /** The number of audit records counted. */
 const RECORDS = 1000;
@@ -15,23 +15,26 @@ const RECORDS = 1000;
 /** @type {import('./parts.js').Section} */
 export const usage = {
   name: 'Usage',
+  key: '8',
   every: 5,
+  isLive: true,
   async show() {
-    const [nodes, groups, deployed, catalog, auditLog] = await Promise.all([
+    const [sampled, groups, deployed, catalog, auditLog] = await Promise.all([
       sample(),
       call('Cluster/ListGroups', { allNodes: true }),
       tryCall('Serving/ListDeployments'),
       tryCall('Features/GetCatalog'),
       tryCall('Audit/ListNewestAudit', { limit: RECORDS }),
     ]);
+    const nodes = list(sampled);
     const cpuSeconds = sum(nodes, 'processorSeconds');
     const calls = byCall(nodes);
     return [
       head('Usage', 'Counters reset when a node restarts.'),
       tiles(
-        ['CPU time', duration(cpuSeconds), `of ${plural(nodes.length, 'node')}`],
-        ['Memory', bytes(sum(nodes, 'memoryBytes')), 'of all nodes'],
-        ['Stored', bytes(sum(list(groups.replicas), 'bytes')), 'in all replicas of all groups'],
+        ['CPU time', duration(cpuSeconds), `across ${plural(nodes.length, 'node')}`],
+        ['Memory', bytes(sum(nodes, 'memoryBytes')), 'across all nodes'],
+        ['Storage', bytes(sum(list(groups.replicas), 'bytes')), 'across all replicas'],
         ['Requests', count(calls.reduce((all, { total }) => all + total.requests, 0)), 'from clients'],
       ),
       card(
@@ -61,13 +64,13 @@ export const usage = {
       auditLog &&
         card(
           'Callers',
-          `in the newest ${plural(list(auditLog.records).length, 'record')} of the audit log`,
+          `in the newest ${plural(list(auditLog.records).length, 'audit record')}`,
           table(byCaller(list(auditLog.records)).slice(0, LISTED), {
             name: ([by]) => by,
             '#requests': ([, times]) => count(times),
           }),
         ),
-      catalog && card('Views that no service reads', 'they may still be used as training set spines', unread(catalog)),
+      catalog && card('Unused views', 'no feature service reads them, but they may be dataset spines', unread(catalog)),
     ];
   },
 };

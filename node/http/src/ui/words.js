@@ -86,8 +86,28 @@ export const timestamp = (micros) => new Date(number(micros) / 1e3).toISOString(
 export const plural = (amount, one, many = `${one}s`) => `${count(amount)} ${amount === 1 ? one : many}`;
 
 /**
- * The name of an enum's value as a word: `JOB_STATE_RUNNING` without its prefix is `running`.
+ * An enum value in lowercase: `JOB_STATE_RUNNING` without its prefix is `running`.
  * @param {string | undefined} value
  * @param {string} prefix
  */
 export const word = (value, prefix) => (value ?? '').replace(prefix, '').toLowerCase().replaceAll('_', ' ') || 'unknown';
+
+/** Formats a timestamp in UTC, to the minute. @param {Numeric} micros */
+export const minute = (micros) => timestamp(micros).slice(0, 16);
+
+/** Formats a fraction as a percentage. @param {Numeric} share */
+export const percent = (share) => (Number.isFinite(number(share)) ? `${measure(number(share) * 100)} %` : '–');
+
+/** Formats a difference with its sign. @param {Numeric} value */
+export const signed = (value) => `${number(value) > 0 ? '+' : ''}${measure(value)}`;
+
+/** Formats a p-value. @param {Numeric} value */
+export const pValue = (value) => (value === undefined ? '–' : number(value) < 1e-4 ? '< 0.0001' : measure(value));
+
+/**
+ * Truncates a name from the left, because its end is more distinctive.
+ * @param {string} text
+ * @param {number} letters
+ */
+export const shortened = (text, letters) =>
+  text.length <= letters ? text : `…${text.slice(text.length - Math.floor(letters) + 1)}`;
