@@ -57,7 +57,7 @@ def test_a_view_has_its_newest_row_and_its_distributions(
     client.push("shown", rows, event_time="2026-01-01T12:00:00Z")
     profile = call_api(address, "Features/ProfileView", {"view": "shown"})
     assert (profile["entities"], profile["complete"]) == ("3", True)
-    text = browser.open(f"{address}#/features/shown", "Rejected rows")
+    text = browser.open(f"{address}#/features/shown", "Dead letters")
     assert "9.5" in text
     assert "66.7 %" in text
     assert browser.run("document.querySelectorAll('.bins rect').length") == len(profile["columns"][0]["bins"])

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
-from browser import Browser, call_api, needs_chromium, poll
+from browser import Browser, assert_displays, call_api, needs_chromium, poll
 from manual import Shell
 
 import covey
@@ -25,12 +26,12 @@ pytestmark = needs_chromium
 # Runs before the web UI loads: `responses` records each response, and `step` triggers the next refresh.
 TEST_HOOKS = """{
   const originalFetch = fetch;
-  let [now, timer] = [Date.now(), null];
+  let [now, timer] = [Number((location.host && sessionStorage.now) || Date.now()), null];
   Date.now = () => now;
   window.setTimeout = (run, milliseconds) => void (timer = { run, milliseconds });
   window.step = async () => {
     const { run, milliseconds } = timer;
-    now += milliseconds;
+    sessionStorage.now = now += milliseconds;
     await run();
     return milliseconds / 1e3;
   };
@@ -42,8 +43,6 @@ TEST_HOOKS = """{
   };
 }"""
 
-SECONDS = {"µs": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0}
-BYTES = {"bytes": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
 # For each day of February: the served version, the row count and the price shift.
 DAYS = {1: (1, 300, 0.0), 2: (1, 400, 6.0), 3: (2, 500, 30.0)}
 
@@ -131,83 +130,35 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         shell.stop()
 
 
-class Page:
-    """A page object for the web UI."""
+class Page(Browser):
+    """The web UI with a frozen clock."""
 
-    def __init__(self, browser: Browser, address: str) -> None:
-        self.browser, self._address = browser, address
-        browser.call("Page.addScriptToEvaluateOnNewDocument", source=TEST_HOOKS)
+    def __init__(self, directory: Path, address: str) -> None:
+        super().__init__(directory)
+        self._address = address
+        self.call("Page.addScriptToEvaluateOnNewDocument", source=TEST_HOOKS)
 
-    def open(self, section: str, expected_text: str) -> None:
-        """Reloads the web UI, discarding earlier responses."""
-        self.browser.open("about:blank", "")
-        self.browser.open(f"{self._address}#/{section}", expected_text)
+    def load(self, section: str, expected_text: str) -> None:
+        """Reloads the web UI, discarding earlier responses and chart history."""
+        self.run("location.host && sessionStorage.clear()")
+        self.open("about:blank", "")
+        self.open(f"{self._address}#/{section}", expected_text)
 
     def step(self) -> float:
         """Triggers a refresh and returns the simulated elapsed seconds."""
-        return float(self.browser.run("step()"))
+        return float(self.run("step()"))
 
     def responses(self, method: str) -> list[Any]:
         """Responses that the web UI received, oldest first."""
-        return list(self.browser.run(f"responses['covey.v1.{method}']"))
-
-    def map_elements(self, selector: str, expression: str) -> list[Any]:
-        """Evaluates an expression for `each` element."""
-        return list(
-            self.browser.run(f'[...document.querySelectorAll("{selector}")].map((each) => {expression})')
-        )
-
-    def tiles(self) -> dict[str, str]:
-        """Returns the summary tiles' values by label."""
-        return dict(
-            self.map_elements(".tile", "[each.children[0].textContent, each.children[1].textContent]")
-        )
-
-    def legend(self, chart: str) -> dict[str, str]:
-        """Returns a chart's legend values by series."""
-        pair = "[each.firstChild.textContent, each.lastChild.textContent]"
-        return dict(self.map_elements(f".plot[aria-label='{chart}'] li:not(.at)", pair))
-
-    def table(self, title: str) -> dict[str, dict[str, str]]:
-        """The rows of a table by their first cells, and the cells by their columns."""
-        cells = "[...each.querySelectorAll('tr')].map((row) => [...row.cells].map((cell) => cell.innerText))"
-        head, *rows = dict(self.map_elements(".card", f"[each.querySelector('h2').textContent, {cells}]"))[
-            title
-        ]
-        return {row[0].strip(): dict(zip(head, row, strict=True)) for row in rows}
-
-    def hover(self, selector: str, index: int = 0) -> None:
-        """Moves the pointer to the middle of an element."""
-        self.map_elements(selector, "each.closest('.plot').scrollIntoView({ block: 'center' })")
-        box = self.map_elements(selector, "each.getBoundingClientRect().toJSON()")[index]
-        middle = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
-        self.browser.call("Input.dispatchMouseEvent", type="mouseMoved", **middle)
+        return list(self.run(f"responses['covey.v1.{method}']"))
 
 
 @pytest.fixture(scope="module")
 def page(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
-    browser = Browser(tmp_path_factory.mktemp("browser"))
-    yield Page(browser, cluster.address)
-    browser.close()
-    assert not browser.errors
-
-
-def displays(text: str, value: float) -> bool:
-    """Whether `text` shows `value`: counts exactly, sizes and minutes rounded, others to three digits."""
-    digits, _, unit = text.replace(",", "").partition(" ")
-    factor = {**SECONDS, **BYTES, "%": 0.01, "": 1}[unit]
-    if unit in BYTES or unit == "min":
-        return abs(float(digits) - value / factor) <= 0.501 * 0.1 ** len(digits.partition(".")[2])
-    if isinstance(value, int):
-        return float(digits) == value
-    return float(digits) * factor == pytest.approx(value, rel=0.051 if "e" in digits else 0.0051)
-
-
-def assert_displays(cells: Mapping[str, str], numbers: Mapping[str, float]) -> None:
-    mismatches = {
-        name: (cells[name], value) for name, value in numbers.items() if not displays(cells[name], value)
-    }
-    assert not mismatches
+    page = Page(tmp_path_factory.mktemp("browser"), cluster.address)
+    yield page
+    page.close()
+    assert not page.errors
 
 
 def total(records: Sequence[Any], field: str) -> Any:
@@ -251,7 +202,7 @@ def test_heat_map_cells_match_their_drift_windows(page: Page, cluster: Cluster) 
     assert [(int(each["version"]), int(each["rows"])) for each in reports] == [
         day[:2] for day in DAYS.values()
     ]
-    page.open("drift/past", "A dot marks")
+    page.load("drift/past", "A dot marks")
     features = page.map_elements("text.name title", "each.textContent")
     cell = "['y', 'x', 'fill-opacity'].map((name) => Number(each.getAttribute(name)))"
     cells = page.map_elements("rect.heat", f"[...{cell}, each.nextSibling?.matches('.drifted') ?? false]")
@@ -261,10 +212,10 @@ def test_heat_map_cells_match_their_drift_windows(page: Page, cluster: Cluster) 
     for index, (top, left, opacity, has_dot) in enumerate(cells):
         feature, report = features[tops.index(top)], reports[lefts.index(left)]
         (score,) = (each for each in report["scores"] if each["feature"] == feature)
-        assert opacity == pytest.approx(min(2 * score.get("js", 0), 1), abs=0.001)
+        assert opacity == pytest.approx(np.sqrt(np.clip(score["excessPsi"], 0, 1)), abs=0.001)
         assert has_dot == score.get("drifted", False)
         page.hover("rect.heat", index)
-        text = page.browser.wait_for(f"{feature}, {minute(report['windowStartMicros'])}: ")
+        text = page.wait_for(f"{feature}, {minute(report['windowStartMicros'])}: ")
         match = re.search(
             r"Shannon (?P<js>\S+), PSI (?P<psi>\S+), (?P<rows>\S+) rows of version (?P<version>\d)", text
         )
@@ -278,7 +229,7 @@ def test_drift_status_alerts_and_quality_match_the_api(page: Page, cluster: Clus
         return list(call_api(cluster.address, f"Monitoring/{method}", {"deployment": "past"}).get(field, []))
 
     scores = fetch("ListDrift", "reports")[-1]["scores"]
-    page.open("drift", "most drifted feature")
+    page.load("drift", "most drifted feature")
     row = page.table("Deployments")["past"]
     assert (row["status"], row["drifted features"]) == (
         "drifted",
@@ -286,21 +237,24 @@ def test_drift_status_alerts_and_quality_match_the_api(page: Page, cluster: Clus
     )
 
     poll(lambda: "raised" if fetch("ListAlerts", "alerts") else None, "an alert")
-    page.open("drift/past", "A dot marks")
+    page.load("drift/past", "A dot marks")
     alerts = page.responses("Monitoring/ListAlerts")[-1]["alerts"]
     assert {window: (row["features"], row["version"]) for window, row in page.table("Alerts").items()} == {
-        minute(each["windowStartMicros"]): (", ".join(each["features"]), f"sales {each['version']}")
+        minute(each["windowStartMicros"]): (", ".join(each["features"]), f"sales@{each['version']}")
         for each in alerts
     }
     _, middle, last = fetch("GetPerformance", "windows")
-    for chart, field in {"AUC": "auc", "Log loss": "logLoss"}.items():
-        assert_displays(page.legend(chart), {chart: last[field]})
+    for metric, field in {"auc": "auc", "log_loss": "logLoss"}.items():
+        page.load(f"drift/past?metric={metric}", "A dot marks")
+        chart = f"{metric} by version"
+        assert_displays(page.legend(chart), {"version 1": middle[field], "version 2": last[field]})
         page.hover(f".plot[aria-label='{chart}'] svg")
-        assert_displays(page.legend(chart), {chart: middle[field]})
+        assert_displays(page.legend(chart), {"version 1": middle[field]})
+        assert page.legend(chart)["version 2"] == "\N{EN DASH}"
 
 
 def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, cluster: Cluster) -> None:
-    page.open("deployments/past", "Traffic by version")
+    page.load("deployments/past", "Traffic by version")
     assert page.map_elements(".shares li", "[each.firstChild.textContent, each.lastChild.textContent]") == [
         ["version 2", "500"],
         ["version 1", "700"],
@@ -309,18 +263,18 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
         [500 / 12, 700 / 12]
     )
 
-    page.open("deployments/live", "Traffic by version")
+    page.load("deployments/live", "Traffic by version")
     cluster.predict(30)
     seconds = page.step()
     before, now = (counters(each, "deployment", "live") for each in page.responses("Cluster/GetActivity"))
     assert len(now) == 2
     cumulative = {f"Latency, {name}": value for name, value in latencies(histogram(now)).items()}
     assert_displays(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **cumulative})
-    page.browser.wait_for("p99\n")
+    page.wait_for("p99\n")
     assert_displays(page.legend("Requests per second"), {"requests": 30 / seconds})
     assert_displays(page.legend("Latency"), latencies(histogram(now) - histogram(before)))
 
-    page.open("deployments", "trend")
+    page.load("deployments", "trend")
     cluster.predict(20)
     seconds = page.step()
     before, now = (counters(each, "deployment", "live") for each in page.responses("Cluster/GetActivity"))
@@ -329,8 +283,27 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     assert_displays(rows["past"], {"requests per second": 0})
 
 
+def test_live_charts_continue_across_pages_and_reloads(page: Page, cluster: Cluster) -> None:
+    def heights() -> list[float]:
+        line = ".plot[aria-label='Requests per second'] .line"
+        return [y for each in page.map_elements(line, "[...each.points].map(({ y }) => y)") for y in each]
+
+    page.load("models", "Registered models")
+    for requests in (30, 0, 60):
+        poll(lambda: page.run("sessionStorage.getItem('covey-activity')"), "a sample")
+        page.run("window.sampled = sessionStorage.getItem('covey-activity')")
+        cluster.predict(requests)
+        seconds = page.step()
+        poll(lambda: page.run("sessionStorage.getItem('covey-activity') !== sampled || null"), "a sample")
+    for show in (lambda: page.navigate("location.hash = '#/deployments/live'"), lambda: page.reload("p99")):
+        show()
+        first, idle, last = heights()
+        assert idle - last == pytest.approx(2 * (idle - first), abs=0.2)
+        assert_displays(page.legend("Requests per second"), {"requests": 60 / seconds})
+
+
 def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page, cluster: Cluster) -> None:
-    page.open("", "Needs attention")
+    page.load("", "Needs attention")
     page.step()
     cluster.predict(24)
     seconds = page.step()
@@ -350,13 +323,13 @@ def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page,
 
 
 def test_usage_is_the_sum_over_all_nodes(page: Page) -> None:
-    page.open("usage", "Callers")
+    page.load("usage", "Callers")
     (activity,) = page.responses("Cluster/GetActivity")
     nodes = activity["nodes"]
     sums = {
         "CPU time": total(nodes, "processorSeconds"),
         "Memory": total(nodes, "memoryBytes"),
-        "Stored": total(page.responses("Cluster/ListGroups")[-1]["replicas"], "bytes"),
+        "Storage": total(page.responses("Cluster/ListGroups")[-1]["replicas"], "bytes"),
         "Requests": total([call for node in nodes for call in node["calls"]], "requests"),
     }
     assert_displays(page.tiles(), sums)
@@ -374,7 +347,7 @@ def test_usage_is_the_sum_over_all_nodes(page: Page) -> None:
 def test_usage_lists_calls_by_total_time_and_their_callers(page: Page, cluster: Cluster) -> None:
     with pytest.raises(covey.Error):
         cluster.clients[1].predict("live", {"price": ["cheap"], "weight": [1]})
-    page.open("usage", "Callers")
+    page.load("usage", "Callers")
     (activity,) = page.responses("Cluster/GetActivity")
     names = {call["call"] for node in activity["nodes"] for call in node["calls"]}
     calls = {name.removeprefix("covey.v1."): counters(activity, "call", name) for name in names}
@@ -396,7 +369,7 @@ def test_usage_lists_calls_by_total_time_and_their_callers(page: Page, cluster: 
 
 
 def test_sizes_near_rounding_boundaries_have_no_exponent(page: Page) -> None:
-    page.open("usage", "Callers")
+    page.load("usage", "Callers")
     sizes = {1023: "1023 bytes", 1536: "1.5 KiB", 102_300: "100 KiB", 1010 * 2**20: "1010 MiB"}
-    formatted = page.browser.run(f"import('./page/words.js').then(({{ bytes }}) => {list(sizes)}.map(bytes))")
+    formatted = page.run(f"import('./page/words.js').then(({{ bytes }}) => {list(sizes)}.map(bytes))")
     assert formatted == list(sizes.values())

@@ -161,7 +161,8 @@ function menu() {
     ),
   ]);
   // On a narrow screen, the sections are a row that scrolls.
-  side.querySelector('[aria-current]')?.scrollIntoView({ inline: 'center', block: 'nearest' });
+  const link = side.querySelector('[aria-current]')?.getBoundingClientRect();
+  if (link) side.querySelector('nav')?.scrollBy(link.left + (link.width - innerWidth) / 2, 0);
 }
 
 /** Cycles through the system, light and dark themes. */
@@ -180,9 +181,9 @@ function setTheme(chosen) {
 }
 
 addEventListener('hashchange', () => {
+  menu();
   // A new query keeps the scroll position and the focus.
   if (pathOf(location.hash) === pathOf(shown)) return void refresh();
-  menu();
   scrollTo(0, 0);
   refresh().then(() => content.focus({ preventScroll: true }));
 });

@@ -101,7 +101,10 @@ function ofRule({ rule, subject, what, sinceMicros, silentUntilMicros, details =
     featureLinks(deployment, window, names.split(','), segment);
   const isSilenced = number(silentUntilMicros) > Date.now() * 1e3;
   const href = ['drift', 'quality'].includes(rule.watch)
-    ? withQuery(at('drift', subject.replace('deployment/', '')), { ...(windowStartMicros && windowQuery(window)), metric })
+    ? withQuery(at('drift', deployment ?? subject.replace('deployment/', '')), {
+        ...(windowStartMicros && windowQuery(window)),
+        metric,
+      })
     : pageOf(details.job ? `job/${details.job}` : subject);
   return {
     severity: word(rule.severity, 'SEVERITY_'),
