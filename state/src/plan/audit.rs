@@ -298,10 +298,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         }
         Command::PutMonitor(monitor) => Key::Monitor(monitor.name.clone()),
         Command::PutPipeline(pipeline) => Key::Pipeline(pipeline.name.clone()),
-        Command::Remove(Removable::Service, name) => Key::Service(name.clone()),
-        Command::Remove(Removable::Deployment, name) => Key::Deployment(name.clone()),
-        Command::Remove(Removable::Monitor, name) => Key::Monitor(name.clone()),
-        Command::Remove(Removable::Pipeline, name) => Key::Pipeline(name.clone()),
+        Command::Remove(kind, name) => removed_key(*kind, name.clone()),
         Command::CreateModel { name, .. } => Key::Model(name.clone()),
         Command::CreateVersion { model, .. } => {
             return numbered(&|number| Key::ModelVersion(model.clone(), number));
@@ -349,6 +346,15 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
             | Erasure::Outcomes { .. },
         ) => return None,
     })
+}
+
+const fn removed_key(kind: Removable, name: String) -> Key {
+    match kind {
+        Removable::Service => Key::Service(name),
+        Removable::Deployment => Key::Deployment(name),
+        Removable::Monitor => Key::Monitor(name),
+        Removable::Pipeline => Key::Pipeline(name),
+    }
 }
 
 const fn number_of(output: &CommandOutput) -> Option<u64> {

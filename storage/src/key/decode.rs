@@ -54,12 +54,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::DRIFT_WINDOW => Key::DriftWindow(reader.text()?, timestamp(reader)?, version(reader)?),
         tag::DRIFT_FLUSH => Key::DriftFlush(reader.text()?, NodeId::new(reader.u64()?)),
         tag::DRIFT_REPORT => Key::DriftReport(reader.text()?, timestamp(reader)?, version(reader)?),
-        tag::DRIFT_SEGMENT => Key::DriftSegment(
-            reader.text()?,
-            reader.text()?,
-            timestamp(reader)?,
-            version(reader)?,
-        ),
+        tag::DRIFT_SEGMENT => drift_segment(reader)?,
         tag::ALERT => Key::Alert(reader.text()?, timestamp(reader)?, version(reader)?),
         tag::PREDICTION => Key::Prediction(reader.text()?, reader.text()?),
         tag::OUTCOME => Key::Outcome(reader.text()?, timestamp(reader)?, reader.text()?),
@@ -99,6 +94,15 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
+}
+
+fn drift_segment(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    Ok(Key::DriftSegment(
+        reader.text()?,
+        reader.text()?,
+        timestamp(reader)?,
+        version(reader)?,
+    ))
 }
 
 /// The keys of sources and dead letters.
