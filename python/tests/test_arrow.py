@@ -24,7 +24,7 @@ AT = datetime(2026, 1, 1, tzinfo=timezone.utc)
 @pytest.fixture
 def rides(tmp_path: Path) -> Iterator[covey.Client]:
     with covey.start(tmp_path / "node") as client:
-        declared = [covey.Column("fare", "float64"), covey.Column("phone", "string", pii=True)]
+        declared = [covey.Column("fare", "float64"), covey.Column("phone", "string", nullable=True, pii=True)]
         client.apply(
             covey.Entity(name="rider", join_keys={"rider": "int64"}),
             covey.FeatureView(name="rides", entity="rider", columns=declared),

@@ -181,6 +181,19 @@ def test_follow_mode_reports_duplicates_and_invalid_rows(node: Shell, worker: Wo
     assert len(view.rows()) == 3
 
 
+def test_fix_to_the_source_stores_rejected_rows_and_deletes_their_dead_letters(
+    node: Shell, worker: Worker
+) -> None:
+    path, view = node.directory / "fixed", View(node, "fixed")
+    fixable, unfixable = payments([1], amount=None, items=5), payments([2], amount=None, items=None)
+    create(worker, path, payments([0], amount=1.0, items=1) + fixable + unfixable)
+    view.add_source(str(path))
+    assert_status(node, view.name, rows=1, refused=2)
+    view.add_source(str(path), rename={"items": "amount"})
+    assert converge(lambda: [row["amount"] for row in view.rows()], [1.0, 5.0]) == [1.0, 5.0]
+    assert converge(lambda: len(node.json(f"covey feature dead-letters {view.name}")), 1) == 1
+
+
 def test_follow_mode_recovers_without_history(shell: Shell, worker: Worker) -> None:
     path = shell.directory / "table"
     table = create(worker, path, payments(range(10)))

@@ -30,9 +30,9 @@ impl Decimal {
     pub(crate) fn for_ambiguous(self, found: DecimalSeparator, is_integer: bool) -> Option<DecimalSeparator> {
         match self {
             Self::Given(decimal) => Some(decimal),
-            // Integers are rarely written with three decimals, so only an option makes `1.000` mean 1.
+            // pandas writes integers with missing values as `12.000`. An integer is rarely written as `12,000` to mean 12.
             Self::Shown(decimal) | Self::Suggested(decimal) if decimal == found => {
-                (!is_integer).then_some(decimal)
+                (!is_integer || decimal == DecimalSeparator::Dot).then_some(decimal)
             }
             Self::Shown(decimal) => Some(decimal),
             Self::Suggested(decimal) => is_integer.then_some(decimal),

@@ -14,6 +14,8 @@ const GROUPING: [char; 8] = [
 ];
 /// From this magnitude, spreadsheets export an integer rounded to at most six digits, as in `4.11111E+15`.
 const ROUNDED_FROM: u64 = 100_000_000_000;
+/// The number of digits that they keep.
+const ROUNDED_DIGITS_MAX: usize = 6;
 /// From this magnitude, they also do so in a narrow column.
 const ROUNDED_IF_NARROW_FROM: u64 = 1_000_000;
 
@@ -86,9 +88,26 @@ fn is_rounded(text: &str, mantissa: &str, magnitude: u64) -> bool {
     let has_omitted_digits = written < magnitude.to_string().len();
     let is_suspect = match text.contains("E+") {
         true => magnitude >= ROUNDED_IF_NARROW_FROM,
-        false => magnitude >= ROUNDED_FROM && written > 1,
+        false => magnitude >= ROUNDED_FROM && (2..=ROUNDED_DIGITS_MAX).contains(&written),
     };
     has_omitted_digits && is_suspect
+}
+
+/// The token of a JSON text that gives `number` as a rounded integer, if there is one.
+pub(super) fn rounded_token(json: &[u8], number: f64) -> Option<&str> {
+    let magnitude = exact_integer(number)?.unsigned_abs();
+    if magnitude < ROUNDED_IF_NARROW_FROM {
+        return None;
+    }
+    let tokens = json.split(|byte| !byte.is_ascii_digit() && !b"+-.eE".contains(byte));
+    tokens
+        .filter_map(|token| str::from_utf8(token).ok())
+        .find(|token| {
+            token.split_once(['e', 'E']).is_some_and(|(mantissa, _)| {
+                token.parse().map(f64::to_bits) == Ok(number.to_bits())
+                    && is_rounded(token, mantissa, magnitude)
+            })
+        })
 }
 
 /// The error for an integer that a spreadsheet has rounded.
@@ -254,6 +273,7 @@ mod tests {
         for (text, expected) in [
             ("1e+15", 1_000_000_000_000_000),
             ("1.2E7", 12_000_000),
+            ("1.2345678901E11", 123_456_789_010),
             ("1.5E+3", 1_500),
             ("4.111111111111111E+15", 4_111_111_111_111_111),
         ] {

@@ -15,6 +15,7 @@ use covey_state::dead_letter::{LetterCounts, LetterOrigin, Receipt};
 use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, Timestamp, Value, ViewId};
 use futures::future::try_join_all;
 
+pub(crate) use self::paging::retain;
 pub use self::paging::{Selection, discard};
 pub use self::replay::replay;
 use crate::group::{self, Bounds, DeadLetterEntry, LetterQuery, Query, Reply};

@@ -6,9 +6,11 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::fmt;
 
+use covey_state::DataType;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value as Json};
 
+use crate::number;
 use crate::selection::{ColumnSelection, UndeclaredColumns, nested_path};
 
 /// The keys of an object in order, with their values. Unselected values are null.
@@ -20,6 +22,8 @@ pub(super) struct SelectedFields {
     names: Option<HashSet<String>>,
     /// The sources of renames that may be nested.
     paths: Vec<String>,
+    /// The top-level names that are read as integers, in lower case.
+    integers: HashSet<String>,
 }
 
 impl SelectedFields {
@@ -27,7 +31,20 @@ impl SelectedFields {
         let sources = || selection.renames.iter().map(|(from, _)| from);
         let names = selection.types.keys().chain(sources());
         let names = names.map(|name| name.trim().to_lowercase());
+        let is_integer =
+            |name: &String| matches!(selection.types.get(name), Some(DataType::Int32 | DataType::Int64));
+        let renamed = selection
+            .renames
+            .iter()
+            .filter(|(_, to)| is_integer(to))
+            .map(|(from, _)| from);
+        let integers = selection
+            .types
+            .keys()
+            .filter(|name| is_integer(name))
+            .chain(renamed);
         Self {
+            integers: integers.map(|name| name.trim().to_lowercase()).collect(),
             names: (selection.undeclared == UndeclaredColumns::Ignore).then(|| names.collect()),
             paths: sources().filter(|from| from.contains('.')).cloned().collect(),
         }
@@ -36,8 +53,18 @@ impl SelectedFields {
     /// Parses a text that holds exactly one object.
     pub(super) fn parse<'a>(&self, text: &'a [u8]) -> serde_json::Result<ParsedFields<'a>> {
         let mut input = serde_json::Deserializer::from_slice(text);
-        let fields = input.deserialize_map(self)?;
+        let mut fields = input.deserialize_map(self)?;
         input.end()?;
+        // Only its notation shows that `4.11111E+15` has lost digits. As a string, it is rejected like a CSV cell.
+        for (key, value) in fields.iter_mut().filter(|(_, value)| value.is_f64()) {
+            if let Some(token) = value
+                .as_f64()
+                .and_then(|float| number::rounded_token(text, float))
+                && self.integers.contains(&key.trim().to_lowercase())
+            {
+                *value = Json::String(token.to_owned());
+            }
+        }
         Ok(fields)
     }
 

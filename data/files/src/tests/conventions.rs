@@ -56,7 +56,13 @@ fn other_cells_of_the_column_settle_an_ambiguous_number() {
         &[("45.000", "-"), ("12,5", "12.5"), ("12.5", "12.5")],
     );
     check("int64", &[], &[("1.000", "1000"), ("1.000.000", "1000000")]);
-    check("int64", &[], &[("1.000", "-"), ("1,000", "1000"), ("12.0", "12")]);
+    check("int64", &[], &[("1.000", "1"), ("1,000", "1000"), ("12.0", "12")]);
+    check(
+        "int64",
+        &[],
+        &[("12.000", "12"), ("1234.000", "1234"), ("1.250", "-")],
+    );
+    check("int64", &[], &[("1,000", "-"), ("12,0", "12")]);
     check("int32", &[], &[("1.000", "-"), ("2", "2")]);
 }
 
@@ -108,12 +114,24 @@ fn options_settle_ambiguous_cells_and_reject_contradicting_ones() {
 }
 
 #[test]
+fn a_json_number_that_has_lost_digits_is_rejected_only_as_an_integer() {
+    let file = br#"{"Id": 4.11111E+15, "x": 4.11111E+15}
+        {"Id": 4111110000000000.0, "x": 1e3}
+        {"Id": 1.2345678901E11, "x": 1}"#;
+    for id in ["id:int64", "id:int64:Id"] {
+        let read = batches(file, &[id, "x:float64"], options(&[]));
+        assert_eq!(rendered(&read, "id"), ["-", "4111110000000000", "123456789010"]);
+        assert_eq!(rendered(&read, "x"), ["4111110000000000", "1000", "1"]);
+    }
+}
+
+#[test]
 fn a_column_without_evidence_follows_the_other_columns() {
     let columns = ["a:float64", "b:float64", "c:int64"];
     for (first, expected) in [
         ("1.234,50", ["45000", "45000"]),
         ("12,5", ["-", "45000"]),
-        ("12.5", ["45", "-"]),
+        ("12.5", ["45", "45"]),
     ] {
         let file = format!("a;b;c\n{first};45.000;45.000\n");
         let read = batches(file.as_bytes(), &columns, options(&[]));

@@ -27,8 +27,17 @@ const LEAVES_MAX: usize = 1_000;
 pub(super) struct Directory {
     /// Whether it had files, but no metadata file. A new table writes its metadata first.
     is_plain: bool,
-    /// The table id and update time of the files that the newest one does not descend from.
-    leaves: BTreeMap<MetadataFile, (String, i64)>,
+    /// The files that the newest one does not descend from.
+    leaves: BTreeMap<MetadataFile, Leaf>,
+}
+
+/// What decides whether a metadata file was abandoned.
+#[derive(Debug)]
+struct Leaf {
+    table_id: String,
+    updated_ms: i64,
+    /// Whether it is its table's first file.
+    is_first: bool,
 }
 
 /// Metadata files by version.
@@ -67,7 +76,8 @@ impl Directory {
         Ok(Some(file.clone()))
     }
 
-    /// Accepts a leaf only if it is an older file of the same table, which a failed commit leaves behind.
+    /// Accepts a leaf only if it is older, and either belongs to the same table or is the first file of another one. A failed
+    /// commit leaves the former behind, and pyiceberg's `create_table_if_not_exists` the latter.
     async fn check_leaves(
         &mut self,
         store: &Store,
@@ -86,13 +96,18 @@ impl Directory {
                     Err(_) if is_gone(store, &leaf.path).await => continue,
                     other => other?,
                 };
-                let identity = (other.table_id().to_owned(), other.last_updated_ms);
+                let identity = Leaf {
+                    table_id: other.table_id().to_owned(),
+                    updated_ms: other.last_updated_ms,
+                    is_first: other.metadata_log.is_empty(),
+                };
                 self.leaves.insert(leaf.clone(), identity);
             }
-            let (table, updated_ms) = &self.leaves[&leaf];
-            let conflict = if table != metadata.table_id() {
+            let other = &self.leaves[&leaf];
+            let is_failed_creation = other.is_first && other.updated_ms < metadata.last_updated_ms;
+            let conflict = if other.table_id != metadata.table_id() && !is_failed_creation {
                 "belongs to another table than"
-            } else if *updated_ms > metadata.last_updated_ms {
+            } else if other.updated_ms > metadata.last_updated_ms {
                 "was written after the higher version"
             } else {
                 continue;
@@ -311,9 +326,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn failed_creation_before_the_last_commit_is_ignored() {
+        let files: [Written<'_>; 3] = [("0-a", "t", 0, ""), ("0-x", "u", 1, ""), ("1-b", "t", 2, "0-a")];
+        assert_eq!(locate(&files, None).await.unwrap(), "1-b");
+    }
+
+    #[tokio::test]
     async fn lower_version_of_another_table_or_a_later_fork_is_ambiguous() {
         for (other, expected) in [
-            (("0-x", "u", 0, ""), "belongs to another table"),
+            (("0-x", "u", 10, ""), "belongs to another table"),
+            (("1-x", "u", 0, "0-x"), "belongs to another table"),
             (("8-x", "t", 10, ""), "was written after"),
         ] {
             let files: [Written<'_>; 3] = [("8-a", "t", 8, ""), ("9-b", "t", 9, "8-a"), other];

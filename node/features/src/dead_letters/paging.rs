@@ -8,7 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{LetterPosition, LetterUpdate};
+use covey_state::dead_letter::{LetterOrigin, LetterPosition, LetterUpdate};
 use covey_state::output::CommandOutput;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
@@ -48,6 +48,36 @@ pub async fn discard(
         discarded: page.update(ctx, caller, reasons).await?,
         next_page_token: page.next_token,
     })
+}
+
+/// Deletes the selected dead letters of a source on all pages, except those that `keep` accepts. Of those for the same row in a
+/// group, which different settings have decoded differently, only the newest stays.
+pub(crate) async fn retain(
+    ctx: &Context,
+    caller: &Caller,
+    mut selection: Selection,
+    keep: impl Fn(&LetterOrigin) -> bool + Send + Sync,
+) -> Result<(), Failure> {
+    let (mut group, mut kept) = (GroupId::CONTROL, BTreeMap::new());
+    loop {
+        let page = Page::read(ctx, caller, &selection).await?;
+        let mut reasons = BTreeMap::new();
+        if std::mem::replace(&mut group, page.group) != page.group {
+            kept.clear();
+        }
+        for entry in &page.letters {
+            let obsolete = entry.letter.origin().and_then(|origin| match keep(origin) {
+                true => kept.insert((origin.unit.name.clone(), origin.position), entry.place),
+                false => Some(entry.place),
+            });
+            reasons.extend(obsolete.map(|place| (place, None)));
+        }
+        page.update(ctx, caller, reasons).await?;
+        if page.next_token.is_empty() {
+            return Ok(());
+        }
+        selection.page_token = page.next_token;
+    }
 }
 
 impl Page {

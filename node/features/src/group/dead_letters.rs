@@ -1,11 +1,11 @@
 //! The dead letters of a view in one group.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use covey_state::dead_letter::{LetterDetail, LetterPosition, RawContent};
+use covey_state::dead_letter::{LetterDetail, LetterPosition};
 use covey_state::record::DeadLetter;
-use covey_state::{Fault, Key, Record, StateReader, Value, ViewId};
+use covey_state::{Fault, Key, Record, StateReader, ViewId};
 use serde::{Deserialize, Serialize};
 
 /// A dead letter and its position in the log of its group.
@@ -112,58 +112,9 @@ fn size(letter: &DeadLetter) -> usize {
     letter.reason.len() + letter.size()
 }
 
-/// Whether a dead letter without a readable key may belong to one of the entities: its raw content has all parts of that key.
-pub(super) fn mentions(letter: &DeadLetter, keys: &BTreeSet<Vec<String>>) -> bool {
-    let raw = letter.origin().and_then(|origin| origin.raw.as_ref());
-    let Some(raw) = raw.filter(|_| letter.row.key.iter().any(Value::is_null)) else {
-        return false;
-    };
-    let fields: Vec<&[u8]> = match &raw.content {
-        RawContent::Row(text) => vec![text.as_bytes()],
-        RawContent::Message(message) => {
-            let headers = message.headers.iter().map(|(_, value)| value);
-            let fields = [&message.key, &message.value].into_iter().chain(headers);
-            fields.filter_map(Option::as_deref).collect()
-        }
-    };
-    let has_part = |part: &String| fields.iter().any(|field| contains_key_part(field, part));
-    keys.iter().any(|key| key.iter().all(has_part))
-}
-
-/// In text, the part must not adjoin a letter or digit. Binary content has no such boundaries, and may hold an integer as an Avro
-/// or Protobuf varint.
-fn contains_key_part(content: &[u8], part: &str) -> bool {
-    if let Some(text) = str::from_utf8(content).ok().filter(|text| !text.contains('\0')) {
-        let is_whole = |(at, _): (usize, &str)| {
-            !text[..at].ends_with(char::is_alphanumeric)
-                && !text[at + part.len()..].starts_with(char::is_alphanumeric)
-        };
-        return text.match_indices(part).any(is_whole);
-    }
-    let mut forms = vec![part.as_bytes().to_vec()];
-    if let Ok(number) = part.parse::<i64>() {
-        forms.extend([number, (number << 1) ^ (number >> 63)].map(varint));
-    }
-    let occurs = |form: &Vec<u8>| {
-        content
-            .windows(form.len().max(1))
-            .any(|window| window == form.as_slice())
-    };
-    forms.iter().any(occurs)
-}
-
-fn varint(number: i64) -> Vec<u8> {
-    let (mut rest, mut bytes) = (number.cast_unsigned(), Vec::new());
-    while rest >= 0x80 {
-        bytes.push(rest.to_le_bytes()[0] | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest.to_le_bytes()[0]);
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
+    use covey_state::Value;
     use covey_testkit::sample;
 
     use super::*;
@@ -189,21 +140,6 @@ mod tests {
             "{}",
             found[0].letter.reason
         );
-    }
-
-    #[test]
-    fn key_is_found_in_text_as_a_whole_word_and_in_binary_content_in_any_encoding() {
-        for (content, part, expected) in [
-            (br#"{"card": "c12", "#.as_slice(), "c12", true),
-            (br#"{"card": "c120"}"#.as_slice(), "c12", false),
-            (b"4711,x,y".as_slice(), "4711", true),
-            (b"\0\0\0\0\x01\x06c12x".as_slice(), "c12", true),
-            (b"\0\0\0\0\x01\xce\x49".as_slice(), "4711", true),
-            (b"\0\0\0\0\x01\x08\xe7\x24".as_slice(), "4711", true),
-            (b"\0\0\0\0\x01\x08\xe8\x24".as_slice(), "4711", false),
-        ] {
-            assert_eq!(contains_key_part(content, part), expected, "{content:?}");
-        }
     }
 
     #[test]

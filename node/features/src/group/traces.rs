@@ -2,6 +2,8 @@
 //!
 //! Join keys are compared as strings, because a row may have been rejected for the type of its key.
 
+mod raw_keys;
+
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -123,7 +125,7 @@ fn dead_letters(
                 if *owner == view && found.len() < ERASURE_BATCH_MAX =>
             {
                 let strings: Vec<String> = letter.row.key.iter().map(key_to_string).collect();
-                if keys.contains(&strings) || super::dead_letters::mentions(letter, keys) {
+                if keys.contains(&strings) || raw_keys::mentions(letter, keys) {
                     found.insert((*index, *ordinal));
                 }
                 ControlFlow::Continue(())

@@ -32,9 +32,9 @@ impl Files {
     /// Finds the files at a path or URL. Fails if there are none.
     pub(super) async fn find(path: &Path) -> Result<Self, CliError> {
         let directory = match path.to_str().filter(|text| text.contains("://")).map(str::parse) {
-            None if path.is_dir() => StorageLocation::Local(path.to_owned()),
+            None if needs_listing(path) => StorageLocation::Local(path.to_owned()),
             None => return Self::one(path),
-            Some(Ok(Address::Directory(StorageLocation::Local(path)))) if !path.is_dir() => {
+            Some(Ok(Address::Directory(StorageLocation::Local(path)))) if !needs_listing(&path) => {
                 return Self::one(&path);
             }
             Some(Ok(Address::Directory(directory))) => directory,
@@ -151,4 +151,20 @@ impl Files {
         }
         Ok(Some(total))
     }
+}
+
+/// Whether a local path is a directory, or an Iceberg metadata file, which names the data files.
+fn needs_listing(path: &Path) -> bool {
+    let name = path
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
+    // Writers name them `v7` or `00007-<uuid>`. A name such as `2026-01-01.metadata.json` is an ordinary file.
+    let first = name.split(['-', '.']).next().unwrap_or_default();
+    let version = first
+        .strip_prefix('v')
+        .or(Some(first).filter(|digits| digits.len() >= 5));
+    let is_metadata = name.trim_end_matches(".gz").ends_with(".metadata.json")
+        && version.is_some_and(|digits| digits.parse::<u32>().is_ok());
+    is_metadata || path.is_dir()
 }

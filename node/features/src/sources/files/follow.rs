@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use self::compare::Comparison;
 use self::decide::{Scope, Summary};
-use self::write::{NewRows, Timing};
+use self::write::{NewRows, Rejected, Timing};
 use super::cursor::Cursor;
 use super::{NetChange, no_table_error, reserve_commits, settings};
 use crate::sources::session::IngestSession;
@@ -279,6 +279,7 @@ impl Follower<'_> {
         new_rows: NewRows,
     ) -> Result<(), IngestError> {
         let mut counts = pass.summary.counts(pass.scope, self.checkpoint.is_loaded);
+        let mut rejected = Rejected::default();
         if comparison.writes.peek().await?.is_some() {
             self.checkpoint.attempts += 1;
             self.checkpoint.pending = Some(pass.clone());
@@ -287,8 +288,12 @@ impl Follower<'_> {
                 seen_at: self.checkpoint.written_at,
                 new_rows,
             };
-            let rejected = write::write(self.session, &self.cursor, comparison, timing).await?;
+            rejected = write::write(self.session, &self.cursor, comparison, timing).await?;
             rejected.subtract_from(&mut counts);
+        }
+        if pass.scope == Scope::Everything {
+            self.cursor.check_unchanged(self.session).await?;
+            rejected.delete_other_letters(self.session).await?;
         }
         Ok(self.complete(pass, counts).await?)
     }

@@ -1,10 +1,12 @@
 //! Writes the rows and deletions of a pass. Rows are read from their files again, so dead letters keep their positions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_files::{Batch, EVENT_TIME, FileReadError, RowLocation};
+use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_sources::DataFile;
+use covey_state::dead_letter::LetterOrigin;
 use covey_state::source::Counts;
 use covey_state::{Timestamp, Value};
 use uuid::Uuid;
@@ -12,15 +14,18 @@ use uuid::Uuid;
 use super::compare::Comparison;
 use super::decide::{DELETION, Write};
 use super::entry::{EventId, RowShape, timestamp};
+use crate::dead_letters::{self, Selection};
 use crate::push::{CREATED_TIME, PushId};
-use crate::sources::IngestError;
 use crate::sources::files::cursor::{CURSOR, Cursor};
 use crate::sources::files::rows::FileRows;
 use crate::sources::files::sorter::Sorted;
 use crate::sources::session::{Delivery, IngestSession, Origin};
+use crate::sources::{IngestError, READER};
 
 /// The maximum number of deletions in a batch.
 const DELETIONS_MAX: usize = 1_000;
+/// The maximum number of rejected rows whose lines a pass remembers. With more, it deletes no dead letters.
+const REJECTED_LINES_MAX: u64 = 100_000;
 
 /// How the rows with new keys entered the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +52,8 @@ pub(super) struct Rejected {
     rows: u64,
     /// Those that should have corrected an event, which was deleted instead.
     corrections: u64,
+    /// Their lines by file, up to [`REJECTED_LINES_MAX`].
+    lines: BTreeMap<String, BTreeSet<u64>>,
 }
 
 struct Writer<'a> {
@@ -86,6 +93,29 @@ impl Rejected {
         counts.corrected = counts.corrected.saturating_sub(self.corrections);
         counts.deleted += self.corrections;
         counts.dead_lettered += self.rows;
+    }
+
+    /// Deletes the source's other dead letters. After a pass over all rows, theirs are in the view or no longer in the table.
+    pub(super) async fn delete_other_letters(&self, session: &IngestSession) -> Result<(), Failure> {
+        if self.rows > REJECTED_LINES_MAX {
+            return Ok(());
+        }
+        let selection = Selection {
+            view: session.view.definition.name.clone(),
+            source: session.record.source.name.clone(),
+            page_token: String::new(),
+        };
+        let is_rejected = |origin: &LetterOrigin| {
+            let lines = self.lines.get(&origin.unit.name);
+            lines.is_some_and(|lines| lines.contains(&origin.position))
+        };
+        dead_letters::retain(
+            &session.context,
+            &Caller::internal(READER),
+            selection,
+            is_rejected,
+        )
+        .await
     }
 }
 
@@ -153,6 +183,10 @@ impl Writer<'_> {
                 .collect();
             stale.retain(|write| write.replaces.is_some());
             self.rejected.rows += rejected.len() as u64;
+            if !rejected.is_empty() && self.rejected.rows <= REJECTED_LINES_MAX {
+                let lines = self.rejected.lines.entry(path.to_owned()).or_default();
+                lines.extend(rejected.iter().map(|location| location.line));
+            }
             self.rejected.corrections += stale.len() as u64;
             self.delete(stale).await?;
         }
