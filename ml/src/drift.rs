@@ -13,6 +13,7 @@ pub mod effect;
 pub mod evidence;
 pub mod histogram;
 pub mod kolmogorov;
+mod mean;
 pub mod proportion;
 mod raw;
 pub mod reference;

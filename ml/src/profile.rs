@@ -20,7 +20,7 @@ use crate::frame::Frame;
 use crate::preprocess::CATEGORIES_MAX;
 use crate::preprocess::sums::{CategoricalSums, FeatureSums, NumericSums, PreprocessSums};
 use crate::training::TrainingSpec;
-use counts::ProfileCounts;
+use counts::{FeatureCounts, ProfileCounts};
 use tail::{Tail, TailSurvey};
 
 /// The frozen shape of a numeric distribution.
@@ -157,6 +157,20 @@ impl ReferenceProfile {
     /// The position of a feature.
     pub fn position(&self, name: &str) -> Option<usize> {
         self.features.iter().position(|feature| feature.name == name)
+    }
+
+    /// Whether the features of these rows have the same counts as the reference rows.
+    pub fn describes(&self, frame: &Frame) -> Result<bool> {
+        let mut counts = ProfileCounts::zero(self);
+        counts.observe(self, frame, &vec![0.0; frame.rows()])?;
+        let mut pairs = counts.features.iter().zip(&self.reference.features);
+        Ok(counts.rows == self.reference.rows
+            && pairs.all(|pair| match pair {
+                (FeatureCounts::Categorical(one), FeatureCounts::Categorical(other)) => {
+                    one.categories == other.categories && one.missing == other.missing
+                }
+                (one, other) => one == other,
+            }))
     }
 
     /// Adds the counts of the reference rows.

@@ -15,6 +15,8 @@ import standardwebhooks
 from manual import Shell
 
 SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()
+PLAIN_SECRET = "0123456789abcdef"
+ENCODED_SECRET = "whsec_" + base64.b64encode(PLAIN_SECRET.encode()).decode()
 START = "covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init watched"
 CURL = "curl -s --noproxy '*'"
 METRICS = f"{CURL} http://127.0.0.1:7400/metrics"
@@ -51,19 +53,20 @@ def hook() -> Iterator[Hook]:
         server.shutdown()
 
 
+@pytest.mark.parametrize(("secret", "library_secret"), [(SECRET, SECRET), (PLAIN_SECRET, ENCODED_SECRET)])
 def test_standard_webhooks_verifies_an_alert_and_an_unknown_receiver_is_logged(
-    shell: Shell, hook: Hook
+    shell: Shell, hook: Hook, secret: str, library_secret: str
 ) -> None:
-    shell.write("receivers.yaml", json.dumps({"hook": {"url": hook.url, "secret": SECRET, "token": "t0k"}}))
+    shell.write("receivers.yaml", json.dumps({"hook": {"url": hook.url, "secret": secret, "token": "t0k"}}))
     shell.run(f"{START} --alert-receivers receivers.yaml &")
     shell.write("definitions.yaml", DEFINITIONS)
     shell.write("rows.csv", "id,x,event_time\n1,1,2024-01-01T00:00:00Z\n")
     shell.run("covey apply -f definitions.yaml && covey feature push spend --file rows.csv")
     headers, body = hook.requests.get(timeout=120)
-    alert = standardwebhooks.Webhook(SECRET).verify(body, headers)
+    alert = standardwebhooks.Webhook(library_secret).verify(body, headers)
     assert (alert["labels"], alert["details"]) == ({"team": "risk"}, {"view": "spend"})
     # Receivers that were written for release 0.2 use the text of the secret as the key.
-    assert standardwebhooks.Webhook(SECRET.encode()).verify(body, headers) == alert
+    assert standardwebhooks.Webhook(secret.encode()).verify(body, headers) == alert
     assert headers["authorization"] == "Bearer t0k"
     shell.wait_for("grep 'not delivered' node-0.log || true", "missing")
     shell.wait_for(METRICS, 'covey_view_freshness_seconds{view="spend"}')

@@ -26,7 +26,7 @@ CHECKED = {
     "LabelPolicy": "default_number default_class",
     "Monitor": "deployment watch pipeline ks_threshold new_category_share segments reference quality",
     "QualitySettings": "metrics query",
-    "AlertRule": "watch of limit receivers quality",
+    "AlertRule": "watch of limit receivers metric",
     "Grant": "actions kinds names",
 }
 
@@ -86,7 +86,7 @@ EFFECTIVE = {
     "DriftReference": "period previous_micros",
     "DriftPeriod": "from_micros until_micros",
     "MonitorDefaults": "thresholds drift_share",
-    "AlertRule": "name lasts_micros severity repeat_micros labels",
+    "AlertRule": "name lasts_micros severity repeat_micros labels above",
     "Role": "name description grants built_in limits",
     "Limits": "requests_per_second bytes_per_second in_flight stored_rows",
     "RoleBinding": "name role subjects",

@@ -44,10 +44,10 @@ def requests(count: int) -> pd.DataFrame:
     )
 
 
-def deploy(client: covey.Client, name: str, model: Any, labels: Any, **settings: Any) -> covey.Deployment:
+def deploy(client: covey.Client, name: str, model: Any, target: Any, **settings: Any) -> covey.Deployment:
     """Fits a model to 300 requests, with labels computed from them, and deploys it."""
     rows = requests(300)
-    model.fit(rows[["size"]], labels(rows))
+    model.fit(rows[["size"]], target(rows))
     version = client.log_model(model, name=name, service=SERVICE, example=rows[["size"]]).version
     deployment = covey.Deployment(name=name, model=name, version=version, log_predictions=True, **settings)
     client.apply(deployment)

@@ -10,9 +10,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+import lightgbm
+import pandas as pd
 import pytest
 from manual import free_address
-from test_changes import LIVE, cli, deploy_first_version, enable_authentication
+from test_changes import DATASET, LIVE, cli, deploy_first_version, enable_authentication
 
 import covey
 from covey.node import find_binary
@@ -126,6 +128,56 @@ def test_doctor_reports_a_setting_that_an_alias_move_disables(served: covey.Clie
     assert ("Monitor/moved", "watch") in diagnosed(served)
     with pytest.warns(UserWarning, match="Monitor `moved`: watch: `cards__age` is not an input of moved/2"):
         served.apply(monitor)
+
+
+def test_python_plan_warns_except_about_a_dataset_that_it_would_build(served: covey.Client) -> None:
+    unlogged = covey.Deployment(name="planned", model="risk", alias="live", log_retention="30d")
+    pipeline = covey.Pipeline(
+        name="planned",
+        model="risk",
+        alias="live",
+        dataset="later",
+        algorithm="naive_bayes",
+        holdout="2d",
+        gate=covey.Gate(metric="auc"),
+        cooldown="1d",
+    )
+    with pytest.warns(UserWarning, match="Pipeline `planned`: dataset"):
+        served.plan(pipeline)
+    with pytest.warns(UserWarning, match="Deployment `planned`: log_retention") as caught:
+        served.plan(unlogged, pipeline, replace(DATASET, name="later"))
+    assert len(caught) == 1
+
+
+def test_a_reused_version_warns_only_about_other_reference_rows(served: covey.Client, tmp_path: Path) -> None:
+    rows = pd.DataFrame({"x": [float(number) for number in range(100)]})
+    lightgbm.train({"verbose": -1}, lightgbm.Dataset(rows, rows["x"]), 2).save_model(tmp_path / "model.txt")
+    model = covey.Model(name="reused", file=tmp_path / "model.txt", reference=tmp_path / "rows.parquet")
+    text = "{kind: Model, name: reused, file: model.txt, reference: rows.parquet}"
+    rows.to_parquet(tmp_path / "rows.parquet")
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", UserWarning)
+        assert served.apply(model) == served.apply(model)
+    assert warned(run(served, tmp_path / "model.yaml", text, "apply")) == set()
+    (rows + 50).to_parquet(tmp_path / "rows.parquet")
+    with pytest.warns(UserWarning, match="reused/1 .* keeps its other reference rows"):
+        served.apply(model)
+    assert warned(run(served, tmp_path / "model.yaml", text, "apply")) == {("Model/reused", "reference")}
+
+
+def test_a_parameter_that_the_search_replaces_is_reported(served: covey.Client, tmp_path: Path) -> None:
+    text = """{kind: Training, id: searched, dataset: risk, model: searched, algorithm: decision_tree,
+     parameters: {depth_max: 9}, search: {method: random, trials: 2, folds: 2, ranges: {depth_max: "2,3"}}}"""
+    assert warned(run(served, tmp_path / "job.yaml", text, "apply")) == {("Training/searched", "parameters")}
+
+
+def test_a_time_for_raw_batch_rows_is_reported(served: covey.Client, tmp_path: Path) -> None:
+    (tmp_path / "rows.csv").write_text("amount,cards__cap,cards__age,used,at\n1,2,3,0.5,2025-01-01\n")
+    text = """{kind: BatchPrediction, id: raw, deployment: risk, file: rows.csv, raw: true, as_of: at,
+     to: scores.parquet}"""
+    result = run(served, tmp_path / "batch.yaml", text, "apply")
+    assert result.returncode == 0, result.stderr
+    assert "as_of: no features are read" in result.stderr
 
 
 def test_plan_lists_a_rejected_change_as_rejected(served: covey.Client, tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::evidence::{Excess, Reason, Test, run_tests};
+use super::mean;
 use super::raw::Distances;
 use super::reference::{Counts, Reference};
 use super::table::{Cell, Table};
@@ -44,7 +45,7 @@ pub struct Thresholds {
     /// Minimum fraction of drifted features for dataset drift.
     pub drift_share: f64,
     /// Whether a drifted prediction, or a rise in missing values or unseen categories, makes the dataset drifted. If the reference
-    /// predictions may be in-sample, the prediction counts only together with a drifted feature.
+    /// predictions may be in-sample, the prediction counts only with a clearly higher mean or a drifted feature.
     pub critical_changes: bool,
     /// Features (or `prediction`) whose drift alone makes the dataset drifted.
     pub watched: BTreeSet<String>,
@@ -184,7 +185,12 @@ pub fn compare(
     let named = features.iter().chain([&prediction]).filter(alarming);
     let watched_drifted: Vec<String> = named.map(|drift| drift.feature.clone()).collect();
     let is_held_out = profile.held_out || matches!(reference, Reference::Served(_));
-    let is_critical = (prediction.drifted && (is_held_out || drifted > 0))
+    let has_risen = mean::has_risen(
+        &profile.prediction,
+        &reference.counts().prediction,
+        &counts.prediction,
+    );
+    let is_critical = (prediction.drifted && (is_held_out || has_risen || drifted > 0))
         || features.iter().any(FeatureDrift::is_critical);
     let is_drifted = drifted_share >= thresholds.drift_share
         || !watched_drifted.is_empty()

@@ -193,13 +193,28 @@ fn rare_event_scores_that_rise_fourfold_mark_the_window() {
     let report = scenario.report(&shapes, (250, 4.0));
     assert!(report.prediction.p_value < 1e-20);
     assert_eq!(report.verdict, Verdict::Drifted);
-    // In-sample scores differ from those of new rows even if nothing has changed.
     scenario.profile.held_out = false;
-    let report = scenario.report(&shapes, (250, 4.0));
-    assert_eq!(
-        (report.prediction.drifted, report.verdict),
-        (true, Verdict::Stable)
-    );
+    let is_found = |_: &u32| scenario.report(&shapes, (250, 4.0)).verdict == Verdict::Drifted;
+    assert_eq!((0..100).filter(is_found).count(), 100);
+}
+
+#[test]
+fn in_sample_scores_of_an_overfitted_model_do_not_mark_the_window() {
+    let shapes = [Shape::Normal { mean: 0.0 }];
+    let mut scenario = Scenario::new(&shapes, TRAINING_ROWS);
+    // Like a random forest, it remembers each positive, and gives the negatives a third of their score. The mean is unchanged.
+    let (frame, mut scores) = sample(&shapes, (TRAINING_ROWS, 1.0 / 3.0), &mut scenario.random);
+    scores[..30].fill(2.0 / 3.0);
+    scenario.profile = ReferenceProfile::build(&[FeatureSpec::numeric("x0")], &frame, &scores).unwrap();
+    scenario.profile.held_out = false;
+    for rows in [250, 50_000] {
+        let report = scenario.report(&shapes, (rows, 1.0));
+        assert_eq!(
+            (report.prediction.drifted, report.verdict),
+            (true, Verdict::Stable)
+        );
+    }
+    assert_eq!(scenario.report(&shapes, (2_000, 4.0)).verdict, Verdict::Drifted);
 }
 
 #[test]

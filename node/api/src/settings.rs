@@ -71,20 +71,6 @@ fn ineffective(field: &str, problem: impl Into<String>, fix: impl Into<String>) 
     }
 }
 
-/// Splits `FIELD: problem`. A sentence without a field is about `otherwise`.
-fn split_field<'a>(sentence: &'a str, otherwise: &'a str) -> (&'a str, &'a str) {
-    let labeled = sentence
-        .split_once(": ")
-        .filter(|(field, _)| !field.contains(' '));
-    labeled.unwrap_or((otherwise, sentence))
-}
-
-/// Splits a sentence that may end with its own advice after `separator`. Otherwise the advice is `fix`.
-fn with_advice(field: &str, sentence: &str, separator: &str, fix: &str) -> Ineffective {
-    let (problem, fix) = sentence.rsplit_once(separator).unwrap_or((sentence, fix));
-    ineffective(field, problem, fix)
-}
-
 impl Audit {
     /// An audit with the permissions of the request's sender.
     pub(crate) fn new<T>(context: &Context, request: &Request<T>) -> Self {
@@ -116,14 +102,16 @@ impl Audit {
                 let found = self.in_time(training::check_job(&self, name)).await;
                 self.record(TRAINING, name, found);
             } else if object.kind == MODEL
-                && object.has_reference
+                && let Some(reference) = &object.reference
                 && self.may_describe(ObjectKind::Model, name)
             {
                 let version = VersionId {
                     model: object.name.clone(),
                     number: object.version,
                 };
-                let found = self.in_time(training::check_reference(&self, &version)).await;
+                let found = self
+                    .in_time(training::check_reference(&self, &version, reference))
+                    .await;
                 self.record(MODEL, name, found);
             }
         }

@@ -2,7 +2,6 @@
 
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
-use covey_ml::drift::score::PREDICTION;
 use covey_ml::profile::FeatureShape;
 use covey_ml::profile::segments::Segmenter;
 use covey_registry::registry::reference::training_set;
@@ -20,18 +19,21 @@ use super::references::{BaselineQuery, merge_period};
 /// The maximum number of features, and of segments, that a description names.
 const NAMED_MAX: usize = 10;
 
-/// The drift settings of a monitor that have no effect while its deployment serves `version`, each with the reason and a remedy.
+/// A setting without effect: its field, the problem and the fix.
+type Ineffective = (&'static str, String, &'static str);
+
+/// The drift settings of a monitor that have no effect while its deployment serves `version`, each as field, problem and fix.
+/// Names that are not inputs of the version are left to the caller.
 pub async fn ineffective_drift_settings(
     context: &Context,
     caller: &Caller,
     monitor: &Monitor,
     version: &VersionId,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<Ineffective>, Failure> {
     let references = cached_references(context).await?;
     let Some(profiled) = references.version(context, caller, version).await? else {
-        return Ok(vec![format!(
-            "{version} has no reference profile, so its drift is not measured: import it with reference rows"
-        )]);
+        let problem = format!("{version} has no reference profile, so its drift is not measured");
+        return Ok(vec![("reference", problem, "import it with reference rows")]);
     };
     let profile = &profiled.profile;
     let mut found = profile_warnings(monitor, (version, profile));
@@ -51,10 +53,9 @@ pub async fn ineffective_drift_settings(
                     .is_none()
             {
                 found.extend(columns.into_iter().map(|column| {
-                    format!(
-                        "segments: the reference rows of {version} are not available by `{column}`: register a new \
-                         version, or set `reference` to a period or a previous window"
-                    )
+                    let problem = format!("the reference rows of {version} are not available by `{column}`");
+                    let fix = "register a new version, or set `reference` to a period or a previous window";
+                    ("segments", problem, fix)
                 }));
             }
         }
@@ -70,10 +71,8 @@ pub async fn ineffective_drift_settings(
             let window = merge_period(context, caller, (version, (from, until)), query).await?;
             let (rows, needed) = (window.counts.rows, monitor.rows_min.max(1));
             if rows < needed {
-                found.push(format!(
-                    "reference: {version} served {rows} rows in the period, fewer than {needed}: replay the period or \
-                     choose another"
-                ));
+                let problem = format!("{version} served {rows} rows in the period, fewer than {needed}");
+                found.push(("reference", problem, "replay the period or choose another"));
             }
         }
         Some(DriftReference::Previous { .. }) => {}
@@ -93,30 +92,23 @@ pub fn describe_drift(catalog: &ControlState, report: &DriftReport) -> String {
     abbreviate(whole.into_iter().chain(segments).collect(), "; ")
 }
 
-fn profile_warnings(monitor: &Monitor, (version, profile): (&VersionId, &ReferenceProfile)) -> Vec<String> {
+fn profile_warnings(
+    monitor: &Monitor,
+    (version, profile): (&VersionId, &ReferenceProfile),
+) -> Vec<Ineffective> {
     let mut found = Vec::new();
-    for name in &monitor.watch {
-        if name != PREDICTION && profile.position(name).is_none() {
-            found.push(format!(
-                "watch: `{name}` is neither `{PREDICTION}` nor an input of {version}"
-            ));
-        }
-    }
     for column in &monitor.segments {
-        if profile.position(column).is_none() {
-            found.push(format!("segments: `{column}` is not an input of {version}"));
-        } else if Segmenter::new(profile, column).is_none() {
-            found.push(format!(
-                "segments: `{column}` has no frequent values in the profile of {version}: use a categorical input"
-            ));
+        if profile.position(column).is_some() && Segmenter::new(profile, column).is_none() {
+            let problem = format!("`{column}` has no frequent values in the profile of {version}");
+            found.push(("segments", problem, "use a categorical input"));
         }
     }
     for feature in &profile.features {
         if matches!(&feature.shape, FeatureShape::Categorical(shape) if shape.cut && shape.tail.is_none()) {
-            found.push(format!(
-                "{version} predates release 0.3 and cannot detect new categories of `{}`: train or import it again",
-                feature.name
-            ));
+            let name = &feature.name;
+            let problem =
+                format!("{version} predates release 0.3 and cannot detect new categories of `{name}`");
+            found.push(("reference", problem, "train or import it again"));
         }
     }
     found

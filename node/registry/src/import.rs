@@ -345,9 +345,7 @@ async fn profile(
     (model, reference): (Digest, &Artifact),
 ) -> Result<Bytes, Failure> {
     let name = format!("scoring the reference rows {} for {model}", reference.digest);
-    let file = DatasetFile::open(context.artifacts.load(reference).await?)
-        .map_err(|_| Failure::invalid("reference", format!("`{}` is not a Parquet file", reference.name)))?;
-    caller.reserve(&context.memory.requests, IMPORTING, file.memory_bytes())?;
+    let file = open_reference(context, caller, reference).await?;
     let specs: Vec<FeatureSpec> = signature.iter().map(spec).collect();
     let build = move || {
         let frame = select(&file.read_all()?, &specs)?;
@@ -363,6 +361,38 @@ async fn profile(
             .map_err(|error| Failure::invalid("reference", error.to_string()))
     };
     context.background.run(&name, caller.remaining(), build).await?
+}
+
+/// Whether a version's drift reference describes these uploaded rows.
+pub async fn has_reference(
+    context: &Context,
+    caller: &Caller,
+    version: &ModelVersion,
+    reference: &Artifact,
+) -> Result<bool, Failure> {
+    let Some(stored) = crate::registry::profile(context, version).await? else {
+        return Ok(false);
+    };
+    let name = format!("counting the reference rows {}", reference.digest);
+    let file = open_reference(context, caller, reference).await?;
+    let specs: Vec<FeatureSpec> = version.spec.signature.iter().map(spec).collect();
+    let compare = move || -> Result<bool, Failure> {
+        let frame = select(&file.read_all()?, &specs);
+        Ok(frame.is_ok_and(|frame| matches!(stored.describes(&frame), Ok(true))))
+    };
+    context.background.run(&name, caller.remaining(), compare).await?
+}
+
+/// Opens reference rows, and reserves the memory to read them.
+async fn open_reference(
+    context: &Context,
+    caller: &Caller,
+    reference: &Artifact,
+) -> Result<DatasetFile<Bytes>, Failure> {
+    let file = DatasetFile::open(context.artifacts.load(reference).await?)
+        .map_err(|_| Failure::invalid("reference", format!("`{}` is not a Parquet file", reference.name)))?;
+    caller.reserve(&context.memory.requests, IMPORTING, file.memory_bytes())?;
+    Ok(file)
 }
 
 fn spec(field: &SignatureField) -> FeatureSpec {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -99,20 +99,17 @@ def apply(
             reason = f"{type(definition).__name__} `{name}`: {error.reason}"
             raise type(error)(reason, error.next_step, error.code) from None
         results.append(Applied(type(definition).__name__, name, version))
-    yield from _warn_about_settings(ordered, results)
-    return results
-
-
-def _warn_about_settings(definitions: list[Definition], results: list[Applied]) -> Plan[None]:
-    """Warns about settings that have no effect. Raises no error, because the definitions are applied."""
-    referenced = {each.name for each in definitions if isinstance(each, Model) and each.reference}
     objects = [
-        definitions_pb2.AppliedObject(
-            kind=each.kind, name=each.name, version=each.version, has_reference=each.name in referenced
-        )
+        definitions_pb2.AppliedObject(kind=each.kind, name=each.name, version=each.version)
         for each in results
         if each.kind not in ("Entity", "FeatureView", "FeatureService")
     ]
+    yield from _check_settings(objects)
+    return results
+
+
+def _check_settings(objects: list[definitions_pb2.AppliedObject]) -> Plan[None]:
+    """Warns about settings that have no effect. Raises no error, because the definitions are applied."""
     if not objects:
         return
     request = definitions_pb2.CheckSettingsRequest(objects=objects)
@@ -122,9 +119,14 @@ def _warn_about_settings(definitions: list[Definition], results: list[Applied]) 
         return  # An older server does not have the method.
     except Error:
         report = definitions_pb2.SettingsReport(incomplete=True)
-    for each in report.warnings:
+    warn_about_settings(report.warnings, report.incomplete)
+
+
+def warn_about_settings(found: Iterable[definitions_pb2.SettingWarning], is_incomplete: bool) -> None:
+    """Emits a warning for each setting without effect, and one if some definitions were not checked."""
+    for each in found:
         warn(f"{each.kind} `{each.name}`: {each.field}: {each.problem}; {each.fix}")
-    if report.incomplete:
+    if is_incomplete:
         warn(_UNCHECKED)
 
 
@@ -251,6 +253,7 @@ def _apply_model(model: Model) -> Plan[int]:
         ]
         if matching:
             yield from _move_alias(model, max(matching), existing.aliases.get(model.alias or "", 0))
+            yield from _check_reference(model, max(matching))
             return max(matching)
     reference = (yield from _upload_file(Path(model.reference))) if model.reference else None
     logged = yield from models.register(
@@ -258,6 +261,21 @@ def _apply_model(model: Model) -> Plan[int]:
     )
     yield from aliases.wait_until_served(model.name, model.alias, logged.version)
     return logged.version
+
+
+def _check_reference(model: Model, version: int) -> Plan[None]:
+    """Warns if a reused version was registered with other reference rows than those of its definition."""
+    if not model.reference:
+        return
+    try:
+        reference = yield from _upload_file(Path(model.reference))
+    except Error as error:
+        warn(f"Model `{model.name}`: reference: not compared with that of version {version}: {error.reason}")
+        return
+    reused = definitions_pb2.AppliedObject(
+        kind="Model", name=model.name, version=version, reference=reference
+    )
+    yield from _check_settings([reused])
 
 
 def _is_same(model: Model, sha256: str, spec: registry.VersionSpec) -> bool:

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from . import api, datasets, effects
-from .applying import sort_definitions
+from .applying import sort_definitions, warn_about_settings
 from .arguments import check_version
 from .declared import invalidate_schemas
-from .definitions import Dataset, Definition, Training
+from .definitions import Dataset, Definition, Pipeline, Training
 from .display import Card
 from .effects import Plan
 from .wire import definitions_pb2 as wire
@@ -54,6 +54,8 @@ class Change(Card):
 def plan(*definitions: Definition, atomic: bool = False) -> Plan[list[Change]]:
     """Returns what `apply` would change and what depends on it, like `covey plan`. Changes nothing.
 
+    Emits a warning for each setting that would have no effect.
+
     Args:
         definitions: Objects such as `covey.Entity` and `covey.FeatureView`, in any order.
         atomic: Whether to plan an atomic apply.
@@ -64,6 +66,11 @@ def plan(*definitions: Definition, atomic: bool = False) -> Plan[list[Change]]:
         if name := _PLANNED.get(type(definition).__name__):
             getattr(request, name).append(definition.wire())
     reply = yield from effects.call(api.PLAN_DEFINITIONS, request)
+    # The server does not see the datasets that these definitions would build.
+    defined = {each.name for each in ordered if isinstance(each, Dataset)}
+    awaited = {(it.name, "dataset") for it in ordered if isinstance(it, Pipeline) and it.dataset in defined}
+    found = [each for each in reply.settings.warnings if (each.name, each.field) not in awaited]
+    warn_about_settings(found, reply.settings.incomplete)
     stale = {dataset for change in reply.changes for dataset in change.stale_datasets}
     planned, changes = iter(reply.changes), []
     for definition in ordered:

@@ -9,6 +9,8 @@ use covey_client::Client;
 use covey_proto::v1;
 use futures::stream::{self, StreamExt as _};
 
+use super::settings;
+use crate::commands::model::Import;
 use crate::commands::{dataset, feature, job, namespace};
 use crate::definition::{Kind, Object};
 
@@ -178,7 +180,7 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
         Object::Namespace(_) | Object::Entity(_) | Object::FeatureView(_) | Object::FeatureService(_) => {
             Ok(None)
         }
-        Object::Model(import) => import.apply(client).await.map(Some),
+        Object::Model(import) => apply_model(client, import).await.map(Some),
         Object::Dataset(spec) => apply_dataset(client, spec).await.map(Some),
         Object::Training(id, spec) => apply_training(client, id, spec).await.map(Some),
         Object::Pipeline(pipeline) => {
@@ -224,6 +226,16 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
         }
         Object::BatchPrediction(batch) => Ok(Some(batch.run(client).await?.version)),
     }
+}
+
+/// Registers a model, or reuses the version with the same files, which keeps its reference rows.
+async fn apply_model(client: &Client, import: &Import) -> Result<u64, CliError> {
+    if import.reference.is_some()
+        && let Some(reused) = import.registration(client).await?.version
+    {
+        settings::check_reference(client, import, reused).await;
+    }
+    import.apply(client).await
 }
 
 /// Builds a dataset, unless a version of it was already built from the same specification and feature definitions.

@@ -5,6 +5,7 @@ use covey_client::Client;
 use covey_proto::v1;
 use tonic::Code;
 
+use crate::commands::model::Import;
 use crate::definition::{Kind, Object};
 
 /// An applied object for [`check`]; `None` for the kinds whose settings always take effect.
@@ -17,7 +18,7 @@ pub(super) fn applied(object: &Object, version: u64) -> Option<v1::AppliedObject
         kind: object.kind().name().to_owned(),
         name: object.name().to_owned(),
         version,
-        has_reference: matches!(object, Object::Model(import) if import.reference.is_some()),
+        reference: None,
     })
 }
 
@@ -33,6 +34,26 @@ pub(super) async fn check(client: &Client, objects: Vec<v1::AppliedObject>) {
         Err(status) if [Code::Unimplemented, Code::PermissionDenied].contains(&status.code()) => {}
         Err(_) => print_notice(INCOMPLETE),
     }
+}
+
+/// Warns if a reused version was registered with other reference rows than those of its definition.
+pub(super) async fn check_reference(client: &Client, import: &Import, version: u64) {
+    let reference = match import.upload_reference(client).await {
+        Ok(reference) => reference,
+        Err(error) => {
+            let model = &import.model;
+            return warn(&format!(
+                "Model `{model}`: reference: not compared with that of version {version}: {error}"
+            ));
+        }
+    };
+    let object = v1::AppliedObject {
+        kind: Kind::Model.name().to_owned(),
+        name: import.model.clone(),
+        version,
+        reference,
+    };
+    check(client, vec![object]).await;
 }
 
 /// Prints the warnings of a dry run, which does not see the datasets and model versions that the files would create.

@@ -46,13 +46,7 @@ impl Import {
     /// Uploads the files and registers the version.
     pub(crate) async fn register(&self, client: &Client) -> Result<v1::ModelVersion, CliError> {
         let file = self.model_file()?;
-        let reference = match &self.reference {
-            Some(path) => Some(
-                table_upload::upload(client, path, ColumnSelection::with_undeclared(ColumnTypes::new()))
-                    .await?,
-            ),
-            None => None,
-        };
+        let reference = self.upload_reference(client).await?;
         let request = v1::ImportModelRequest {
             model: self.model.clone(),
             file: Some(artifact::upload(client, &file.path).await?),
@@ -67,6 +61,15 @@ impl Import {
         // Importing a large model or starting an external one can be slow.
         let registered = client.registry().import_model(with_long_timeout(request)).await?;
         Ok(registered.into_inner())
+    }
+
+    /// Uploads the reference rows, if there are any.
+    pub(crate) async fn upload_reference(&self, client: &Client) -> Result<Option<v1::Artifact>, CliError> {
+        let Some(path) = &self.reference else {
+            return Ok(None);
+        };
+        let columns = ColumnSelection::with_undeclared(ColumnTypes::new());
+        Ok(Some(table_upload::upload(client, path, columns).await?))
     }
 
     /// Registers the version and sets the alias, unless already done. Returns the version number.

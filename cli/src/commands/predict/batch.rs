@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::print_notice;
+use covey_cli_core::output::{print_notice, warn};
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{ColumnSelection, ColumnTypes, FormatOptions};
@@ -60,6 +60,8 @@ impl BatchPrediction {
     pub(crate) async fn run(&self, client: &Client) -> Result<v1::Job, CliError> {
         if let Some(view) = &self.to_view {
             into_view::check(client, view).await?;
+        } else if self.raw && self.as_of.is_some() {
+            warn("as_of: no features are read for `raw` rows\n  next: remove it");
         }
         if let Some(to) = &self.to {
             return self.run_to(client, to).await;

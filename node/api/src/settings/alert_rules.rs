@@ -9,7 +9,7 @@ use covey_state::access::ObjectKind;
 use covey_state::alerting::AlertRule;
 
 use super::spelling::suggest;
-use super::{Audit, Checked, Ineffective, ineffective, split_field};
+use super::{Audit, Checked, Ineffective, ineffective};
 
 /// The kinds of object that a warning about a rule's subjects can reveal.
 const SUBJECT_KINDS: [ObjectKind; 4] = [
@@ -36,9 +36,8 @@ pub(super) fn check_receivers(
             true => DEFINE.to_owned(),
             false => suggest(name, &known, DEFINE),
         };
-        for sentence in alerts::unknown_receivers(&alone, by_node) {
-            let (field, problem) = split_field(&sentence, "send_to");
-            found.push(ineffective(field, problem, fix.as_str()));
+        for problem in alerts::unknown_receivers(&alone, by_node) {
+            found.push(ineffective("send_to", problem, fix.as_str()));
         }
     }
     found
@@ -52,23 +51,21 @@ pub(super) async fn check_condition(audit: &Audit, catalog: &ControlState, rule:
     if !is_stored || !SUBJECT_KINDS.iter().all(|kind| audit.may_describe_all(*kind)) {
         return Ok(Vec::new());
     }
-    let sentences = alerts::ineffective_settings(&audit.context, &audit.caller, rule).await?;
+    let reasons = alerts::ineffective_settings(&audit.context, &audit.caller, rule).await?;
     let names = catalog
         .deployments
         .keys()
         .chain(catalog.views.keys())
         .chain(catalog.pipelines.keys());
     let names: Vec<String> = names.filter(|name| !rule.applies_to(name)).cloned().collect();
-    let found = sentences
-        .iter()
-        .map(|sentence| match split_field(sentence, "watch") {
-            ("of", problem) => ineffective(
-                "of",
-                problem,
-                suggest(&rule.of, &names, "correct it, or remove the rule"),
-            ),
-            (field, problem) => ineffective(field, problem, "change the rule or the object that it watches"),
-        });
+    let found = reasons.into_iter().map(|reason| match reason {
+        ("of", problem) => ineffective(
+            "of",
+            problem,
+            suggest(&rule.of, &names, "correct it, or remove the rule"),
+        ),
+        (field, problem) => ineffective(field, problem, "change the rule or the object that it watches"),
+    });
     Ok(found.collect())
 }
 

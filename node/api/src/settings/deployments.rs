@@ -12,7 +12,7 @@ use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::rollout::{Limits, Rollout, Step};
 
 use super::spelling::suggest;
-use super::{Audit, Checked, Ineffective, ineffective, optional, with_advice};
+use super::{Audit, Checked, Ineffective, ineffective, optional};
 
 pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &DeploymentRecord) -> Checked {
     let (context, caller, spec) = (&audit.context, &audit.caller, &record.spec);
@@ -22,12 +22,10 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &Deploy
         false => covey_serving::ineffective_limits(spec, None, catalog.version()),
     };
     for sentence in limits {
-        found.push(with_advice(
-            "rollout.limits",
-            &sentence,
-            "; ",
-            "change or remove the limit",
-        ));
+        let (problem, fix) = sentence
+            .rsplit_once("; ")
+            .unwrap_or((sentence.as_str(), "change or remove the limit"));
+        found.push(ineffective("rollout.limits", problem, fix));
     }
     let by = spec.rollout.as_ref().map_or(&[][..], |plan| &plan.by[..]);
     if by.is_empty() && spec.labels.is_none() && spec.default_service().is_none() {

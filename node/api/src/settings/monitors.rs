@@ -10,7 +10,7 @@ use covey_state::registry::{FeatureKind, ModelVersion, SignatureField};
 
 use super::deployments::{Columns, target_version, version_id};
 use super::spelling::suggest;
-use super::{Audit, Checked, Ineffective, ineffective, split_field, with_advice};
+use super::{Audit, Checked, Ineffective, ineffective};
 
 /// The name of the model's output in `watch`.
 const PREDICTION: &str = "prediction";
@@ -119,19 +119,11 @@ fn check_inputs(monitor: &Monitor, version: &str, inputs: &[SignatureField]) -> 
 
 /// What the version's reference data cannot support.
 async fn check_reference(audit: &Audit, monitor: &Monitor, version: &ModelVersion) -> Checked {
-    // Unknown names have been reported, with suggestions.
-    let mut known = monitor.clone();
-    known.watch.clear();
-    known
-        .segments
-        .retain(|name| version.spec.signature.iter().any(|input| input.name == *name));
     let id = version_id(version);
-    let sentences =
-        covey_drift::ineffective_drift_settings(&audit.context, &audit.caller, &known, &id).await?;
-    let found = sentences.iter().map(|sentence| {
-        let (field, rest) = split_field(sentence, "reference");
-        with_advice(field, rest, ": ", "change or remove it")
-    });
+    let found = covey_drift::ineffective_drift_settings(&audit.context, &audit.caller, monitor, &id).await?;
+    let found = found
+        .into_iter()
+        .map(|(field, problem, fix)| ineffective(field, problem, fix));
     Ok(found.collect())
 }
 

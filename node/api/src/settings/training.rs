@@ -1,13 +1,14 @@
 //! The settings of a pipeline, a training job or a model that have no effect, or with which every run fails.
 
-use covey_registry::registry;
+use covey_proto::v1;
+use covey_registry::{import, registry};
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::ObjectKind;
 use covey_state::job::JobSpec;
 use covey_state::pipeline::Pipeline;
-use covey_state::registry::VersionId;
+use covey_state::registry::{Artifact, VersionId};
 use covey_state::revision::ServiceRef;
 use covey_training::pipelines::{build_job_spec, ignored_parameters, predictable_failures};
 
@@ -58,17 +59,22 @@ pub(super) async fn check_job(audit: &Audit, id: &str) -> Checked {
 }
 
 /// Reports reference rows that a reused version did not get.
-pub(super) async fn check_reference(audit: &Audit, id: &VersionId) -> Checked {
-    let version = optional(registry::version(&audit.context, &audit.caller, &id.model, id.number).await)?;
-    let found = version.filter(|version| version.spec.profile.is_none()).map(|_| {
-        let problem = format!("{id} has the same file and was reused, but it has no reference");
-        ineffective(
-            "reference",
-            problem,
-            "register a new version with `covey model import --reference`",
-        )
-    });
-    Ok(found.into_iter().collect())
+pub(super) async fn check_reference(audit: &Audit, id: &VersionId, reference: &v1::Artifact) -> Checked {
+    let (context, caller) = (&audit.context, &audit.caller);
+    let Some(version) = optional(registry::version(context, caller, &id.model, id.number).await)? else {
+        return Ok(Vec::new());
+    };
+    let reference = Artifact::try_from(reference.clone())?;
+    if import::has_reference(context, caller, &version, &reference).await? {
+        return Ok(Vec::new());
+    }
+    let state = match version.spec.profile {
+        Some(_) => "keeps its other reference rows",
+        None => "has no reference",
+    };
+    let problem = format!("{id} has the same file and was reused, but it {state}");
+    let fix = "register a new version with `covey model import --reference`";
+    Ok(vec![ineffective("reference", problem, fix)])
 }
 
 fn ignored(spec: &JobSpec, catalog: &ControlState) -> Vec<Ineffective> {

@@ -37,7 +37,7 @@ pub fn unknown_receivers(rule: &AlertRule, known: &BTreeMap<NodeId, BTreeSet<Str
         let nodes: Vec<String> = lacking.map(|(node, _)| node.to_string()).collect();
         (!nodes.is_empty()).then(|| {
             format!(
-                "send_to: receiver `{receiver}` is not in the --alert-receivers file of {}",
+                "receiver `{receiver}` is not in the --alert-receivers file of {}",
                 nodes.join(", ")
             )
         })
@@ -45,16 +45,16 @@ pub fn unknown_receivers(rule: &AlertRule, known: &BTreeMap<NodeId, BTreeSet<Str
     rule.receivers.iter().filter_map(describe).collect()
 }
 
-/// The settings of a rule that currently have no effect, each as `FIELD: REASON`. Receivers are not included.
+/// The settings of a rule that currently have no effect, each as field and reason. Receivers are not included.
 pub async fn ineffective_settings(
     context: &Context,
     caller: &Caller,
     rule: &AlertRule,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<(&'static str, String)>, Failure> {
     let (catalog, scope, mut found) = (context.control.current(), Scope(Some(rule)), Vec::new());
     let (watch, deployments) = (rule.watch.name(), scope.names(&catalog.deployments));
     if !rule.watch.has_limit() && rule.limit != 0.0 {
-        found.push(format!("limit: `{watch}` has no limit"));
+        found.push(("limit", format!("`{watch}` has no limit")));
     }
     let unmatched = match rule.watch {
         AlertSignal::Drift | AlertSignal::Quality | AlertSignal::Latency | AlertSignal::Rollback => {
@@ -69,19 +69,19 @@ pub async fn ineffective_settings(
             (!sources.iter().any(|it| rule.applies_to(&it.source))).then_some("source")
         }
         AlertSignal::Backup | AlertSignal::Mirror if !rule.of.is_empty() => {
-            found.push(format!("of: `{watch}` applies to the whole cluster"));
+            found.push(("of", format!("`{watch}` applies to the whole cluster")));
             None
         }
         // Jobs and calls need not exist yet, and findings have several kinds of subjects.
         _ => None,
     };
     if let Some(kind) = unmatched.filter(|_| !rule.of.is_empty()) {
-        found.push(format!("of: `{}` matches no {kind}", rule.of));
+        found.push(("of", format!("`{}` matches no {kind}", rule.of)));
     }
     if rule.watch == AlertSignal::Quality {
         for name in &deployments {
             let reason = quality::ineffective(context, caller, rule, name).await?;
-            found.extend(reason.map(|reason| format!("metric: for deployment `{name}`, {reason}")));
+            found.extend(reason.map(|reason| ("metric", format!("for deployment `{name}`, {reason}"))));
         }
     }
     Ok(found)
@@ -120,7 +120,7 @@ mod tests {
         assert!(unknown_receivers(&rule, &[node(1, "oncall")].into()).is_empty());
         assert_eq!(
             unknown_receivers(&rule, &[node(1, "oncall"), node(2, "on-call")].into()),
-            ["send_to: receiver `oncall` is not in the --alert-receivers file of n2"]
+            ["receiver `oncall` is not in the --alert-receivers file of n2"]
         );
     }
 

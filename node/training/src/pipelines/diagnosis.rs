@@ -83,6 +83,13 @@ pub fn ignored_parameters(job: &JobSpec, version: ClusterVersion) -> Vec<(&'stat
     if job.parameters.contains_key("n_jobs") {
         found.push(("parameters.n_jobs", "nodes schedule their own CPUs"));
     }
+    let mut searched = job.search.iter().flat_map(|search| search.ranges.keys());
+    if searched.any(|name| job.parameters.contains_key(name)) {
+        found.push((
+            "parameters",
+            "the search replaces each one that is also in `search.ranges`",
+        ));
+    }
     // A search can turn early stopping on.
     if job.parameters.contains_key("validation_fraction")
         && job.search.is_none()
