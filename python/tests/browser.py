@@ -85,13 +85,16 @@ class Browser:
 
     def open(self, address: str, expected_text: str) -> str:
         """Opens a URL and returns the page text once it contains `expected_text`."""
-        self.call("Page.navigate", url=address)
+        if "loaderId" not in self.call("Page.navigate", url=address):
+            # Only the fragment changed. The old page stays until its event is handled.
+            self.run("new Promise(requestAnimationFrame)")
         return self.wait_for(expected_text)
 
     def wait_for(self, expected_text: str) -> str:
         """Returns the page text once it contains `expected_text`."""
         # Charts are drawn a frame after the rest of the page.
-        text = "document.querySelector('#content:not([aria-busy], :has(.plot:empty))')?.innerText ?? ''"
+        ready = "#content:not([aria-busy], :has([aria-busy], .plot:empty))"
+        text = f"document.querySelector('{ready}')?.innerText ?? ''"
         return poll(
             lambda: result if expected_text in (result := str(self.run(text))) else None, expected_text
         )

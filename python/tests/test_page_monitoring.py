@@ -57,7 +57,7 @@ def serve(client: covey.Client, name: str, rows: pd.DataFrame, at: object = None
 
 def train(client: covey.Client) -> None:
     """Trains version 1, a similar version 2, and version 3 on inverted labels."""
-    types = {"idle": "float64", "amount": "float64", "country": "string"}
+    types: dict[str, Any] = {"idle": "float64", "amount": "float64", "country": "string"}
     columns = [covey.Column(name, kind) for name, kind in {**types, "fraud": "bool"}.items()]
     client.apply(
         covey.Entity(name="payment", join_keys={"id": "string"}),
@@ -202,11 +202,12 @@ def test_the_overview_lists_every_firing_alert(browser: Browser, address: str) -
     browser.open(address, "Rule stale-5")
     shown = browser.map_elements(".card:has(.problems) li", "each.innerText")[: len(rules)]
     for (name, alert), text in zip(firing(), shown, strict=True):
-        assert f"{alert['subject']}: {alert['what'].replace('`', '')}" in text
+        assert f"{alert['subject']}: " in text
+        assert alert["what"].replace("`", "") in text
         assert f"Rule {name}," in text
     assert shown[0].startswith("critical")
     assert "Monitor daily" not in browser.wait_for("Firing alerts")
-    browser.follow("amount", ".problems .note:nth-of-type(2)")
+    browser.follow("amount", ".problems .note:nth-of-type(3)")
     assert_shows_distribution(browser, address, "amount", GLOBAL, firing()[0][1]["details"]["segment"])
 
 
@@ -238,8 +239,27 @@ def test_quality_has_a_line_and_a_band_per_version(
     assert row["newest window"] == f"{today} 00:00 immature"
 
 
+def test_a_long_history_starts_with_its_newest_windows(
+    browser: Browser, node: covey.Client, address: str
+) -> None:
+    def windows() -> list[str]:
+        return [text[:10] for text in browser.map_elements("select[name=window] option", "each.text")]
+
+    node.apply(covey.Deployment(name="long", model="fraud", version=1))
+    days = pd.date_range("2026-03-01", periods=65, tz="UTC")
+    node.predict("long", payments(65).assign(at=days), as_of="at")
+    node.drift("long", flush=True)
+    newest_first = list(days.strftime("%Y-%m-%d"))[::-1]
+    browser.open(f"{address}#/drift/long", "too few rows")
+    assert windows() == newest_first[:60]
+    browser.follow("Older windows")
+    assert windows() == newest_first[59:]
+    # The window of an old alert is not among the newest.
+    browser.open(f"{address}#/drift/long/amount?window={days[0].value // 1000}", "from 2026-03-01 00:00")
+
+
 def assert_shows_comparison(browser: Browser, row: dict[str, str], comparison: Any, limit: str) -> None:
-    label, bounds = row["improvement"].split("\n")
+    bounds, label = row["improvement"].split("\n")
     assert label == f"limit {limit}"
     assert all(map(displays, bounds.split(" to "), (comparison["lower"], comparison["upper"])))
     ((lower, upper),) = browser.map_elements(".bounds", "[each.x1.baseVal.value, each.x2.baseVal.value]")
@@ -259,7 +279,12 @@ def test_a_rollout_shows_missing_labels_and_then_its_verdict(
     canary = covey.Deployment(name="canary", model="fraud", version=1, log_predictions=True, rollout=rollout)
     node.apply(canary)
     node.apply(replace(canary, version=3))
-    wait_until(lambda: node.rollout("canary")["step"] == 1)
+
+    def is_mirroring() -> bool:
+        node.predict("canary", payments(1))
+        return bool((node.rollout("canary")["evidence"] or {}).get("asked"))
+
+    wait_until(is_mirroring)
     serve(node, "canary", payments(100))
     wait_until(lambda: [each.get("labels") for each in comparisons() or []] == ["100"])
     browser.open(f"{address}#/deployments/canary", "version 3, so far")

@@ -295,11 +295,12 @@ def test_live_charts_continue_across_pages_and_reloads(page: Page, cluster: Clus
         cluster.predict(requests)
         seconds = page.step()
         poll(lambda: page.run("sessionStorage.getItem('covey-activity') !== sampled || null"), "a sample")
-    for show in (lambda: page.navigate("location.hash = '#/deployments/live'"), lambda: page.reload("p99")):
-        show()
-        first, idle, last = heights()
-        assert idle - last == pytest.approx(2 * (idle - first), abs=0.2)
-        assert_displays(page.legend("Requests per second"), {"requests": 60 / seconds})
+    page.navigate("location.hash = '#/deployments/live'")
+    first, idle, last = before_reload = heights()
+    assert idle - last == pytest.approx(2 * (idle - first), abs=0.2)
+    page.reload("Traffic by version")
+    assert heights() == before_reload
+    assert_displays(page.legend("Requests per second"), {"requests": 60 / seconds})
 
 
 def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page, cluster: Cluster) -> None:

@@ -7,7 +7,7 @@ import { count, measure, number, signed } from './words.js';
 
 /** @type {Record<string, [string, 'good' | 'bad' | 'warn']>} */
 const OUTCOMES = { pass: ['pass', 'good'], fail: ['fail', 'bad'], insufficient: ['insufficient evidence', 'warn'] };
-const [WIDTH, HEIGHT, MIDDLE] = [190, 36, 11];
+const [WIDTH, HEIGHT, MIDDLE] = [220, 32, 9];
 
 /** @param {any} comparison */
 export const outcome = ({ outcome }) => badge(...(OUTCOMES[outcome] ?? [outcome]));
@@ -25,6 +25,7 @@ export function interval(comparison) {
   return h(
     'div.interval',
     { title: comparison.reason },
+    `${signed(lower)} to ${signed(upper)}`,
     s(
       'svg',
       { width: WIDTH, height: HEIGHT, viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: 'img', 'aria-label': label },
@@ -36,7 +37,6 @@ export function interval(comparison) {
       ],
       s(`line.bounds.${OUTCOMES[comparison.outcome]?.[1]}`, { x1: clamped(lower), x2: clamped(upper), y1: MIDDLE, y2: MIDDLE }),
     ),
-    h('span', `${signed(lower)} to ${signed(upper)}`),
   );
 }
 

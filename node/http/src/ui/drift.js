@@ -1,13 +1,13 @@
 // Drift, alerts, model quality and retraining.
 
-import { call, list, settled, tryCall } from './api.js';
+import { call, list, tryCall } from './api.js';
 import { spark } from './chart.js';
 import { distribution } from './distribution.js';
 import { h } from './dom.js';
 import { FEATURES_MAX, excess, heat } from './heat.js';
-import { card, empty, head, link, quiet, table, time, versionLink, wrapped } from './parts.js';
+import { card, empty, head, link, quiet, table, tall, time, versionLink, wrapped } from './parts.js';
 import { runTable } from './pipelines.js';
-import { loadQuality, quality } from './quality.js';
+import { quality } from './quality.js';
 import { at, here } from './route.js';
 import {
   distributionUrl,
@@ -85,7 +85,6 @@ async function one(spec, monitor, query) {
   ]);
   const { reports, report, hasOlder } = selection;
   const range = { fromMicros: hasOlder ? reports[0].windowStartMicros : undefined, untilMicros: query.get('until') ?? undefined };
-  const measured = await settled(loadQuality(deployment, range));
   const windowMicros = number(monitor?.windowMicros) || DAY;
   const about = monitor
     ? `Monitored by ${monitor.name} in windows of ${duration(windowMicros / 1e6)}. Times are in UTC.`
@@ -104,7 +103,7 @@ async function one(spec, monitor, query) {
         report ? summary(report, monitor) : h('p.quiet', 'No result for this window and segment.'),
       ),
     report && [featureTable(deployment, report), segmentTable(deployment, report)],
-    quality(spec, measured, query),
+    quality(spec, range, query),
     alertTable(deployment, list(raised.alerts)),
     runs.length > 0 &&
       card(
@@ -156,13 +155,15 @@ const alertTable = (deployment, alerts) =>
     'Alerts',
     alerts.length === ALERTS_MAX ? `the newest ${ALERTS_MAX}` : null,
     alerts.length
-      ? table(alerts.toReversed(), {
-          window: (alert) => h('a', { href: here({ ...windowQuery(alert), segment: null }) }, minute(alert.windowStartMicros)),
-          features: (alert) => wrapped(featureLinks(deployment, alert, list(alert.features))),
-          ...(alerts.some(({ segments }) => segments) && { segments: (alert) => wrapped(alertSegments(deployment, alert)) }),
-          version: ({ model, version }) => versionLink('models', model, version),
-          raised: ({ atMicros }) => time(atMicros),
-        })
+      ? tall(
+          table(alerts.toReversed(), {
+            window: (alert) => h('a', { href: here({ ...windowQuery(alert), segment: null }) }, minute(alert.windowStartMicros)),
+            features: (alert) => wrapped(featureLinks(deployment, alert, list(alert.features))),
+            ...(alerts.some(({ segments }) => segments) && { segments: (alert) => wrapped(alertSegments(deployment, alert)) }),
+            version: ({ model, version }) => versionLink('models', model, version),
+            raised: ({ atMicros }) => time(atMicros),
+          }),
+        )
       : quiet('None.'),
   );
 

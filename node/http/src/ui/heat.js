@@ -60,7 +60,7 @@ function draw({ reports, chosen, windowMicros, href }, features, width, at) {
   const x = scale([start(reports[0]), Math.max(...reports.map(end))], [left, width]);
   const column = (/** @type {any} */ report) => ({
     x: x(start(report)),
-    width: Math.max(x(end(report)) - x(start(report)) - GAP, 1),
+    width: Math.max((x(end(report)) - x(start(report))) * 0.8, x(end(report)) - x(start(report)) - GAP, 1),
   });
   const pointed = at && reports.find((report) => at.x >= x(start(report)) && at.x < x(end(report)));
   const score = pointed && list(pointed.scores).find(({ feature }) => feature === features[Math.floor(at.y / ROW)]);

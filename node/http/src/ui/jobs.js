@@ -115,7 +115,11 @@ async function one(id) {
   const job = await call('Training/GetJob', { id });
   const { spec } = job;
   const log = spec.run && (await tryCall('Training/GetJobLog', { id }));
-  const losses = list(job.losses).map((loss, step) => [step + 1, number(loss)]);
+  // Steps that compute no loss report 0.
+  const losses = list(job.losses)
+    .map(number)
+    .filter(Boolean)
+    .map((loss, step) => [step + 1, loss]);
   const metrics = Object.entries(job.metrics ?? {}).sort();
   const parameters = { ...spec.parameters, ...spec.textParameters };
   return [

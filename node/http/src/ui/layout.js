@@ -66,9 +66,13 @@ export function layout(vertices, edges) {
     return placed;
   };
   const placed = new Map(vertices.map(({ id, rank, width }) => [id, add(ranks.indexOf(rank), width, id)]));
+  /** The bends below each vertex, which its edges share. */
+  const trunks = new Map(vertices.map(({ id }) => [id, /** @type {Placed[]} */ ([])]));
   const paths = edges.map((edge) => {
     const [from, to] = edge.map((id) => /** @type {Placed} */ (placed.get(id)));
-    const bends = Array.from({ length: to.layer - from.layer - 1 }, (_, index) => add(from.layer + 1 + index, 0, undefined));
+    const trunk = trunks.get(edge[0]) ?? [];
+    const bend = (/** @type {number} */ index) => (trunk[index] ??= add(from.layer + 1 + index, 0, undefined));
+    const bends = Array.from({ length: to.layer - from.layer - 1 }, (_, index) => bend(index));
     const path = [from, ...bends, to];
     path.slice(1).forEach((lower, index) => {
       lower.above.push(path[index]);

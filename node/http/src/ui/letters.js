@@ -18,7 +18,11 @@ const CHARACTERS_MAX = 300;
 export async function deadLetters(view, source) {
   const reply = await tryCall('Features/ListDeadLetters', { view, limit: source ? SEARCHED_MAX : SHOWN_MAX });
   if (!reply) return card('Dead letters', restricted());
-  const all = list(reply.letters);
+  // The rows of one batch have the same time.
+  const place = (/** @type {any} */ { origin }) => number(origin?.line ?? origin?.offset);
+  const all = list(reply.letters).sort(
+    (one, other) => number(one.atMicros) - number(other.atMicros) || place(one) - place(other),
+  );
   const letters = all.filter(({ origin }) => !source || origin?.source === source).slice(-SHOWN_MAX);
   const totals = [
     number(reply.stored) > 0 && `view ${view} has ${count(reply.stored)}`,

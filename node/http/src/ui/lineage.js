@@ -99,14 +99,19 @@ const summarized = (id) => withoutColumn(id).replace(/^((?:service|dataset|model
 
 /**
  * Turns dependencies into edges that follow the data: a source depends on its view, but feeds it. A revision becomes a version
- * of its service, and namespaces are omitted.
+ * of its service, a dataset or model without a version becomes its newest one, and namespaces are omitted.
  * @param {any[]} dependencies
  */
-const flow = (dependencies) =>
-  dependencies
-    .map(({ object, dependsOn }) => [dependsOn, object].map((id) => id.replace(/^revision\//, 'service/')))
+function flow(dependencies) {
+  const edges = dependencies.map(({ object, dependsOn }) =>
+    [dependsOn, object].map((id) => id.replace(/^revision\//, 'service/')),
+  );
+  const versions = edges.flat().filter((id) => /^(dataset|model)\/.*@\d+$/.test(id));
+  const newest = new Map(versions.sort(new Intl.Collator('en', { numeric: true }).compare).map((id) => [summarized(id), id]));
+  return edges
     .filter((edge) => edge.every((id) => rank(id) >= 0))
-    .map((edge) => edge.sort((one, other) => rank(one) - rank(other)));
+    .map((edge) => edge.map((id) => newest.get(id) ?? id).sort((one, other) => rank(one) - rank(other)));
+}
 
 /**
  * The edges upstream and downstream of the selected objects.

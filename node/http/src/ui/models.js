@@ -85,7 +85,8 @@ async function all(model) {
   const { aliases = {}, description } = list(registered.models).find(({ name }) => name === model) ?? {};
   const versions = list(found.versions);
   const newest = versions.toReversed();
-  const serving = list(deployed?.deployments).filter(({ spec }) => spec.model === model);
+  const servesNewest = (/** @type {any} */ replica) => replica.model === model && replica.version === newest[0]?.number;
+  const serving = list(deployed?.deployments).filter(({ replicas }) => list(replicas).some(servesNewest));
   const qualities = qualityColumns(versions);
   const reports = await Promise.all(
     newest.slice(0, CURVES).map(({ number }) => tryCall('Registry/GetReport', { model, number })),

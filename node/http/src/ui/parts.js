@@ -120,6 +120,9 @@ export const restricted = () => quiet('Your role does not allow reading this.');
 /** A relative time, with the exact one as its tooltip. @param {string | number | undefined} micros */
 export const time = (micros) => h('time', { title: `${timestamp(micros)} UTC` }, ago(micros));
 
+/** Limits the height of a long table, which then scrolls. @param {Child} table */
+export const tall = (table) => h('div.tall', table);
+
 /**
  * A table with one cell renderer per column. A `#` prefix marks a numeric column.
  * @param {any[]} rows
@@ -145,6 +148,9 @@ export function table(rows, columns, heading = (label) => ({ label })) {
   );
 }
 
+/** The length above which a value gets two columns of a definition list. */
+const FACT_LETTERS = 20;
+
 /**
  * A definition list. Empty values are omitted.
  * @param {Record<string, Child>} values
@@ -154,7 +160,9 @@ export const facts = (values) =>
     'dl',
     Object.entries(values)
       .filter(([, value]) => value !== '')
-      .map(([name, value]) => h('div', h('dt', name), h('dd', value))),
+      .map(([name, value]) =>
+        h(typeof value === 'string' && value.length > FACT_LETTERS ? 'div.long' : 'div', h('dt', name), h('dd', value)),
+      ),
   );
 
 /**

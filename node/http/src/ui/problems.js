@@ -108,9 +108,10 @@ function ofRule({ rule, subject, what, sinceMicros, silentUntilMicros, details =
     : pageOf(details.job ? `job/${details.job}` : subject);
   return {
     severity: word(rule.severity, 'SEVERITY_'),
-    text: `${subject}: ${what}`,
+    text: `${subject}: ${rule.watch.replaceAll('_', ' ')}`,
     href,
     notes: [
+      prose(what),
       details.features && ['Distributions: ', links(details.features, undefined)],
       segment && details.segment_features && [`${segment}: `, links(details.segment_features, segment)],
       [`Rule ${rule.name}, started `, time(sinceMicros), isSilenced && `, silenced until ${minute(silentUntilMicros)} UTC`, '.'],

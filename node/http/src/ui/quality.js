@@ -1,9 +1,9 @@
 // Live model quality: one line per version, with confidence intervals.
 
-import { ApiError, call, list } from './api.js';
+import { ApiError, call, list, token } from './api.js';
 import { lines } from './chart.js';
 import { choice } from './controls.js';
-import { h } from './dom.js';
+import { h, show } from './dom.js';
 import { badge, card, empty, errorNote, prose, quiet, table, versionLink, wrapped } from './parts.js';
 import { update } from './route.js';
 import { count, measure, minute, number } from './words.js';
@@ -11,13 +11,38 @@ import { count, measure, minute, number } from './words.js';
 /** The maximum number of versions drawn, which is the number of colors. */
 const VERSIONS_MAX = 8;
 
+/** The last request with its user, its newest result, and whether it is in flight. */
+let latest = {
+  key: '',
+  reply: /** @type {any} */ (null),
+  isLoading: false,
+  render: () => /** @type {import('./dom.js').Child} */ (null),
+};
+
 /**
- * Loads the newest windows in a time range.
- * @param {string} deployment
+ * The quality of the newest windows in a time range. The server may have to read the prediction log, so the page does not wait:
+ * the card shows the previous result until the next one arrives.
+ * @param {any} spec The deployment.
  * @param {{fromMicros?: string, untilMicros?: string}} range
+ * @param {URLSearchParams} query
  */
-export const loadQuality = (deployment, range) =>
-  call('Monitoring/GetPerformance', { deployment, quality: { ...range, paginate: true } });
+export function quality(spec, range, query) {
+  const request = { deployment: spec.name, quality: { ...range, paginate: true } };
+  const key = JSON.stringify([request, token.get()]);
+  if (key !== latest.key) latest = { ...latest, key, reply: null, isLoading: false };
+  const state = latest;
+  state.render = () =>
+    state.reply ? qualityCard(spec, state.reply, query) : card('Quality', h('p.quiet', { 'aria-busy': 'true' }, 'Loading…'));
+  const id = `quality-${spec.name}`;
+  const finish = (/** @type {any} */ reply) => {
+    Object.assign(state, { reply, isLoading: false });
+    const element = state === latest && document.getElementById(id);
+    if (element) show(element, state.render());
+  };
+  if (!state.isLoading) call('Monitoring/GetPerformance', request).then(finish, finish);
+  state.isLoading = true;
+  return h('div', { id }, state.render());
+}
 
 /**
  * A window's summaries by segment, in the notation of drift segments. The empty name stands for all rows.
@@ -40,10 +65,10 @@ const options = (names) => [...new Set(names)].map((name) => [name, name || 'all
 
 /**
  * @param {any} spec The deployment.
- * @param {any} reply The result of `loadQuality`.
+ * @param {any} reply The response, or its error.
  * @param {URLSearchParams} query
  */
-export function quality(spec, reply, query) {
+function qualityCard(spec, reply, query) {
   if (reply instanceof ApiError) return card('Quality', errorNote(reply.message));
   const windows = list(reply.windows).map((window) => ({ ...window, summaries: summaries(window) }));
   if (!windows.length) {

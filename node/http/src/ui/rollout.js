@@ -26,7 +26,12 @@ export function rollout({ spec, rollout }) {
       'Rollout',
       candidate ? `step ${step ?? 0} of ${steps}, started ${ago(sinceMicros)}` : null,
       h('ul.shares', part(stable, 1 - number(candidate && share)), candidate && part(candidate, number(share))),
-      h('p.verdict', badge(stage.replace('_', ' '), tone(stage)), ' ', waitsFor && quiet(prose(`waiting for ${waitsFor}`))),
+      h(
+        'p.verdict',
+        badge(stage === 'step' ? 'in progress' : stage.replace('_', ' '), tone(stage)),
+        ' ',
+        waitsFor && quiet(prose(`Waiting: ${waitsFor}`)),
+      ),
       candidate && evidence && facts(candidateMetrics(evidence)),
     ),
     comparisons.length > 0 &&

@@ -15,6 +15,7 @@ import {
   prose,
   quiet,
   table,
+  tall,
   tiles,
   time,
   wrapped,
@@ -121,8 +122,7 @@ function partTable(parts) {
   return card(
     isTopic ? 'Partitions' : 'Failed and skipped files',
     parts.length === PARTS_MAX ? `the first ${count(PARTS_MAX)}, failed ones first` : null,
-    h(
-      'div.tall',
+    tall(
       table(parts, {
         [isTopic ? 'partition' : 'file']: ({ name }) => name,
         state: ({ error, skipped }) => (error ? badge('failed', 'bad') : skipped ? badge('skipped') : badge('readable', 'good')),

@@ -3,7 +3,7 @@
 import { list } from './api.js';
 import { h } from './dom.js';
 import { excess } from './heat.js';
-import { badge, card, facts, quiet, row, table, versionLink, wrapped } from './parts.js';
+import { badge, card, facts, quiet, row, table, tall, versionLink, wrapped } from './parts.js';
 import { at, here, withQuery } from './route.js';
 import { count, measure, minute, number, pValue, percent, plural, signed } from './words.js';
 
@@ -113,7 +113,6 @@ function explanation(report, monitor) {
 
 /** The monitor's current settings that decide a status. @param {any} monitor */
 function rules(monitor) {
-  if (!monitor) return {};
   const { defaults, psiThreshold, jsThreshold, ksThreshold, newCategoryShare, driftShare, watch } = monitor;
   const thresholds = [
     defaults?.thresholds ? 'default' : `PSI ${measure(psiThreshold)}, Jensen-Shannon ${measure(jsThreshold)}`,
@@ -125,7 +124,7 @@ function rules(monitor) {
     list(watch).length > 0 && 'a watched feature',
     defaults?.driftShare && 'the prediction, missing values or new categories',
   ];
-  return { thresholds: thresholds.filter(Boolean).join(', '), 'alerts on drift in': triggers.filter(Boolean).join('; ') };
+  return `Thresholds: ${thresholds.filter(Boolean).join(', ')}. The monitor alerts on drift in ${triggers.filter(Boolean).join(', or in ')}.`;
 }
 
 /**
@@ -139,8 +138,8 @@ export const summary = (report, monitor) => [
     version: versionLink('models', report.model, report.version),
     rows: count(report.rows),
     reference: reference(report),
-    ...rules(monitor),
   }),
+  monitor && h('p.details', rules(monitor)),
 ];
 
 /**
@@ -157,7 +156,7 @@ export function featureTable(deployment, report) {
       'Features',
       'drifted first, by their estimated effect on the mean prediction; p-values are adjusted for multiple tests',
       table(ranked(report), {
-        feature: ({ feature }) => h('a', { href: distributionUrl(deployment, report, feature, report.segment) }, feature),
+        feature: ({ feature }) => h('a.accent', { href: distributionUrl(deployment, report, feature, report.segment) }, feature),
         result: finding,
         '#effect': ({ effect }) => signed(effect ?? NaN),
         '#p-value': (score) => pValue(score.pValue),
@@ -178,13 +177,12 @@ export const segmentTable = (deployment, report) =>
   card(
     'Segments',
     'each compared with the same segment of the reference',
-    h(
-      'div.tall',
+    tall(
       table(
         list(report.segments).toSorted((one, other) => Number(Boolean(other.drifted)) - Number(Boolean(one.drifted))),
         {
           segment: ({ segment, masked }) =>
-            masked ? segment : h('a', { href: here({ ...windowQuery(report), segment }) }, segment),
+            masked ? segment : h('a.accent', { href: here({ ...windowQuery(report), segment }) }, segment),
           status: (segment) => (segment.masked && !segment.drifted ? quiet('restricted') : status(segment)),
           'drifted features': (segment) => wrapped(segmentLinks(deployment, report, segment)),
           '#rows': ({ rows, masked }) => (masked ? '–' : count(rows)),
