@@ -66,6 +66,9 @@ pub struct Estimates {
     /// Its upper confidence bound.
     #[n(3)]
     pub upper: MetricValue,
+    /// The improvement that both bounds must exceed; negative if a loss is tolerated.
+    #[n(4)]
+    pub required: MetricValue,
 }
 
 /// Both versions' predictions for one row; see [`crate::Key::ScorePair`].

@@ -20,6 +20,7 @@ pub fn record(metric: &str, criterion: &Criterion, result: &comparison::Comparis
             baseline: MetricValue::new(result.baseline),
             lower: MetricValue::new(result.lower),
             upper: MetricValue::new(result.upper),
+            required: MetricValue::new(-criterion.tolerance),
         }),
         rows_needed: result.rows_needed,
     }

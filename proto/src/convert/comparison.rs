@@ -17,6 +17,7 @@ impl From<Comparison> for v1::QualityComparison {
             lower: estimates.map(|estimates| estimates.lower.get()),
             upper: estimates.map(|estimates| estimates.upper.get()),
             labels_needed: comparison.rows_needed,
+            required_improvement: estimates.map(|estimates| estimates.required.get()),
         }
     }
 }
