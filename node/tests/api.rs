@@ -133,7 +133,14 @@ async fn metrics_follow_the_prometheus_format_and_naming_conventions() {
     assert!(head.starts_with("http/1.1 200"), "{head}");
     assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
     for (name, kind) in families(&text) {
-        assert!(name.starts_with("covey_"), "{name}");
+        // Triton's names are kept for its clients, although they break the conventions.
+        if name.starts_with("nv_") {
+            continue;
+        }
+        assert!(
+            name.starts_with("covey_") || name == "process_cpu_seconds_total",
+            "{name}"
+        );
         assert_eq!(name.ends_with("_total"), kind == "counter", "{name} is a {kind}");
         let has_unit = ["_seconds", "_bytes", "_groups", "_jobs", "_entries"]
             .iter()

@@ -49,7 +49,7 @@ MISTAKEN = """
  parameters: {trees: 2}, holdout: 2d, gate: {metric: auc}, cooldown: 1d}
 ---
 {kind: Monitor, name: bad, deployment: bad, window: 1d, watch: [cap], segments: [country],
- new_category_share: 0.1, quality: {metrics: [auc]}, pipeline: bad}
+ js_threshold: 0.9, ks_threshold: 3, new_category_share: 0.1, quality: {metrics: [auc]}, pipeline: bad}
 ---
 {kind: Monitor, name: second, deployment: bad, window: 1d}
 ---
@@ -62,7 +62,7 @@ EXPECTED = {
     "Deployment/shadow": "rollout.by rollout.limits",
     "Pipeline/bad": "exclude gate.metric lookback parameters.n_jobs parameters.validation_fraction",
     "Pipeline/typos": "dataset parameters.trees",
-    "Monitor/bad": "new_category_share pipeline quality segments watch",
+    "Monitor/bad": "js_threshold ks_threshold new_category_share pipeline quality segments watch",
     "Monitor/second": "deployment",
     "AlertRule/bad": "of send_to",
     "Role/bad": "grants[0].actions grants[0].names",

@@ -196,7 +196,7 @@ impl Drift {
                 alerts(reply.alerts).print(access.output);
             }
             Self::Performance(performance) => performance.run(&client, access.output).await?,
-            Self::Monitors => monitors(&client).await?.print(access.output),
+            Self::Monitors => monitors(&client, access.output).await?.print(access.output),
             Self::Flush { deployment } => {
                 let request = v1::FlushDriftRequest { deployment };
                 let reply = client.monitoring().flush_drift(request).await?.into_inner();
@@ -366,7 +366,13 @@ fn describe_reference(reference: Option<DriftReference>) -> String {
     }
 }
 
-async fn monitors(client: &Client) -> Result<Listing, CliError> {
+/// A monitor's threshold for a statistic. Tables leave out the stored ones that the default rule replaces.
+fn threshold(monitor: &Monitor, statistic: Statistic, output: Output) -> Option<f64> {
+    let is_replaced = monitor.defaults.thresholds && matches!(statistic.name, "psi" | "js");
+    (statistic.threshold)(monitor).filter(|_| output == Output::Json || !is_replaced)
+}
+
+async fn monitors(client: &Client, output: Output) -> Result<Listing, CliError> {
     let reply = client
         .monitoring()
         .list_monitors(v1::ListMonitorsRequest {})
@@ -379,8 +385,7 @@ async fn monitors(client: &Client) -> Result<Listing, CliError> {
     );
     let mut listing = Listing::new(&[&first[..], &names, &last].concat());
     for monitor in reply.monitors.into_iter().map(Monitor::from) {
-        let threshold = |statistic: Statistic| Json::from((statistic.threshold)(&monitor));
-        let thresholds = STATISTICS.map(threshold);
+        let thresholds = STATISTICS.map(|statistic| Json::from(threshold(&monitor, statistic, output)));
         let first = [
             monitor.name.into(),
             monitor.deployment.into(),
@@ -402,4 +407,25 @@ async fn monitors(client: &Client) -> Result<Listing, CliError> {
         listing.row(first.into_iter().chain(thresholds).chain(last));
     }
     Ok(listing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_omits_the_thresholds_that_the_default_rule_replaces() {
+        let mut monitor = Monitor::from(v1::Monitor {
+            psi_threshold: 0.25,
+            js_threshold: 0.2,
+            ks_threshold: Some(0.3),
+            ..v1::Monitor::default()
+        });
+        let shown = |monitor: &Monitor, output: Output| STATISTICS.map(|it| threshold(monitor, it, output));
+        let all = [Some(0.25), Some(0.2), Some(0.3), None];
+        assert_eq!(shown(&monitor, Output::Table), all);
+        monitor.defaults.thresholds = true;
+        assert_eq!(shown(&monitor, Output::Table), [None, None, Some(0.3), None]);
+        assert_eq!(shown(&monitor, Output::Json), all);
+    }
 }

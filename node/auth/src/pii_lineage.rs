@@ -75,6 +75,13 @@ impl PiiPolicy {
         })
     }
 
+    /// Whether an input is hidden in the drift results of a version. `in_model` is `None` for a deleted version, whose lineage is
+    /// unknown.
+    pub fn hides_input(&self, in_model: Option<&HiddenInModel>, column: &str) -> bool {
+        let is_input = |model: &HiddenInModel| model.inputs.iter().any(|input| input == column);
+        in_model.is_none_or(is_input) || self.hides(column)
+    }
+
     /// The hidden inputs whose example values are in a version's verification rows.
     pub fn hidden_in_verification(&self, spec: &VersionSpec) -> Vec<String> {
         let inputs = spec.signature.iter().map(|input| &input.name);
@@ -138,4 +145,24 @@ pub(super) async fn stored_manifest(
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn unknown_readers_do_not_see_an_input_that_is_pii_by_lineage() {
+        let policy = PiiPolicy::for_unknown_readers(Arc::default());
+        let in_model = HiddenInModel {
+            inputs: vec!["country".to_owned()],
+            label: None,
+        };
+        assert!(!policy.is_unrestricted());
+        assert!(policy.hides_input(Some(&in_model), "country"));
+        assert!(!policy.hides_input(Some(&in_model), "channel"));
+        assert!(policy.hides_input(None, "channel"));
+    }
 }

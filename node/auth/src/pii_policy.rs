@@ -19,12 +19,17 @@ const SEPARATOR: &str = "__";
 pub struct PiiPolicy(Option<RequestScope>);
 
 struct RequestScope {
-    authorizer: Authorizer,
-    requester: Requester,
-    request: RequestId,
+    /// `None` if the readers are unknown.
+    sender: Option<Sender>,
     control: Arc<ControlState>,
     /// Caches whether each column is hidden, so that it is authorized and audited once per request.
     decisions: Mutex<BTreeMap<String, bool>>,
+}
+
+struct Sender {
+    authorizer: Authorizer,
+    requester: Requester,
+    request: RequestId,
 }
 
 impl PiiPolicy {
@@ -33,12 +38,23 @@ impl PiiPolicy {
         Self(None)
     }
 
+    /// A policy that hides every PII column, for text whose readers are unknown, such as a notification.
+    pub fn for_unknown_readers(control: Arc<ControlState>) -> Self {
+        Self(Some(RequestScope {
+            sender: None,
+            control,
+            decisions: Mutex::default(),
+        }))
+    }
+
     /// The policy for the sender of a request.
     pub fn for_request(authorizer: &Authorizer, requester: &Requester, request: u128) -> Self {
         let scope = || RequestScope {
-            authorizer: authorizer.clone(),
-            requester: requester.clone(),
-            request: RequestId::Unique(request, 0),
+            sender: Some(Sender {
+                authorizer: authorizer.clone(),
+                requester: requester.clone(),
+                request: RequestId::Unique(request, 0),
+            }),
             control: authorizer.control_state(),
             decisions: Mutex::default(),
         };
@@ -55,9 +71,11 @@ impl PiiPolicy {
         self.0.as_ref().is_none_or(|scope| {
             let deployment = Object::named(ObjectKind::Deployment, deployment);
             let rules = &scope.control.access.rules;
-            rules
-                .decide(&scope.requester.principal, Action::Predict, &deployment)
-                .is_allowed()
+            scope.sender.as_ref().is_some_and(|sender| {
+                rules
+                    .decide(&sender.requester.principal, Action::Predict, &deployment)
+                    .is_allowed()
+            })
         })
     }
 
@@ -74,7 +92,7 @@ impl PiiPolicy {
     /// have read with a newer one than its own copy.
     pub fn origins(&self, feature: &str) -> Vec<String> {
         let scope = self.0.as_ref().filter(|_| !feature.contains(SEPARATOR));
-        let found = scope.and_then(|scope| scope.authorizer.control_state().derived.get(feature).cloned());
+        let found = scope.and_then(|scope| scope.latest_control().derived.get(feature).cloned());
         found.unwrap_or_default()
     }
 
@@ -113,17 +131,26 @@ impl PiiPolicy {
 }
 
 impl RequestScope {
+    fn latest_control(&self) -> Arc<ControlState> {
+        match &self.sender {
+            Some(sender) => sender.authorizer.control_state(),
+            None => Arc::clone(&self.control),
+        }
+    }
+
     fn is_hidden(&self, column: String) -> bool {
+        let Some(sender) = &self.sender else { return true };
         let mut decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
         let hidden = decisions.entry(column).or_insert_with_key(|column| {
             let column = Object::named(ObjectKind::Column, column);
             let rules = &self.control.access.rules;
             let is_allowed = rules
-                .decide(&self.requester.principal, Action::Read, &column)
+                .decide(&sender.requester.principal, Action::Read, &column)
                 .is_allowed();
             if is_allowed {
-                self.authorizer
-                    .audit_read(&self.requester, column, self.request.clone());
+                sender
+                    .authorizer
+                    .audit_read(&sender.requester, column, sender.request.clone());
             }
             !is_allowed
         });

@@ -7,7 +7,6 @@ use covey_ml::profile::segments::Segmenter;
 use covey_registry::registry::reference::training_set;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::monitor::{DriftReference, DriftReport, Monitor, segment_column};
@@ -80,16 +79,28 @@ pub async fn ineffective_drift_settings(
     Ok(found)
 }
 
-/// What has drifted in a window, for a notification. Its readers are unknown, so the values of PII columns are left out.
-pub fn describe_drift(catalog: &ControlState, report: &DriftReport) -> String {
-    let list = |report: &DriftReport| abbreviate(report.drifted_features(), ", ");
-    let whole = Some(list(report)).filter(|features| !features.is_empty());
-    let drifted = report.segments().iter().filter(|(_, part)| part.drifted);
-    let segments = drifted.map(|(segment, part)| match segment_column(segment) {
-        column if may_hold_pii(catalog, column) => format!("{} for a value of {column}", list(part)),
-        _ => format!("{} for {segment}", list(part)),
-    });
-    abbreviate(whole.into_iter().chain(segments).collect(), "; ")
+/// What has drifted in a window, for a notification. The segments of a hidden column are merged, and their values left out.
+pub fn describe_drift(report: &DriftReport, is_hidden: impl Fn(&str) -> bool) -> String {
+    let mut parts: Vec<(String, Vec<String>)> = vec![(String::new(), report.drifted_features())];
+    for (segment, part) in report.segments().iter().filter(|(_, part)| part.drifted) {
+        let place = match segment_column(segment) {
+            column if is_hidden(column) => format!(" for one or more values of {column}"),
+            _ => format!(" for {segment}"),
+        };
+        let mut features = part.drifted_features();
+        match parts.iter_mut().find(|(known, _)| *known == place) {
+            Some((_, merged)) => {
+                features.retain(|feature| !merged.contains(feature));
+                merged.extend(features);
+            }
+            None => parts.push((place, features)),
+        }
+    }
+    parts.retain(|(place, features)| !place.is_empty() || !features.is_empty());
+    let described = parts
+        .into_iter()
+        .map(|(place, features)| format!("{}{place}", abbreviate(features, ", ")));
+    abbreviate(described.collect(), "; ")
 }
 
 fn profile_warnings(
@@ -119,23 +130,4 @@ fn abbreviate(mut items: Vec<String>, separator: &str) -> String {
     items.truncate(NAMED_MAX);
     items.extend((omitted > 0).then(|| format!("{omitted} more")));
     items.join(separator)
-}
-
-/// Whether any view marks a column of this name as PII, with or without a prefix, or one that it is derived from.
-pub fn may_hold_pii(catalog: &ControlState, column: &str) -> bool {
-    let origins = catalog
-        .derived
-        .get(column)
-        .into_iter()
-        .flatten()
-        .map(String::as_str);
-    origins.chain([column]).any(|name| {
-        let starts = name
-            .match_indices("__")
-            .map(|(position, found)| position + found.len());
-        starts.chain([0]).any(|start| {
-            let mut views = catalog.views.values().chain(&catalog.deleted_views);
-            views.any(|view| !view.pii_columns(&name[start..]).is_empty())
-        })
-    })
 }

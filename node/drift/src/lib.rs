@@ -41,7 +41,7 @@ use futures::future::join_all;
 use ractor::{ActorRef, call, cast};
 use tokio::time::Instant;
 
-pub use diagnosis::{describe_drift, ineffective_drift_settings, may_hold_pii};
+pub use diagnosis::{describe_drift, ineffective_drift_settings};
 pub use distribution::distribution;
 pub use labels::{LabelsStamp, labels_stamp, mature_labels, record_labels};
 pub use listing::{alerts, reports};
@@ -99,16 +99,16 @@ pub fn monitors(context: &Context) -> Vec<Monitor> {
     context.control.current().monitors.values().cloned().collect()
 }
 
-/// The newest final verdict on a deployment, if there is one, with the start and version of its window.
-pub async fn newest_verdict(
+/// The latest final verdicts on a deployment, newest first, each with the start and version of its window.
+pub async fn recent_verdicts(
     context: &Context,
     caller: &Caller,
     deployment: &str,
-) -> Result<Option<(covey_state::Timestamp, VersionId, DriftReport)>, Failure> {
+) -> Result<Vec<(covey_state::Timestamp, VersionId, DriftReport)>, Failure> {
     let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
     let (book, consistency) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);
     let Some(Record::DriftBook(book)) = groups.get(caller, group, book, consistency).await? else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
     let window_micros = window_micros_of(&context.control.current(), deployment);
     let recent = book
@@ -118,13 +118,13 @@ pub async fn newest_verdict(
     let found = groups
         .scan(caller, group, from, same_named, VERDICTS_MAX, consistency)
         .await?;
-    let mut reports = found.into_iter().rev().filter_map(|entry| match entry {
+    let reports = found.into_iter().rev().filter_map(|entry| match entry {
         (Key::DriftReport(_, start, version), Record::DriftReport(report)) if !report.is_preliminary() => {
             Some((start, version, report))
         }
         _ => None,
     });
-    Ok(reports.next())
+    Ok(reports.collect())
 }
 
 /// Flushes the counters of every responsive node and then scores the windows; returns the number of flushed rows.

@@ -68,7 +68,7 @@ pub(super) struct BaselineQuery<'a> {
     pub(super) consistency: Consistency,
 }
 
-/// A node's cache of profiles and training segments, which never change. Clones share it.
+/// A node's cache of profiles and training segments. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct References(Arc<Mutex<Cache>>);
 
@@ -148,7 +148,18 @@ impl References {
         let key = (profiled.id.clone(), column.to_owned());
         let cached = self.lock().segments.get(&key).cloned();
         if let Some(segments) = cached {
-            return Ok(segments);
+            // Counts from a training set are valid only while it exists, because a node without them could not count them again.
+            let (version, profile) = (&profiled.version, &profiled.profile);
+            let is_stored = profile.segments.keys().any(|it| segment_column(it) == column);
+            if is_stored
+                || matches!(
+                    reference::training_set(context, caller, version, profile).await,
+                    Ok(Some(_))
+                )
+            {
+                return Ok(segments);
+            }
+            self.lock().segments.remove(&key);
         }
         let source = (&profiled.version, &profiled.profile);
         let segments = match reference::segments(context, caller, source, column).await {

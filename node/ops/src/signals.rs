@@ -9,6 +9,7 @@ mod drift;
 mod export;
 mod operations;
 pub(crate) mod quality;
+mod served;
 
 use std::collections::BTreeMap;
 

@@ -201,6 +201,7 @@ impl Metrics {
     pub fn text(&self) -> Result<String, Failure> {
         let (mut families, mut bytes) = (self.registry.gather(), Vec::new());
         families.extend(self.signals.families().map_err(metrics_error)?);
+        families.sort_by(|one, other| one.name().cmp(other.name()));
         TextEncoder::new()
             .encode(&families, &mut bytes)
             .map_err(metrics_error)?;

@@ -66,7 +66,9 @@ impl<'a> DriftMask<'a> {
             }
         }
         if is_hidden {
-            let reason = format!("segment column `{column}` has personal data that you may not see");
+            let reason = format!(
+                "segment column `{column}` has personal data that you may not see; it requires `read` on its PII columns"
+            );
             return Err(Failure::Denied { reason });
         }
         Ok(())
@@ -154,8 +156,7 @@ impl<'a> DriftMask<'a> {
 
 impl Hidden<'_> {
     fn includes(&self, column: &str) -> bool {
-        let is_input = |model: &HiddenInModel| model.inputs.iter().any(|input| input == column);
-        self.in_model.is_none_or(is_input) || self.policy.hides(column)
+        self.policy.hides_input(self.in_model, column)
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, monitor: &Monit
         return Ok(Vec::new());
     };
     let members = members(&record.spec);
-    let mut found = Vec::new();
+    let mut found = check_thresholds(monitor);
     found.extend(check_pipeline(audit, catalog, monitor, &members));
     let versions = target_versions(audit, &members).await?;
     if let Some(primary) = versions.first() {
@@ -39,6 +39,26 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, monitor: &Monit
     }
     found.extend(check_quality(audit, catalog, (monitor, record), versions.first()).await?);
     Ok(found)
+}
+
+/// The thresholds above the maximum of their statistic. PSI has no maximum.
+fn check_thresholds(monitor: &Monitor) -> Vec<Ineffective> {
+    let js_threshold = Some(monitor.js_threshold).filter(|_| !monitor.defaults.thresholds);
+    let thresholds = [
+        ("js_threshold", js_threshold, std::f64::consts::LN_2.sqrt()),
+        ("ks_threshold", monitor.ks_threshold, 1.0),
+        ("new_category_share", monitor.new_category_share, 1.0),
+    ];
+    let found = thresholds.into_iter().filter_map(|(field, threshold, highest)| {
+        let threshold = threshold.filter(|threshold| *threshold > highest)?;
+        let problem = format!("{threshold} is never reached, because the maximum is {highest:.2}");
+        Some(ineffective(
+            field,
+            problem,
+            "lower it, unless it is meant to disable this test",
+        ))
+    });
+    found.collect()
 }
 
 /// The models that contribute to a deployment's predictions, beginning with its own.

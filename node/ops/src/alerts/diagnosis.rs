@@ -56,6 +56,7 @@ pub async fn ineffective_settings(
     if !rule.watch.has_limit() && rule.limit != 0.0 {
         found.push(("limit", format!("`{watch}` has no limit")));
     }
+    found.extend(limit_out_of_range(rule));
     let unmatched = match rule.watch {
         AlertSignal::Drift | AlertSignal::Quality | AlertSignal::Latency | AlertSignal::Rollback => {
             deployments.is_empty().then_some("deployment")
@@ -85,6 +86,28 @@ pub async fn ineffective_settings(
         }
     }
     Ok(found)
+}
+
+/// The field and reason if the measured value is always on the same side of a rule's limit.
+fn limit_out_of_range(rule: &AlertRule) -> Option<(&'static str, String)> {
+    let (name, (lowest, highest), is_above) = match (rule.watch, &rule.quality) {
+        (AlertSignal::Errors, _) => ("the error rate", (0.0, 1.0), true),
+        (AlertSignal::Quality, None) => ("auc", Metric::Auc.range(), false),
+        (AlertSignal::Quality, Some(it)) => (
+            it.metric.as_str(),
+            it.metric.parse::<Metric>().ok()?.range(),
+            it.is_above,
+        ),
+        _ => return None,
+    };
+    let limit = rule.limit;
+    let (field, is_never, is_always) = match is_above {
+        true => ("above", limit >= highest, limit < lowest),
+        false => ("below", limit <= lowest, limit > highest),
+    };
+    let how_often = if is_never { "never" } else { "always" };
+    let reason = format!("{name} is from {lowest} to {highest}, so it is {how_often} {field} {limit}");
+    (is_never || is_always).then_some((field, reason))
 }
 
 /// Rejects an unknown metric, and a limit that the metric cannot cross.
@@ -122,6 +145,34 @@ mod tests {
             unknown_receivers(&rule, &[node(1, "oncall"), node(2, "on-call")].into()),
             ["receiver `oncall` is not in the --alert-receivers file of n2"]
         );
+    }
+
+    #[test]
+    fn limit_outside_the_range_of_its_value_is_reported() {
+        for (watch, limit, expected) in [
+            (
+                AlertSignal::Quality,
+                80.0,
+                Some("auc is from 0 to 1, so it is always below 80"),
+            ),
+            (AlertSignal::Quality, 0.8, None),
+            (
+                AlertSignal::Errors,
+                5.0,
+                Some("the error rate is from 0 to 1, so it is never above 5"),
+            ),
+            (AlertSignal::Errors, 0.05, None),
+            (AlertSignal::Latency, 5.0, None),
+        ] {
+            let rule = AlertRule {
+                watch,
+                limit,
+                quality: None,
+                ..rule_with_alerts(&[]).rule
+            };
+            let reason = limit_out_of_range(&rule).map(|(_, reason)| reason);
+            assert_eq!(reason.as_deref(), expected);
+        }
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! The drift signal: each deployment's latest final window.
 
+use covey_auth::PiiPolicy;
 use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::SignalGauge;
 use covey_state::Timestamp;
 use covey_state::monitor::{DriftReport, FeatureScore, segment_column};
 use covey_state::registry::VersionId;
 
-use super::{Observation, Readings, Scope, caller, flag};
+use super::{Observation, Readings, Scope, caller, flag, served};
 
 /// The maximum number of features per deployment whose scores are exported.
 const EXPORTED_FEATURES_MAX: usize = 50;
@@ -18,12 +18,22 @@ const NAMED_FEATURES_MAX: usize = 10;
 pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
     let (catalog, mut readings) = (context.control.current(), Readings::default());
     for name in scope.names(&catalog.deployments) {
-        let verdict = covey_drift::newest_verdict(context, &caller(), &name).await?;
-        if let Some((start, version, report)) = verdict {
+        let verdicts = covey_drift::recent_verdicts(context, &caller(), &name).await?;
+        for (start, version, report) in verdicts {
+            let Some(stored) = served::version(context, &name, &version.model, version.number).await? else {
+                continue;
+            };
+            let policy = PiiPolicy::for_unknown_readers(context.control.current());
+            let in_model = match report.segments().iter().any(|(_, part)| part.drifted) {
+                true => Some(policy.hidden_in_model(context, &caller(), &stored.spec).await?),
+                false => None,
+            };
+            let is_hidden = |column: &str| policy.hides_input(in_model.as_ref(), column);
             add_samples(&mut readings, (&name, start, &version), &report);
             readings
                 .observations
-                .push(observe(&catalog, (&name, start, &version), &report));
+                .push(observe(is_hidden, (&name, start, &version), &report));
+            break;
         }
     }
     Ok(readings)
@@ -63,14 +73,15 @@ fn add_samples(
 }
 
 fn observe(
-    catalog: &ControlState,
+    is_hidden: impl Fn(&str) -> bool,
     (name, start, version): (&str, Timestamp, &VersionId),
     report: &DriftReport,
 ) -> Observation {
     let description = format!(
-        "its data has drifted: {} (version {}, window from {})",
-        covey_drift::describe_drift(catalog, report),
+        "its data has drifted: {} (version {} of model `{}`, window from {})",
+        covey_drift::describe_drift(report, &is_hidden),
         version.number,
+        version.model,
         covey_files::format_timestamp(start.micros())
     );
     let mut observation = Observation::new(format!("deployment/{name}"), flag(report.drifted), description)
@@ -87,7 +98,7 @@ fn observe(
         observation = observation
             .with("segment_column", column)
             .with("segment_features", features(part));
-        if !covey_drift::may_hold_pii(catalog, column) {
+        if !is_hidden(column) {
             observation = observation.with("segment", segment);
         }
     }
@@ -163,11 +174,7 @@ mod tests {
             details: Some(Box::new(details)),
             ..report(0)
         };
-        let found = observe(
-            &ControlState::default(),
-            ("live", Timestamp::from_micros(7), &version()),
-            &whole,
-        );
+        let found = observe(|_| false, ("live", Timestamp::from_micros(7), &version()), &whole);
         let names = [
             "deployment",
             "version",
@@ -180,5 +187,29 @@ mod tests {
             ["live", "3", "7", "country=DE", "f2"]
         );
         assert!(!found.details.contains_key("features"));
+        assert!(found.description.contains("version 3 of model `fraud`"));
+    }
+
+    #[test]
+    fn hidden_segments_are_described_once_and_without_values() {
+        let segments = [("country=DE", 2), ("country=FR", 2), ("country=IT", 1)];
+        let details = ReportDetails {
+            window_micros: 1,
+            status: DriftStatus::Compared,
+            reference_rows: 100,
+            period: None,
+            features: Vec::new(),
+            segments: segments
+                .map(|(name, features)| (name.to_owned(), report(features)))
+                .into(),
+        };
+        let whole = DriftReport {
+            details: Some(Box::new(details)),
+            ..report(0)
+        };
+        let found = observe(|_| true, ("live", Timestamp::default(), &version()), &whole);
+        let expected = "its data has drifted: f2, f1 for one or more values of country (";
+        assert!(found.description.starts_with(expected), "{found:?}");
+        assert!(!found.details.contains_key("segment"));
     }
 }

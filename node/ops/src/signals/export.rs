@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::chain;
-use covey_runtime::metrics::SignalGauge;
+use covey_runtime::metrics::{Sample, SignalGauge};
 use covey_state::GroupId;
 use covey_state::alerting::AlertSignal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -34,6 +35,7 @@ pub async fn run_exporter(context: Context) {
         wait_until(|| is_exporter(&context)).await;
         tokio::select! {
             () = refresh(&context) => {}
+            () = remove_orphans(&context) => {}
             () = wait_until(|| !is_exporter(&context)) => {}
         }
     }
@@ -48,6 +50,47 @@ async fn wait_until(condition: impl Fn() -> bool) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !condition() {
         ticks.tick().await;
+    }
+}
+
+/// Removes the series of deleted objects, because the next measurement may be minutes away.
+async fn remove_orphans(context: &Context) {
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let catalog = context.control.current();
+        context
+            .metrics
+            .signals
+            .retain(|sample| has_object(&catalog, sample));
+    }
+}
+
+/// Whether the object of a series exists. Sources are not in the catalog, so their series last until the next measurement.
+fn has_object(catalog: &ControlState, sample: &Sample) -> bool {
+    let Some(name) = sample.labels.first() else {
+        return true;
+    };
+    match sample.gauge {
+        SignalGauge::Drifted
+        | SignalGauge::DriftWindow
+        | SignalGauge::FeatureDrifted
+        | SignalGauge::DriftScore
+        | SignalGauge::Quality
+        | SignalGauge::QualityBound
+        | SignalGauge::QualityLabels
+        | SignalGauge::Rollbacks => catalog.deployments.contains_key(name),
+        SignalGauge::Freshness | SignalGauge::DeadLetters => catalog.views.contains_key(name),
+        SignalGauge::PipelineFailed => catalog.pipelines.contains_key(name),
+        SignalGauge::SignalUp
+        | SignalGauge::Fenced
+        | SignalGauge::SourceState
+        | SignalGauge::SourceLag
+        | SignalGauge::SourcePending
+        | SignalGauge::FailedJobs
+        | SignalGauge::BackupAge
+        | SignalGauge::MirrorLag => true,
     }
 }
 
@@ -105,5 +148,23 @@ async fn publish(context: &Context, signal: AlertSignal) -> Duration {
         true => (cost * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX),
         // Most of the time of a failure is spent waiting.
         false => cost.max(REFRESH_INTERVAL),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_of_deleted_objects_are_removed() {
+        let mut readings = Readings::default();
+        readings.sample(SignalGauge::Drifted, &["gone", "fraud", "1"], 1.0);
+        readings.sample(SignalGauge::Freshness, &["gone"], 1.0);
+        readings.sample(SignalGauge::FailedJobs, &["batch"], 1.0);
+        readings
+            .samples
+            .retain(|sample| has_object(&ControlState::default(), sample));
+        let kept: Vec<SignalGauge> = readings.samples.iter().map(|sample| sample.gauge).collect();
+        assert_eq!(kept, [SignalGauge::FailedJobs]);
     }
 }

@@ -14,7 +14,7 @@ use covey_state::deployment::Target;
 use covey_state::quality::QualitySettings;
 use covey_state::registry::VersionId;
 
-use super::{Observation, Readings, Scope, caller};
+use super::{Observation, Readings, Scope, caller, served};
 
 /// The minimum number of labels for a meaningful estimate.
 const LABELS_MIN: u64 = 100;
@@ -139,13 +139,23 @@ fn metric_name(rule: &AlertRule) -> &str {
         .map_or("auc", |condition| condition.metric.as_str())
 }
 
-/// The newest mature windows, with these metrics or else the monitor's.
+/// The newest mature windows of the served versions, with these metrics or else the monitor's.
 async fn newest_windows(
     context: &Context,
     name: &str,
     metrics: &[String],
 ) -> Result<Vec<v1::Performance>, Failure> {
-    covey_drift::newest_performance(context, &caller(), name, Timestamp::MIN, metrics).await
+    let newest = covey_drift::newest_performance(context, &caller(), name, Timestamp::MIN, metrics).await?;
+    let mut windows = Vec::new();
+    for window in newest {
+        if served::version(context, name, &window.model, window.version)
+            .await?
+            .is_some()
+        {
+            windows.push(window);
+        }
+    }
+    Ok(windows)
 }
 
 /// The versions in the latest window in which any has enough labels and is usable.
@@ -192,8 +202,8 @@ fn check_auc(windows: &[v1::Performance], auc_min: f64) -> Check<'_> {
         None => Check::Undefined,
         Some(window) if window.auc < auc_min => {
             let description = format!(
-                "the AUC of version {} is {:.3}, less than {auc_min}",
-                window.version, window.auc
+                "the AUC of version {} of model `{}` is {:.3}, less than {auc_min}",
+                window.version, window.model, window.auc
             );
             Check::Violated(window, description)
         }
@@ -231,8 +241,10 @@ fn check_metric<'a>(
         };
         if bound.is_some_and(is_beyond) || (is_firing && is_beyond(value)) {
             let (name, version, labels) = (&condition.metric, window.version, window.labels);
-            let description =
-                format!("{name} of version {version} is {value:.4} on {labels} labels, {side} {limit}");
+            let model = &window.model;
+            let description = format!(
+                "{name} of version {version} of model `{model}` is {value:.4} on {labels} labels, {side} {limit}"
+            );
             check = Check::Violated(window, description);
         }
     }

@@ -84,6 +84,13 @@ impl SignalMetrics {
         self.lock().samples.clear();
     }
 
+    /// Removes the published samples that `keep` rejects.
+    pub fn retain(&self, keep: impl Fn(&Sample) -> bool) {
+        for samples in self.lock().samples.values_mut() {
+            samples.retain(&keep);
+        }
+    }
+
     /// Records that a client has scraped this node.
     pub fn record_scrape(&self) {
         self.lock().scraped_at = Some(Instant::now());
