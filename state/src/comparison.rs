@@ -97,7 +97,7 @@ pub struct PairSet {
     /// The number of pairs.
     #[n(1)]
     pub pairs: u64,
-    /// When they expire, together with the oldest of their logged predictions.
+    /// When they expire, together with the newest of their logged predictions.
     #[n(2)]
     pub until: Timestamp,
 }

@@ -137,6 +137,12 @@ impl Label {
         }
         bar.finish_and_clear();
         file.notes().iter().for_each(|text| print_notice(text));
+        if tally.duplicates > 0 && !correct {
+            print_notice(&format!(
+                "{} predictions keep their earlier label, even if it differs; use --correct to replace labels",
+                tally.duplicates
+            ));
+        }
         tally.print(access.output)
     }
 }

@@ -1,5 +1,7 @@
 //! `covey drift performance`: shows live model quality.
 
+use std::collections::BTreeSet;
+
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, metric_json, number, print_json, timestamp_json, warn};
 use covey_client::Client;
@@ -71,11 +73,16 @@ impl Performance {
             (false, false) => overview(&parts),
         };
         listing.print(output);
+        if !self.intervals {
+            for reason in missing_reasons(&parts, self.calibration) {
+                warn(&reason);
+            }
+        }
         let whole = parts.iter().filter(|part| part.segment.is_none());
         let invalid: u64 = whole.map(|part| part.quality.invalid_labels).sum();
         if invalid > 0 {
             warn(&format!(
-                "{invalid} labels are not classes of their model version, and the metrics leave them out"
+                "{invalid} labels are not classes of their model version; replace them with `covey label push --correct`"
             ));
         }
         Ok(())
@@ -160,6 +167,29 @@ impl Performance {
         }
         Ok(())
     }
+}
+
+/// Explains the metrics, or the calibration bins, that no window has.
+fn missing_reasons(parts: &[Part<'_>], is_calibration: bool) -> BTreeSet<String> {
+    if is_calibration {
+        let others = parts.iter().map(|part| part.window);
+        let others = others.filter(|window| !window.task.is_empty() && window.task != "binary");
+        let reason = |window: &v1::Performance| {
+            let (version, task) = (window.version, &window.task);
+            format!("calibration needs a binary classifier, and version {version} is a {task} model")
+        };
+        return others.map(reason).collect();
+    }
+    let metrics = || parts.iter().flat_map(|part| &part.quality.metrics);
+    let present = metrics().filter(|metric| metric.value.is_some());
+    let mut seen: BTreeSet<&String> = present.map(|metric| &metric.name).collect();
+    let mut reasons = BTreeSet::new();
+    for metric in metrics() {
+        if !metric.reason.is_empty() && seen.insert(&metric.name) {
+            reasons.insert(format!("`{}` has no value: {}", metric.name, metric.reason));
+        }
+    }
+    reasons
 }
 
 /// The whole window, followed by its segments.
@@ -318,4 +348,34 @@ fn add_quality(object: &mut Json, quality: &v1::QualitySummary) {
     object["invalid_labels"] = quality.invalid_labels.into();
     object["metrics"] = Json::Object(quality.metrics.iter().map(metric).collect());
     object["calibration"] = quality.calibration.iter().map(bin).collect();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_metrics_and_calibration_bins_are_explained() {
+        let auc = v1::QualityMetric {
+            name: "auc".to_owned(),
+            reason: "it needs classes".to_owned(),
+            ..v1::QualityMetric::default()
+        };
+        let window = v1::Performance {
+            task: "regression".to_owned(),
+            quality: Some(v1::QualitySummary {
+                metrics: vec![auc],
+                ..v1::QualitySummary::default()
+            }),
+            ..v1::Performance::default()
+        };
+        let parts = parts(&window);
+        assert!(missing_reasons(&parts, false).contains("`auc` has no value: it needs classes"));
+        assert!(
+            missing_reasons(&parts, true)
+                .first()
+                .unwrap()
+                .contains("a regression model")
+        );
+    }
 }

@@ -13,7 +13,7 @@ use covey_state::labels::{EffectiveLabel, LabelBatch, LabelRule, LabelSource, Su
 use covey_state::monitor::PredictionRecord;
 use covey_state::output::CommandOutput;
 use covey_state::plan::LABELS_MAX;
-use covey_state::prediction_log::JoinedLabel;
+use covey_state::prediction_log::{JoinedLabel, ServedPrediction};
 use covey_state::{ClusterVersion, Command, Key, Record, RequestId, Timestamp};
 
 use super::window_micros_of;
@@ -69,11 +69,13 @@ pub async fn record_labels(
 
 /// The effective label of each of these predictions, given by id and event time. `None` if a prediction is not mature, has neither
 /// a label nor a default, or is not in the log, where no label could have reached it.
+/// Ids can be reused, so `is_expected` gets each row's index and must confirm that the logged prediction is that row.
 pub async fn mature_labels(
     context: &Context,
     caller: &Caller,
     deployment: &str,
     predictions: &[(String, Timestamp)],
+    is_expected: impl Fn(usize, &ServedPrediction) -> bool + Send,
 ) -> Result<Vec<Option<EffectiveLabel>>, Failure> {
     let rule = label_rule(context, deployment);
     let mature: Vec<usize> = (0..predictions.len())
@@ -85,6 +87,7 @@ pub async fn mature_labels(
     for (row, record) in mature.into_iter().zip(records) {
         let (id, at) = &predictions[row];
         labels[row] = match record {
+            Some(PredictionRecord::Served(prediction)) if !is_expected(row, &prediction) => None,
             Some(PredictionRecord::Served(prediction)) => {
                 let classes = classes.load(context, caller, &prediction.version).await?;
                 rule.effective(prediction.label_as_of(u64::MAX), *at, classes)

@@ -26,6 +26,7 @@ use covey_state::schedule::Schedule;
 use covey_state::{Command, GroupId, Key, Record, Timestamp};
 
 pub use self::diagnosis::{ignored_parameters, predictable_failures};
+pub use self::gate::ineffective_margin;
 pub use self::run::build_job_spec;
 
 /// Starts the pipeline driver of this node.

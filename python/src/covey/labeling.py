@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import uuid
 from collections.abc import Iterable, Iterator
@@ -28,7 +29,7 @@ class Labelled(Card):
     # Labels without a prediction, and how many of them are kept in case it arrives later.
     unmatched: int
     waiting: int
-    # Labels that changed nothing, because their predictions were already labeled.
+    # Labels that changed nothing, because their predictions were already labeled. `correct=True` replaces labels.
     repeated: int
     # Labels that replaced an earlier one.
     corrected: int = 0
@@ -69,11 +70,17 @@ def label(
     yield from effects.call_each(api.RECORD_LABELS, requests(), replies.append, in_flight=in_flight)
     if correct and not all(reply.HasField("corrected") for reply in replies):
         raise InvalidError("the node does not support corrections", "upgrade the cluster")
+    repeated = sum(reply.repeated for reply in replies)
+    if repeated and not correct:
+        logging.getLogger("covey").warning(
+            "%d predictions keep their earlier label, even if it differs; pass correct=True to replace labels",
+            repeated,
+        )
     return Labelled(
         sum(reply.joined for reply in replies),
         sum(reply.unmatched for reply in replies),
         sum(reply.waiting for reply in replies),
-        sum(reply.repeated for reply in replies),
+        repeated,
         sum(reply.corrected for reply in replies),
     )
 

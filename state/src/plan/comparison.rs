@@ -1,6 +1,7 @@
 //! Stores the score pairs of rollouts.
 //!
-//! Invariants: a deployment's pairs belong to one rollout, are counted in its pair set, and expire together; a prediction id has
+//! Invariants: a deployment's pairs belong to one rollout, are counted in its pair set, and expire together with the
+//! newest one's prediction; a prediction id has
 //! one pair, the first that arrived, so repeating a command changes nothing.
 
 use std::collections::BTreeSet;
@@ -43,10 +44,21 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &PairCommand) -> PlanResult
         pairs: 0,
         until: draft.now.plus_micros(*retention_micros),
     });
-    if stored.is_none() {
-        draft.schedule_deletion(*retention_micros, Expiry::ScorePairs(name.to_owned()));
-    }
     add(draft, name, &mut set, pairs)?;
+    let (until, expiry) = (
+        draft.now.plus_micros(*retention_micros),
+        Expiry::ScorePairs(name.to_owned()),
+    );
+    match stored {
+        None => draft.schedule_deletion(*retention_micros, expiry),
+        // A full set is not renewed, so collection restarts once its predictions have expired.
+        Some(old) if set.pairs > old.pairs && until > old.until => {
+            draft.delete(Key::Due(old.until, expiry.clone()));
+            draft.schedule_deletion(*retention_micros, expiry);
+            set.until = until;
+        }
+        Some(_) => {}
+    }
     if stored != Some(set) {
         draft.put(Key::PairSet(name.to_owned()), set);
     }

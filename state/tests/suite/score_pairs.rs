@@ -131,6 +131,20 @@ fn pairs_expire_with_the_prediction_log() {
 }
 
 #[test]
+fn pairs_last_as_long_as_the_newest_prediction() {
+    let mut world = TestGroup::after([add(1, &["a"])]);
+    let other = || command("other", 1, PairChange::Discard);
+    for (minutes, command, expected) in [(50, add(1, &["b"]), 2), (100, other(), 2), (120, other(), 0)] {
+        let later = Request {
+            at: START.plus_micros(minutes * HOUR / 60),
+            ..world.request(command)
+        };
+        world.apply(&later);
+        assert_eq!(stored(&world).len(), expected, "after {minutes} minutes");
+    }
+}
+
+#[test]
 fn invalid_pairs_are_rejected() {
     let mut world = TestGroup::after([add(1, &["a"])]);
     let not_finite = world.rejection(command(DEPLOYMENT, 2, pairs(&["b"], f64::NAN)));

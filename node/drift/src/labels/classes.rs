@@ -22,7 +22,7 @@ use crate::model_task::{ModelTask, model_task};
 /// The classes of one version.
 struct Classes {
     task: Arc<ModelTask>,
-    /// The valid numbers of a multiclass model. Other models accept any number.
+    /// The valid numbers of a classifier. Other models accept any number.
     numbers: Option<ClassIndex>,
 }
 
@@ -54,7 +54,9 @@ pub(super) async fn resolve(
     let resolved = labels.iter().enumerate().map(|(row, label)| {
         let version = records.get(row).and_then(|record| version_of(record.as_ref()?));
         let own = version.and_then(|version| by_version.get(version));
-        submitted(label, own, &served)
+        // A deleted version may have had any classes, or none.
+        let is_unknown = version.is_some() && own.is_none() && label.class_name.is_empty();
+        submitted(label, own, if is_unknown { &[] } else { served.as_slice() })
     });
     resolved.collect()
 }
@@ -107,7 +109,8 @@ fn version_of(record: &PredictionRecord) -> Option<&VersionId> {
 
 impl Classes {
     fn new(task: Arc<ModelTask>) -> Self {
-        let numbers = (task.output == Output::Class).then(|| ClassIndex::new(&task.classes));
+        let is_classifier = matches!(task.output, Output::Probability | Output::Class);
+        let numbers = is_classifier.then(|| ClassIndex::new(&task.classes));
         Self { task, numbers }
     }
 
@@ -190,6 +193,19 @@ mod tests {
         assert_eq!(check((0.0, "a"), Some(&old), &served), named(3.0, "a"));
         let error = check((0.0, "e"), Some(&old), &served).unwrap_err();
         assert!(error.contains("the label of `p1` is `e`"), "{error}");
+    }
+
+    #[test]
+    fn number_must_be_a_class_of_a_binary_model() {
+        let plain = |output| Classes::new(Arc::new(ModelTask::plain(output)));
+        let (unnamed, signed) = ([plain(Output::Probability)], [classes(&["-1", "1"])]);
+        for label in [-1.0, 0.5, 2.0] {
+            let error = check((label, ""), None, &unnamed).unwrap_err();
+            assert!(error.contains(&format!("`p1` is {label},")), "{error}");
+            assert!(check((label, ""), Some(&plain(Output::Number)), &unnamed).is_ok());
+        }
+        assert_eq!(check((-1.0, ""), None, &signed), Ok((-1.0, None)));
+        assert!(check((0.0, ""), None, &signed).is_err());
     }
 
     #[test]

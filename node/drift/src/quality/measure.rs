@@ -46,6 +46,21 @@ fn window(
         .cloned()
         .unwrap_or_else(|| ModelTask::infer(&labels, &scores));
     let evaluator = Evaluator::new(plan, &task);
+    // A binary classifier with an invalid label gets no metrics.
+    let encoded: Vec<f64> = match evaluator
+        .classes
+        .as_ref()
+        .filter(|_| task.output == Output::Probability)
+    {
+        Some(classes) => {
+            let indexes = labels
+                .iter()
+                .map(|label| classes.get(*label).map(|index| index as f64));
+            indexes.collect::<Option<Vec<f64>>>().unwrap_or_default()
+        }
+        None => labels.clone(),
+    };
+    let scores = &scores[..encoded.len()];
     let columns = plan.segments.iter().zip(&rows.segments);
     v1::Performance {
         window_start_micros: start.micros(),
@@ -54,8 +69,8 @@ fn window(
         model: version.model.clone(),
         labels: labels.len() as u64,
         // Undefined if there is only one class, or if a score is not a probability.
-        auc: metrics::auc(&labels, &scores).unwrap_or(f64::NAN),
-        log_loss: metrics::log_loss(&labels, &scores).unwrap_or(f64::NAN),
+        auc: metrics::auc(&encoded, scores).unwrap_or(f64::NAN),
+        log_loss: metrics::log_loss(&encoded, scores).unwrap_or(f64::NAN),
         // It depends on the time, so it is set when the cache is read.
         mature: false,
         task: plan.task_name(&task).to_owned(),
@@ -95,18 +110,31 @@ impl<'a> Evaluator<'a> {
             classes: &self.task.classes,
             ..Sample::new(self.task.output, &labels, &scores)
         };
-        v1::QualitySummary {
+        let invalid = rows.len() - labels.len();
+        let mut summary = v1::QualitySummary {
             predictions,
             labels: rows.len() as u64,
             defaulted_labels: rows.iter().filter(|row| row.is_default).count() as u64,
-            invalid_labels: (rows.len() - labels.len()) as u64,
+            invalid_labels: invalid as u64,
             metrics: self
                 .metrics
                 .iter()
                 .map(|metric| self.metric(metric, &sample))
                 .collect(),
             calibration: self.calibration(&sample),
+        };
+        // Leaving them out would remove a class, if they use another encoding such as -1 and 1.
+        if invalid > 0 && self.task.output == Output::Probability {
+            summary.calibration.clear();
+            for metric in &mut summary.metrics {
+                *metric = v1::QualityMetric {
+                    name: std::mem::take(&mut metric.name),
+                    reason: format!("{invalid} labels are not classes of the model; correct them"),
+                    ..v1::QualityMetric::default()
+                };
+            }
         }
+        summary
     }
 
     fn metric(&self, metric: &Metric, sample: &Sample<'_>) -> v1::QualityMetric {
@@ -242,6 +270,17 @@ mod tests {
             "{auc:?}"
         );
         assert!(measure(&[(17.0, 1.0)], None).log_loss.is_nan());
+    }
+
+    #[test]
+    fn invalid_binary_labels_give_no_metrics() {
+        let outcomes = [(0.1, -1.0), (0.4, -1.0), (0.35, 1.0), (0.8, 1.0)];
+        let unnamed = measure(&outcomes, Some(&ModelTask::plain(Output::Probability)));
+        assert!(unnamed.auc.is_nan() && unnamed.log_loss.is_nan());
+        let metrics = unnamed.quality.unwrap().metrics;
+        assert!(!metrics.is_empty() && metrics.iter().all(|metric| metric.value.is_none()));
+        let signed = ModelTask::classifier(["-1", "1"].map(str::to_owned).to_vec());
+        assert_eq!(measure(&outcomes, Some(&signed)).auc, 0.75);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! Invariants: a rollout has at most one refresh in progress; the pause after a refresh grows with the rows that it read, so
 //! its share of CPU time is bounded; the cache holds nothing that a new leader cannot recompute.
+//! An automatic decision uses only comparisons that began after it became due, so the pause can delay it but not change it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +15,7 @@ use covey_runtime::error::chain;
 use covey_state::Timestamp;
 use covey_state::comparison::Comparison;
 use covey_state::deployment::DeploymentRecord;
-use covey_state::rollout::ActiveRollout;
+use covey_state::rollout::{ActiveRollout, Progress};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -27,6 +28,8 @@ const PAUSE_PER_ROW: Duration = Duration::from_micros(100);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a caller waits for a refresh before it uses the previous result.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest gap between two checks of one due decision. A longer one, as after a change of leader, starts it again.
+const CHECK_GAP_MAX: Duration = Duration::from_secs(30);
 
 /// A deployment's name, and the number and id of its rollout.
 type CacheKey = (String, u64, Timestamp);
@@ -42,10 +45,22 @@ struct Entry {
     latest: watch::Sender<Option<Assessment>>,
     /// Held by the refresh in progress.
     refreshing: Arc<tokio::sync::Mutex<()>>,
+    due: Option<DueDecision>,
+}
+
+/// A decision that waits for a refresh to confirm it.
+#[derive(Clone)]
+struct DueDecision {
+    /// The state of the rollout. Any change to it, such as a pause, starts the decision again.
+    progress: Option<Progress>,
+    since: Instant,
+    checked: Instant,
 }
 
 struct Assessment {
     comparisons: Vec<Comparison>,
+    /// It includes every label that was acknowledged before this time.
+    started: Instant,
     fresh_until: Instant,
 }
 
@@ -83,6 +98,22 @@ impl Assessments {
         comparisons.unwrap_or_default()
     }
 
+    /// Whether the check that started at `began` may act on `comparisons`, which are `None` if they call for no decision.
+    pub(super) fn confirm(
+        &self,
+        record: &DeploymentRecord,
+        comparisons: Option<&[Comparison]>,
+        began: Instant,
+    ) -> bool {
+        let Some((key, _, _)) = active(record) else {
+            return false;
+        };
+        let mut entries = self.lock();
+        entries
+            .get_mut(&key)
+            .is_some_and(|entry| entry.confirm(record.progress.as_ref(), comparisons, began))
+    }
+
     /// Drops the results of rollouts that have ended.
     pub(super) fn forget_ended(&self, catalog: &ControlState) {
         let current_key = |name: &String| Some(active(catalog.deployments.get(name)?)?.0);
@@ -100,7 +131,31 @@ impl Entry {
         Self {
             latest: watch::channel(None).0,
             refreshing: Arc::default(),
+            due: None,
         }
+    }
+
+    fn confirm(
+        &mut self,
+        progress: Option<&Progress>,
+        comparisons: Option<&[Comparison]>,
+        began: Instant,
+    ) -> bool {
+        let earlier = self.due.take().filter(|due| {
+            due.progress.as_ref() == progress && began.saturating_duration_since(due.checked) <= CHECK_GAP_MAX
+        });
+        let Some(comparisons) = comparisons else {
+            return false;
+        };
+        let since = earlier.map_or(began, |due| due.since);
+        let is_current = |latest: &Assessment| latest.started >= since && latest.comparisons == comparisons;
+        let is_confirmed = self.latest.borrow().as_ref().is_some_and(is_current);
+        self.due = (!is_confirmed).then(|| DueDecision {
+            progress: progress.cloned(),
+            since,
+            checked: began,
+        });
+        is_confirmed
     }
 }
 
@@ -114,7 +169,8 @@ fn active(record: &DeploymentRecord) -> Option<(CacheKey, u64, &ActiveRollout)> 
 
 /// A failure counts as insufficient evidence, so that it blocks neither manual actions nor the other limits.
 async fn refresh(context: &Context, subject: RolloutSubject) -> Assessment {
-    let caller = Caller::internal("rollout").with_deadline(Instant::now() + REFRESH_TIMEOUT);
+    let started = Instant::now();
+    let caller = Caller::internal("rollout").with_deadline(started + REFRESH_TIMEOUT);
     let (comparisons, rows) = match quality::assess(context, &caller, &subject).await {
         Ok(assessed) => assessed,
         Err(failure) => (
@@ -125,6 +181,45 @@ async fn refresh(context: &Context, subject: RolloutSubject) -> Assessment {
     let pause = PAUSE_MIN + PAUSE_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
     Assessment {
         comparisons,
+        started,
         fresh_until: Instant::now() + pause,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decision_waits_for_a_comparison_that_began_after_it_became_due() {
+        let (start, mut entry) = (Instant::now(), Entry::new());
+        let at = |seconds: u64| start + Duration::from_secs(seconds);
+        let (latest, comparisons) = (entry.latest.clone(), [Comparison::unavailable("auc", 1, "")]);
+        let refresh_at = |seconds: u64| {
+            latest.send_replace(Some(Assessment {
+                comparisons: comparisons.to_vec(),
+                started: at(seconds),
+                fresh_until: at(1_000),
+            }));
+        };
+        let (due, changed) = (Some(comparisons.as_slice()), Progress::default());
+        refresh_at(0);
+        assert!(!entry.confirm(None, due, at(1)));
+        refresh_at(2);
+        assert!(entry.confirm(None, due, at(3)));
+        assert!(
+            !entry.confirm(None, due, at(4)),
+            "the next decision needs its own"
+        );
+        refresh_at(5);
+        assert!(!entry.confirm(None, None, at(6)));
+        assert!(!entry.confirm(None, due, at(7)), "it was not due in between");
+        refresh_at(8);
+        assert!(!entry.confirm(Some(&changed), due, at(9)), "the rollout changed");
+        refresh_at(10);
+        assert!(
+            !entry.confirm(Some(&changed), due, at(100)),
+            "another node was the leader"
+        );
     }
 }

@@ -113,9 +113,18 @@ async fn next_change(
     let Some(current) = &progress.current else {
         return Ok(None);
     };
+    let began = Instant::now();
     let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
     let evidence = gather(context, record, &reports).await?;
     let (version, now) = (context.control.current().version(), context.clock.now());
+    if current.plan.limits.needs_labels() {
+        let due = depends_on_labels(current, &evidence, now).then_some(evidence.comparisons.as_slice());
+        let replica_table = crate::replica_table(context).await?;
+        let is_confirmed = replica_table.rollouts().assessments.confirm(record, due, began);
+        if due.is_some() && !is_confirmed {
+            return Ok(None);
+        }
+    }
     let Some((change, reason)) = decide((progress.number, current), evidence, version, now) else {
         return Ok(None);
     };
@@ -128,6 +137,16 @@ async fn next_change(
         "rollout step decided"
     );
     Ok(Some(change))
+}
+
+/// Whether a decision is due that would not be without the quality comparisons.
+fn depends_on_labels(current: &ActiveRollout, evidence: &Evidence, now: Timestamp) -> bool {
+    let is_due = |evidence: &Evidence| !matches!(evaluate(current, evidence, now), Verdict::Wait(_));
+    let unlabeled = Evidence {
+        comparisons: Vec::new(),
+        ..evidence.clone()
+    };
+    is_due(evidence) && !is_due(&unlabeled)
 }
 
 /// The change that carries out the verdict, with its reason. Every cluster version gets the same verdict.

@@ -10,6 +10,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::comparison::{PAIRS_MAX, ScorePair};
 use covey_state::labels::ClassIndex;
+use covey_state::prediction_log::ServedPrediction;
 use covey_state::{Key, Record, Timestamp};
 
 use super::quality::RolloutSubject;
@@ -35,6 +36,8 @@ pub(super) struct Labeled {
     pub(super) is_paired: bool,
     /// The number of predictions that were read, with or without a label.
     pub(super) read: u64,
+    /// The number of labels that were left out because they are not classes of the model.
+    pub(super) invalid: u64,
 }
 
 /// Converts labels to the form that the metrics use: class indexes for a classifier.
@@ -112,11 +115,21 @@ pub(super) async fn paired(
                 pairs.push(pair);
             }
         }
-        let labels = covey_drift::mature_labels(context, caller, name, &predictions).await?;
+        let (model, versions) = (
+            subject.spec.model.as_str(),
+            [subject.stable, subject.current.version],
+        );
+        let is_expected =
+            |row: usize, logged: &ServedPrediction| is_same_row(logged, &pairs[row], model, versions);
+        let labels = covey_drift::mature_labels(context, caller, name, &predictions, is_expected).await?;
         for (pair, label) in pairs.iter().zip(labels) {
-            if let Some(label) = label.and_then(|label| encoding.encode(label.number)) {
-                labeled.candidate.push(label, pair.candidate, Some(pair.request));
-                labeled.stable.push(label, pair.stable, Some(pair.request));
+            match label.map(|label| encoding.encode(label.number)) {
+                Some(Some(label)) => {
+                    labeled.candidate.push(label, pair.candidate, Some(pair.request));
+                    labeled.stable.push(label, pair.stable, Some(pair.request));
+                }
+                Some(None) => labeled.invalid += 1,
+                None => {}
             }
         }
         labeled.read += pairs.len() as u64;
@@ -127,6 +140,13 @@ pub(super) async fn paired(
         }
     }
     Ok(labeled)
+}
+
+/// Whether a logged prediction is one of the pair. If not, its id was also used for another row, before or after the pair.
+fn is_same_row(logged: &ServedPrediction, pair: &ScorePair, model: &str, versions: [u64; 2]) -> bool {
+    logged.version.model == model
+        && versions.contains(&logged.version.number)
+        && [pair.stable.to_bits(), pair.candidate.to_bits()].contains(&logged.score.to_bits())
 }
 
 /// The labeled predictions that each version served, in the windows in which both did. Clusters below version 3 store no pairs.
@@ -152,9 +172,11 @@ pub(super) async fn served(
                 && let Some(side) = versions
                     .iter()
                     .position(|number| *number == outcome.version.number)
-                && let Some(label) = encoding.encode(outcome.label)
             {
-                windows.entry(start).or_default()[side].push(label, outcome.score, None);
+                match encoding.encode(outcome.label) {
+                    Some(label) => windows.entry(start).or_default()[side].push(label, outcome.score, None),
+                    None => labeled.invalid += 1,
+                }
             }
         }
     }
@@ -184,4 +206,37 @@ async fn page(
             fresh,
         )
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::registry::VersionId;
+
+    use super::*;
+
+    #[test]
+    fn a_pair_takes_no_label_from_another_row_with_its_id() {
+        let pair = ScorePair {
+            at: Timestamp::MIN,
+            stable: 0.5,
+            candidate: 0.25,
+            request: 1,
+        };
+        let matches = |model: &str, number: u64, score: f64| {
+            let logged = ServedPrediction {
+                version: VersionId {
+                    model: model.to_owned(),
+                    number,
+                },
+                score,
+                at: Timestamp::MIN,
+                until: Timestamp::MAX,
+                label: None,
+                replaced: Vec::new(),
+            };
+            is_same_row(&logged, &pair, "m", [2, 3])
+        };
+        assert!(matches("m", 2, 0.5) && matches("m", 3, 0.25));
+        assert!(!matches("m", 1, 0.5) && !matches("other", 2, 0.5) && !matches("m", 2, 0.75));
+    }
 }

@@ -11,6 +11,7 @@ use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
 use covey_state::deployment::Deployment;
 use covey_state::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
+use covey_state::rollout::PPM_SCALE;
 
 use crate::pinned::resolve;
 
@@ -20,7 +21,7 @@ pub(super) const NOT_LOGGED: &str = "labels are joined to logged predictions onl
 /// A model's kind of output and its class names.
 pub(super) type ModelKind<'a> = (Output, &'a [String]);
 
-/// One warning for each reason why a quality limit would hold a rollout until it is promoted manually. `model` has the output and
+/// One warning for each reason why a quality limit can never fail or never pass. `model` has the output and
 /// class names of the deployment's model, if they are known.
 pub fn ineffective_limits(
     spec: &Deployment,
@@ -36,6 +37,8 @@ pub fn ineffective_limits(
             warnings.push(format!(
                 "the rollout limit on `{name}` cannot be evaluated: {cause}"
             ));
+        } else if let Some(reason) = never_fails(name, tolerance) {
+            warnings.push(reason);
         } else if tolerance == 0 {
             warnings.push(format!(
                 "the rollout limit on `{name}` is 0, so an equally good version never passes; tolerate a small loss"
@@ -80,7 +83,7 @@ pub async fn limit_warnings(context: &Context, caller: &Caller, spec: &Deploymen
     ineffective_limits(spec, model, context.control.current().version())
 }
 
-/// Rejects a metric in `limits.quality` that is unknown or does not fit the target version.
+/// Rejects a metric in `limits.quality` that is unknown, does not fit the target version, or has a limit that cannot fail.
 pub(crate) async fn check_limits(
     context: &Context,
     caller: &Caller,
@@ -95,10 +98,27 @@ pub(crate) async fn check_limits(
     };
     let task = target_task(context, caller, spec).await;
     let model = task.as_ref().map(|task| (task.output, task.classes.as_slice()));
-    for name in plan.limits.quality.keys() {
-        parse_metric(name, model).map_err(|reason| Failure::invalid("rollout.limits.quality", reason))?;
+    for (name, tolerance) in &plan.limits.quality {
+        if let Some(reason) = parse_metric(name, model)
+            .err()
+            .or_else(|| never_fails(name, *tolerance))
+        {
+            return Err(Failure::invalid("rollout.limits.quality", reason));
+        }
     }
     Ok(())
+}
+
+/// Why no version can exceed a limit, if that is so. `tolerance` is in millionths.
+fn never_fails(name: &str, tolerance: u64) -> Option<String> {
+    let (lowest, highest) = name.parse::<Metric>().ok()?.range();
+    let tolerance = tolerance as f64 / f64::from(PPM_SCALE);
+    (tolerance >= highest - lowest).then(|| {
+        format!(
+            "the rollout limit of {tolerance} on `{name}` never fails, because the metric is between {lowest} and {highest}; \
+             use a smaller loss, such as 0.02"
+        )
+    })
 }
 
 /// The metric with this name, or why a rollout of this model cannot compare it.
@@ -153,6 +173,10 @@ mod tests {
     fn each_limit_that_cannot_pass_has_one_warning() {
         assert!(warnings(0.02, Output::Probability, ClusterVersion::V3).is_empty());
         for (found, expected) in [
+            (
+                warnings(1.0, Output::Probability, ClusterVersion::V3),
+                "never fails",
+            ),
             (warnings(0.02, Output::Class, ClusterVersion::V3), "multiclass"),
             (
                 warnings(0.0, Output::Probability, ClusterVersion::V3),

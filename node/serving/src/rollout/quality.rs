@@ -77,6 +77,14 @@ fn compare(
         Ok(metric) => metric,
         Err(cause) => return Comparison::unavailable(name, 0, &cause),
     };
+    // Leaving them out would remove a class, if they use another encoding such as -1 and 1.
+    if model.0 == Output::Probability && labeled.invalid > 0 {
+        let cause = format!(
+            "{} labels are not classes of the model; correct them",
+            labeled.invalid
+        );
+        return Comparison::unavailable(name, 0, &cause);
+    }
     let rankings = metric
         .needs_queries()
         .then(|| [labeled.candidate.rankings(), labeled.stable.rankings()]);
@@ -165,6 +173,7 @@ mod tests {
             stable,
             is_paired: true,
             read: rows,
+            invalid: 0,
         }
     }
 
@@ -185,6 +194,15 @@ mod tests {
                 Outcome::Insufficient
             );
         }
+    }
+
+    #[test]
+    fn invalid_binary_labels_prevent_a_pass() {
+        let labeled = Labeled {
+            invalid: 1,
+            ..labeled(400, 2, |label| label)
+        };
+        assert_eq!(outcome("accuracy", &labeled), Outcome::Insufficient);
     }
 
     #[test]

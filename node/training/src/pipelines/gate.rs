@@ -1,8 +1,8 @@
 //! The gate: decides whether a candidate is shown to be sufficiently better than the champion. Pure.
 
-use covey_ml::Error;
 use covey_ml::comparison::{Criterion, Looks};
 use covey_ml::quality::{Metric, Sample};
+use covey_ml::{Error, Output};
 use covey_registry::comparison::record;
 use covey_state::comparison::{Comparison, Outcome};
 use covey_state::pipeline::Pipeline;
@@ -36,6 +36,13 @@ pub(super) fn decide(
 ) -> Result<Decision, String> {
     let name = pipeline.gate_metric.as_str();
     let metric = name.parse::<Metric>().map_err(|error| error.to_string())?;
+    let is_binary = candidate.output == Output::Probability && !metric.needs_queries();
+    let is_invalid = |label: &&f64| is_binary && ![0.0, 1.0].contains(*label);
+    if let Some(label) = candidate.labels.iter().find(is_invalid) {
+        return Err(format!(
+            "the hold-out set has the label {label}, which is not a class of the model"
+        ));
+    }
     let undefined = |error: Error| undefined_metric_reason(name, &candidate.labels, &error);
     let Some(champion) = champion else {
         return Ok(Decision {
@@ -70,6 +77,16 @@ pub(super) fn decide(
     })
 }
 
+/// Why the gate's outcome does not depend on the models, if that is so.
+pub fn ineffective_margin(pipeline: &Pipeline) -> Option<String> {
+    let (name, margin) = (&pipeline.gate_metric, pipeline.gate_margin);
+    let (lowest, highest) = name.parse::<Metric>().ok()?.range();
+    let outcome = if margin > 0.0 { "no" } else { "every" };
+    (margin.abs() >= highest - lowest).then(|| {
+        format!("with {margin}, {outcome} candidate beats the champion, because `{name}` is between {lowest} and {highest}")
+    })
+}
+
 fn undefined_metric_reason(metric: &str, labels: &[f64], error: &Error) -> String {
     let is_single_class = |class: &f64| !labels.is_empty() && labels.iter().all(|label| label == class);
     match ([0.0, 1.0].into_iter().find(is_single_class), error) {
@@ -85,8 +102,6 @@ fn undefined_metric_reason(metric: &str, labels: &[f64], error: &Error) -> Strin
 #[cfg(test)]
 pub(super) mod tests {
     use std::collections::BTreeMap;
-
-    use covey_ml::Output;
 
     use super::*;
 
@@ -183,6 +198,22 @@ pub(super) mod tests {
         let first = decide(&pipeline("auc", 0.5), &rows, None).unwrap();
         assert_eq!((first.promotes(), first.evidence), (true, (0.75, 0.0)));
         assert!(decide(&pipeline("rmse", 0.5), &rows, None).is_err());
+    }
+
+    #[test]
+    fn a_margin_beyond_the_range_of_the_metric_is_reported() {
+        let reason = |metric, margin| ineffective_margin(&pipeline(metric, margin));
+        assert!(reason("auc", 2.0).unwrap().contains("no candidate"));
+        assert!(reason("auc", -1.0).unwrap().contains("every candidate"));
+        assert_eq!((reason("auc", -0.5), reason("rmse", 2.0)), (None, None));
+    }
+
+    #[test]
+    fn invalid_binary_labels_are_an_error() {
+        let mut rows = scored(Output::Probability, 84, 4);
+        rows.labels[0] = -1.0;
+        let reason = decide(&pipeline("precision", 0.0), &rows, None).unwrap_err();
+        assert!(reason.contains("the label -1,"), "{reason}");
     }
 
     #[test]
