@@ -147,7 +147,10 @@ impl From<Status> for CliError {
                 what,
                 "log in with `covey login`, or pass a token with --token or COVEY_TOKEN",
             ),
-            Code::PermissionDenied => Self::rejected(what, "ask an admin for one of these roles"),
+            Code::PermissionDenied if status.message().contains("these would: `") => {
+                Self::rejected(what, "ask an admin for one of these roles")
+            }
+            Code::PermissionDenied => Self::rejected(what, "ask an admin for this permission"),
             Code::NotFound => Self::rejected(
                 what,
                 "check the name; commands such as `covey model list` and `covey deploy list` show what exists",

@@ -17,6 +17,9 @@ use super::{Audit, Checked, Ineffective, ineffective, optional};
 
 pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeline: &Pipeline) -> Checked {
     let mut found = ignored(&build_job_spec(pipeline, 0), catalog);
+    if let Some(problem) = covey_training::pipelines::ineffective_margin(pipeline) {
+        found.push(ineffective("gate.margin", problem, "use a margin closer to 0"));
+    }
     let mut dataset = None;
     if audit.may_describe(ObjectKind::Dataset, &pipeline.dataset) {
         let name = &pipeline.dataset;
