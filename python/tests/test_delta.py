@@ -194,6 +194,16 @@ def test_fix_to_the_source_stores_rejected_rows_and_deletes_their_dead_letters(
     assert converge(lambda: len(node.json(f"covey feature dead-letters {view.name}")), 1) == 1
 
 
+def test_fix_to_the_table_deletes_only_the_dead_letter_of_the_fixed_row(node: Shell, worker: Worker) -> None:
+    path, view = node.directory / "repaired", View(node, "repaired")
+    table = create(worker, path, payments([0]) + payments([1, 2], amount=None))
+    view.add_source(str(path))
+    assert_status(node, view.name, rows=1, refused=2)
+    table.update(payments([1], amount=30.0))
+    assert_equal(view, payments([0]) + payments([1], amount=30.0))
+    assert converge(lambda: len(node.json(f"covey feature dead-letters {view.name}")), 1) == 1
+
+
 def test_follow_mode_recovers_without_history(shell: Shell, worker: Worker) -> None:
     path = shell.directory / "table"
     table = create(worker, path, payments(range(10)))

@@ -21,7 +21,7 @@ pub(crate) enum Decimal {
     Suggested(DecimalSeparator),
     /// No cell shows it.
     Unknown,
-    /// Cells show both.
+    /// Cells show both, or nothing shows it and ambiguous cells use both.
     Conflicting,
 }
 
@@ -120,6 +120,8 @@ impl Conventions {
 pub(crate) struct Survey {
     numbers: BTreeMap<String, NumberEvidence>,
     all_numbers: NumberEvidence,
+    /// The separators of each column's ambiguous numbers.
+    ambiguous: BTreeMap<String, NumberEvidence>,
     dates: BTreeMap<String, Dates>,
 }
 
@@ -141,26 +143,45 @@ impl Survey {
             true => Decimal::Shown(separator),
             false => Decimal::Suggested(separator),
         };
+        let decimal = match (evidence.dot, evidence.comma) {
+            (false, false) => Decimal::Unknown,
+            (true, false) => decided(DecimalSeparator::Dot),
+            (false, true) => decided(DecimalSeparator::Comma),
+            (true, true) => Decimal::Conflicting,
+        };
+        // One of `45.000` and `1,500` groups digits, so a guess could store either 1,000 times too small or too large.
+        let is_mixed = self
+            .ambiguous
+            .get(column)
+            .is_some_and(|used| used.dot && used.comma);
         Conventions {
-            decimal: match (evidence.dot, evidence.comma) {
-                (false, false) => Decimal::Unknown,
-                (true, false) => decided(DecimalSeparator::Dot),
-                (false, true) => decided(DecimalSeparator::Comma),
-                (true, true) => Decimal::Conflicting,
+            decimal: match decimal {
+                Decimal::Unknown | Decimal::Suggested(_) if is_mixed => Decimal::Conflicting,
+                other => other,
             },
             dates: self.dates.get(column).copied().unwrap_or_default(),
         }
     }
 
     fn observe_number(&mut self, column: &str, text: &str) {
-        let NumberShape::Shows { decimal, is_grouped } = number::shape(text) else {
-            return;
+        let (decimal, is_grouped) = match number::shape(text) {
+            NumberShape::Shows { decimal, is_grouped } => (decimal, is_grouped),
+            NumberShape::Ambiguous(found) => return self.observe_ambiguous(column, text, found),
+            NumberShape::Plain => return,
         };
         let known = self.numbers.get(column).copied().unwrap_or_default();
         let updated = known.with(decimal, is_grouped);
         if updated != known && number::parse_f64(text, Decimal::Unknown).is_ok() {
             self.numbers.insert(column.to_owned(), updated);
             self.all_numbers = self.all_numbers.with(decimal, is_grouped);
+        }
+    }
+
+    fn observe_ambiguous(&mut self, column: &str, text: &str, found: DecimalSeparator) {
+        let known = self.ambiguous.get(column).copied().unwrap_or_default();
+        let updated = known.with(found, false);
+        if updated != known && number::parse_f64(text, Decimal::Given(found)).is_ok() {
+            self.ambiguous.insert(column.to_owned(), updated);
         }
     }
 

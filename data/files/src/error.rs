@@ -23,10 +23,7 @@ impl FileReadError {
     /// A file or directory that cannot be opened.
     pub fn unreadable(path: &std::path::Path, error: &std::io::Error) -> Self {
         let message = format!("file `{}`: {error}", path.display());
-        Self::new(
-            message,
-            "check the path and its permissions, then repeat the command",
-        )
+        Self::new(message, "check the path and its permissions")
     }
 
     /// A truncated or corrupt file.

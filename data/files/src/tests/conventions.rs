@@ -49,7 +49,11 @@ fn other_cells_of_the_column_settle_an_ambiguous_number() {
         &[],
         &[("45.000", "45"), ("1,250", "1250"), ("12.5", "12.5")],
     );
-    check("float64", &[], &[("45.000", "45"), ("1,250", "-"), ("a,b", "-")]);
+    check(
+        "float64",
+        &[],
+        &[("45.000", "45"), ("1.250", "1.25"), ("a,b", "-")],
+    );
     check(
         "float64",
         &[],
@@ -64,6 +68,22 @@ fn other_cells_of_the_column_settle_an_ambiguous_number() {
     );
     check("int64", &[], &[("1,000", "-"), ("12,0", "12")]);
     check("int32", &[], &[("1.000", "-"), ("2", "2")]);
+}
+
+#[test]
+fn an_undecided_column_with_both_separators_rejects_every_ambiguous_number() {
+    for data_type in ["float64", "float32", "int64", "int32"] {
+        check(data_type, &[], &[("45.000", "-"), ("7", "7"), ("1,500", "-")]);
+    }
+    for (other, expected) in [
+        ("12.5", ["-", "-"]),
+        ("12,5", ["-", "-"]),
+        ("1.234,50", ["45000", "1.5"]),
+    ] {
+        let file = format!("a;b\n{other};45.000\n1;1,500\n");
+        let read = batches(file.as_bytes(), &["a:float64", "b:float64"], options(&[]));
+        assert_eq!(rendered(&read, "b"), expected, "{other}");
+    }
 }
 
 #[test]

@@ -280,6 +280,7 @@ impl Follower<'_> {
     ) -> Result<(), IngestError> {
         let mut counts = pass.summary.counts(pass.scope, self.checkpoint.is_loaded);
         let mut rejected = Rejected::default();
+        write::delete_lost_letters(self.session, &comparison.files, &comparison.lost).await?;
         if comparison.writes.peek().await?.is_some() {
             self.checkpoint.attempts += 1;
             self.checkpoint.pending = Some(pass.clone());

@@ -5,7 +5,7 @@ use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
 use covey_sources::{DataFile, Snapshot};
 
 use super::decide::{Decider, Scope, Summary, Write};
-use super::entry::{Entry, RowShape, Side};
+use super::entry::{Entry, Place, RowShape, Side};
 use super::stored;
 use crate::sources::files::rows::FileRows;
 use crate::sources::files::sorter::{SORTER_BYTES, Sorted, Sorter};
@@ -28,6 +28,8 @@ pub(super) struct Comparison {
     /// The files that the writes refer to.
     pub(super) files: Vec<DataFile>,
     pub(super) writes: Sorted<Write>,
+    /// Rows that the table has updated or deleted.
+    pub(super) lost: Vec<Place>,
     pub(super) summary: Summary,
     pub(super) shape: RowShape,
     _memory: Lease,
@@ -86,6 +88,7 @@ pub(super) async fn compare(
     Ok(writes.map(|writes| Comparison {
         files,
         writes,
+        lost: decider.lost,
         summary: decider.summary,
         shape,
         _memory: memory,

@@ -81,6 +81,9 @@ pub(super) struct Write {
 /// The place of writes that delete their event.
 pub(super) const DELETION: Place = (usize::MAX, 0);
 
+/// The maximum number of lost rows whose places a pass remembers, in order to delete their dead letters.
+const LOST_PLACES_MAX: usize = 100_000;
+
 /// Consumes entries in ascending order.
 pub(super) struct Decider {
     scope: Scope,
@@ -88,6 +91,8 @@ pub(super) struct Decider {
     /// The changed keys whose stored versions are needed.
     pub(super) intents: Vec<Intent>,
     pub(super) writes: Vec<Write>,
+    /// The rows of removed files that the table no longer has, up to [`LOST_PLACES_MAX`].
+    pub(super) lost: Vec<Place>,
     /// The removed rows with the current id and digest that no added row has canceled, and one of them.
     removed: Option<(u64, Entry)>,
     key: KeyTally,
@@ -141,6 +146,7 @@ impl Decider {
             summary: Summary::default(),
             intents: Vec::new(),
             writes: Vec::new(),
+            lost: Vec::new(),
             removed: None,
             key: KeyTally::default(),
         }
@@ -246,6 +252,9 @@ impl Decider {
             && entry.presence != Presence::Deleted
         {
             self.key.lost = (self.key.lost.0 + rows, Some(entry.digest));
+            if self.scope != Scope::Everything && self.lost.len() < LOST_PLACES_MAX {
+                self.lost.push(entry.place);
+            }
         }
     }
 }

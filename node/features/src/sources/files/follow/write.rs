@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::compare::Comparison;
 use super::decide::{DELETION, Write};
-use super::entry::{EventId, RowShape, timestamp};
+use super::entry::{EventId, Place, RowShape, timestamp};
 use crate::dead_letters::{self, Selection};
 use crate::push::{CREATED_TIME, PushId};
 use crate::sources::files::cursor::{CURSOR, Cursor};
@@ -26,6 +26,9 @@ use crate::sources::{IngestError, READER};
 const DELETIONS_MAX: usize = 1_000;
 /// The maximum number of rejected rows whose lines a pass remembers. With more, it deletes no dead letters.
 const REJECTED_LINES_MAX: u64 = 100_000;
+
+/// Line numbers by file path.
+type Lines = BTreeMap<String, BTreeSet<u64>>;
 
 /// How the rows with new keys entered the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +56,7 @@ pub(super) struct Rejected {
     /// Those that should have corrected an event, which was deleted instead.
     corrections: u64,
     /// Their lines by file, up to [`REJECTED_LINES_MAX`].
-    lines: BTreeMap<String, BTreeSet<u64>>,
+    lines: Lines,
 }
 
 struct Writer<'a> {
@@ -100,23 +103,42 @@ impl Rejected {
         if self.rows > REJECTED_LINES_MAX {
             return Ok(());
         }
-        let selection = Selection {
-            view: session.view.definition.name.clone(),
-            source: session.record.source.name.clone(),
-            page_token: String::new(),
-        };
-        let is_rejected = |origin: &LetterOrigin| {
-            let lines = self.lines.get(&origin.unit.name);
-            lines.is_some_and(|lines| lines.contains(&origin.position))
-        };
-        dead_letters::retain(
-            &session.context,
-            &Caller::internal(READER),
-            selection,
-            is_rejected,
-        )
-        .await
+        retain_letters(session, |origin| has_line(&self.lines, origin)).await
     }
+}
+
+/// Deletes the dead letters of the rows that the table has updated or deleted.
+pub(super) async fn delete_lost_letters(
+    session: &IngestSession,
+    files: &[DataFile],
+    lost: &[Place],
+) -> Result<(), Failure> {
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let mut lines = Lines::new();
+    for &(index, row) in lost {
+        let (path, _) = files[index].id();
+        lines.entry(path.to_owned()).or_default().insert(row + 1);
+    }
+    retain_letters(session, |origin| !has_line(&lines, origin)).await
+}
+
+fn has_line(lines: &Lines, origin: &LetterOrigin) -> bool {
+    let lines = lines.get(&origin.unit.name);
+    lines.is_some_and(|lines| lines.contains(&origin.position))
+}
+
+async fn retain_letters(
+    session: &IngestSession,
+    keep: impl Fn(&LetterOrigin) -> bool + Send + Sync,
+) -> Result<(), Failure> {
+    let selection = Selection {
+        view: session.view.definition.name.clone(),
+        source: session.record.source.name.clone(),
+        page_token: String::new(),
+    };
+    dead_letters::retain(&session.context, &Caller::internal(READER), selection, keep).await
 }
 
 /// Performs the writes of a comparison, for as long as the cursor is unchanged.
