@@ -171,6 +171,33 @@ def test_recreated_topic_stops_until_the_source_restarts(node: Covey, broker: Br
     assert node.rows("with_id") == node.rows("without_id") == ids(range(10), range(100, 115))
 
 
+def declare_events(node: Covey, name: str, minimum: int) -> None:
+    columns = [{"name": "payment_id", "type": "int64"}, {"name": "amount", "type": "float64", "min": minimum}]
+    view = {"kind": "FeatureView", "name": name, "entity": "card", "event_key": ["payment_id"]}
+    entity = {"kind": "Entity", "name": "card", "join_keys": [{"name": "card_id", "type": "string"}]}
+    node.apply(entity, view | {"columns": columns})
+
+
+def test_last_message_of_an_event_wins_also_after_a_replay_and_a_reread(node: Covey, broker: Broker) -> None:
+    log, address = Partition(), f"kafka://{broker.address}/last"
+    amounts = {1: [1, 2, 1], 2: [2, -2, 2], 3: [-5, 5], 4: [-1]}
+    log.add([Record(payment(event, amount=it)) for event, values in amounts.items() for it in values])
+    log.add([Record(None, payment(4))])
+    broker.topics["last"] = Topic([log])
+    declare_events(node, "last", 0)
+    node.source("last", address)
+    node.wait("last", rows=7, refused=3)
+    expected = [(1, 1.0), (2, 2.0), (3, 5.0)]
+    assert node.rows("last", "payment_id, amount") == expected
+    declare_events(node, "last", -9)
+    node.shell.run("covey feature dead-letters last --replay")
+    assert node.rows("last", "payment_id, amount") == expected
+    node.shell.run("covey source remove last")
+    node.source("last", address)
+    node.wait("last", rows=10)
+    assert node.rows("last", "payment_id, amount") == expected
+
+
 def test_each_source_authenticates_with_its_own_connection(shell: Shell) -> None:
     shell.run("covey cert create-ca && covey cert create-node broker --host 127.0.0.1")
     shell.run("covey cert create-client reader && covey cert create-ca --dir other")
@@ -272,5 +299,5 @@ def test_a_restored_cluster_resumes_a_topic_without_duplicates(shell: Shell, kaf
         produce_equal(kafka, topic, "snappy", 200)
     shell.run("rm -r n0 && covey restore backups --data-dir n0")
     node.start(0, allowed)
-    node.wait("payments", rows=600)
+    node.wait("payments", rows=500)
     assert total(node) == 500

@@ -281,7 +281,22 @@ impl DeadLetter {
     }
 }
 
+impl Provenance {
+    /// Whether each row follows the stored versions of its event. A partition is read in order, and a replay checks the order.
+    pub(crate) const fn is_ordered(&self) -> bool {
+        match self {
+            Self::Source(read) => read.unit.is_partition(),
+            Self::Replay(_) => true,
+        }
+    }
+}
+
 impl SourceUnit {
+    /// Whether it is a partition of a topic.
+    pub(crate) const fn is_partition(&self) -> bool {
+        self.file_version.is_none()
+    }
+
     /// The id of the dead letter for this input. An unchanged line keeps its id when other lines of its file change.
     pub fn letter_id(&self, position: u64, raw: Option<&Raw>) -> Digest {
         let version = self.file_version.as_ref().filter(|_| raw.is_none());

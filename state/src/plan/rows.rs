@@ -109,16 +109,16 @@ fn store(
     let head = newer_schema(draft, view, schema_version)?;
     let head = head.as_ref().unwrap_or(&schema);
     let (mut batch, mut rejected) = partition_rows(draft, &schema, head, incoming);
+    let mut receipts = BTreeMap::new();
     let has_new_letters = match provenance {
         None => letters::put_pushed(draft, view, incoming, &rejected)?,
-        Some(Provenance::Source(read)) => letters::put_read(draft, view, (incoming, read), &rejected)?,
+        Some(Provenance::Source(read)) => {
+            letters::put_read(draft, view, (incoming, read), &rejected, &mut receipts)?
+        }
         Some(Provenance::Replay(_)) => false,
     };
-    let keys = batch
-        .entities
-        .iter()
-        .map(|entity| Key::Latest(entity.clone(), view));
-    let keys: Vec<Key> = keys.collect();
+    let latest = |entity: &EntityKey| Key::Latest(entity.clone(), view);
+    let keys: Vec<Key> = batch.entities.iter().map(latest).collect();
     let current = draft.get_many::<Row>(&keys)?;
     let identity = identity::RowIdentity::new(draft, &schema, incoming.omitted)?;
     for ValidRow { row, .. } in &mut batch.rows {
@@ -127,16 +127,15 @@ fn store(
     }
     let mut skipped = replay::Skipped::default();
     if let Some(Provenance::Replay(replayed)) = provenance {
-        skipped = replay::filter(
-            draft,
-            (&schema, &identity),
-            &mut batch,
-            (replayed, incoming.copies),
-        )?;
+        let origins = (replayed.as_slice(), incoming.copies);
+        skipped = replay::filter(draft, (&schema, &identity), &mut batch, origins)?;
     }
     let valid = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX);
-    let mut event_changes =
-        events::resolve_versions(draft, (&schema, &identity), &mut batch, incoming.deleted)?;
+    let order = (incoming.deleted, provenance.is_some_and(Provenance::is_ordered));
+    let mut event_changes = events::resolve_versions(draft, (&schema, &identity), &mut batch, order)?;
+    if let Some(Provenance::Source(_)) = provenance {
+        letters::put_read_receipts(draft, receipts, &event_changes.confirmed);
+    }
     dedup::remove_duplicates(
         draft,
         (&schema, &identity),

@@ -177,6 +177,36 @@ fn replay_is_rejected_if_the_order_of_versions_is_unknown() {
     assert_eq!(current_amount(&world), Value::Float64(1.0));
 }
 
+#[test]
+fn message_restores_a_replaced_version() {
+    for batch_size in 1..=3 {
+        let mut world = event_group();
+        for batch in [(1, 1.0), (2, 2.0), (3, 1.0)].chunks(batch_size) {
+            push(&mut world, read(batch, Vec::new()));
+        }
+        assert_eq!(current_amount(&world), Value::Float64(1.0));
+        assert!(violations(&world.map).is_empty());
+    }
+}
+
+#[test]
+fn message_that_repeats_the_current_version_supersedes_a_dead_letter() {
+    let mut world = event_group();
+    push(&mut world, read(&[(1, 2.0), (2, TOO_MUCH), (3, 2.0)], Vec::new()));
+    assert_eq!(push(&mut world, replay(&[(2, 7.0)], Vec::new())), (0, 1, 0));
+    assert_eq!(current_amount(&world), Value::Float64(2.0));
+}
+
+#[test]
+fn last_message_is_still_replayed_after_a_reread() {
+    let mut world = event_group();
+    for _ in 0..2 {
+        push(&mut world, read(&[(1, 1.0), (2, 2.0), (3, TOO_MUCH)], Vec::new()));
+    }
+    assert_eq!(push(&mut world, replay(&[(3, 7.0)], Vec::new())), (1, 0, 0));
+    assert_eq!(current_amount(&world), Value::Float64(7.0));
+}
+
 /// What became of a message when it was first read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {

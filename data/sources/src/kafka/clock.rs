@@ -1,6 +1,6 @@
 //! Orders the changes of a partition by giving each a distinct `created_time`.
 //!
-//! The versions of an event are ranked by created time, and a row that repeats a version without a new created time is ignored.
+//! The versions of an event are ranked by created time, and then by arrival.
 //! Timestamps in messages cannot serve: they repeat within a transaction, and may go backward.
 
 use covey_state::Timestamp;

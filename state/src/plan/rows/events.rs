@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 
 use super::identity::{Relation, RowIdentity, fill};
 use crate::catalog::InstalledView;
+use crate::dead_letter::LetterPosition;
 use crate::entity::EntityKey;
 use crate::event::{Event, EventVersion, Replacement};
 use crate::id::{Timestamp, ViewId};
@@ -30,6 +31,8 @@ pub(super) struct EventChanges {
     pub(super) changed: Vec<(usize, Timestamp, Replacement)>,
     /// Rows that repeat a known version.
     pub(super) duplicates: u32,
+    /// The positions of the versions that an ordered row repeated while they were current, each with the last such row.
+    pub(super) confirmed: BTreeMap<LetterPosition, u32>,
     /// See [`crate::output::CommandOutput::Rows`].
     pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
 }
@@ -77,28 +80,46 @@ struct EventUpdate {
     new: Vec<Row>,
     /// The position of the command's last row for it, if that row repeats a replaced version.
     superseded: Option<u32>,
+    /// See [`resolve_versions`].
+    is_ordered: bool,
 }
 
 /// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
+///
+/// `is_ordered` says that each row is known to follow the stored ones. It then restores a replaced version that it repeats, unless
+/// its own created time is older than the current one.
 pub(super) fn resolve_versions(
     draft: &mut Draft<'_>,
     (schema, identity): (&InstalledView, &RowIdentity),
     batch: &mut Batch,
-    deleted: &BTreeSet<u32>,
+    (deleted, is_ordered): (&BTreeSet<u32>, bool),
 ) -> Result<EventChanges, PlanError> {
     let positions = schema.stored().event_positions();
     if positions.is_empty() {
         return Ok(EventChanges::default());
     }
     let mut changes = EventChanges::default();
-    let mut pending = load_events(draft, schema.id, batch, &positions)?;
+    let mut pending = load_events(draft, schema.id, batch, &positions, is_ordered)?;
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
         let event = event_of(&row, &positions).unwrap_or(EntityKey(Vec::new()));
         let pending = pending
             .get_mut(&(entity, event))
             .expect("every row's event was looked up");
         let is_deletion = deleted.contains(&row.ordinal);
-        changes.duplicates += u32::from(!pending.add_version(identity, row, is_deletion));
+        let (ordinal, created_time) = (row.ordinal, row.created_time);
+        let has_created_time = created_time != row.event_time;
+        if pending.add_version(identity, row, is_deletion) {
+            continue;
+        }
+        changes.duplicates += 1;
+        if let Some(current) = pending.event.current().map(|version| version.row)
+            && is_ordered
+            && (!has_created_time || created_time == current.created_time)
+        {
+            changes
+                .confirmed
+                .insert((current.log_index, current.ordinal), ordinal);
+        }
     }
     for ordinal in pending.values().filter_map(|pending| pending.superseded) {
         changes.warn(RowWarning::Superseded, ordinal);
@@ -130,6 +151,7 @@ fn load_events(
     view: ViewId,
     batch: &Batch,
     positions: &[usize],
+    is_ordered: bool,
 ) -> Result<Events, PlanError> {
     let event = |valid: &ValidRow| {
         (
@@ -155,6 +177,7 @@ fn load_events(
             event: stored,
             new: Vec::new(),
             superseded: None,
+            is_ordered,
         };
         updates.insert((entity, event), pending);
     }
@@ -186,7 +209,16 @@ impl EventUpdate {
         } else {
             self.repeated_version(identity, &mut row)
         };
+        let takes_over = self.is_ordered
+            && current.is_some_and(|current| {
+                let is_current = match is_deletion {
+                    true => current.deleted,
+                    false => repeated == Some(current.row),
+                };
+                !is_current && (!has_created_time || row.created_time >= current.row.created_time)
+            });
         let is_superseded = !has_created_time
+            && !takes_over
             && repeated
                 .zip(current)
                 .is_some_and(|(repeated, current)| repeated != current.row);
@@ -199,7 +231,7 @@ impl EventUpdate {
             true => current.is_some_and(|existing| existing.deleted),
             false => repeated.is_some(),
         };
-        if is_duplicate {
+        if is_duplicate && !takes_over {
             return false;
         }
         // A row without its own created time is treated as no older than the version it corrects.

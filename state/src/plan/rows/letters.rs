@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use super::{PushInput, ROWS_MAX};
 use crate::dead_letter::{
     Arrival, LETTER_BYTES_MAX, LETTERS_MAX, LetterCounts, LetterDetail, LetterOrigin, LetterPosition,
-    LetterUpdate, RECEIPT_BUCKET_MICROS, Receipt, SourcePositions,
+    LetterUpdate, RECEIPT_BUCKET_MICROS, Receipt, SourcePositions, version_receipt_id,
 };
 use crate::expiry::Expiry;
 use crate::id::{Digest, Timestamp, ViewId};
@@ -35,14 +35,17 @@ pub(super) fn put_pushed(
 }
 
 /// Stores the rejected rows of a source, except those that were stored before. Returns whether any is new.
+///
+/// Collects their receipts for [`put_read_receipts`]. A message that is read again arrives again, like the valid ones around it.
 pub(super) fn put_read(
     draft: &mut Draft<'_>,
     view: ViewId,
     (incoming, read): (&PushInput<'_>, &SourcePositions),
     rejected: &[RefusedRow],
+    receipts: &mut BTreeMap<Digest, Receipt>,
 ) -> Result<bool, Fault> {
     let index = draft.position.index;
-    let (mut letters, mut receipts) = (Vec::new(), BTreeMap::<Digest, Receipt>::new());
+    let (mut letters, is_partition) = (Vec::new(), read.unit.is_partition());
     for row in rejected {
         let origin = LetterOrigin {
             unit: read.unit.clone(),
@@ -51,18 +54,24 @@ pub(super) fn put_read(
         };
         let id = origin.unit.letter_id(origin.position, origin.raw.as_ref());
         let stored = find_receipt(draft, id)?;
-        if receipts.contains_key(&id) || stored.is_some_and(|receipt| receipt.has_letter) {
+        let has_letter = stored.is_some_and(|receipt| receipt.has_letter);
+        if receipts.contains_key(&id) || has_letter && !is_partition {
             continue;
         }
         let receipt = Receipt {
-            arrival: stored.map_or(Arrival::of((index, row.ordinal)), |receipt| receipt.arrival),
+            arrival: stored
+                .filter(|_| !is_partition)
+                .map_or(Arrival::of((index, row.ordinal)), |receipt| receipt.arrival),
             has_letter: true,
         };
         receipts.insert(id, receipt);
-        letters.push((row.ordinal, new_letter(draft, incoming, row, Some(origin))));
+        if !has_letter {
+            letters.push((row.ordinal, new_letter(draft, incoming, row, Some(origin))));
+        }
     }
     for row in &read.keyless {
-        if find_receipt(draft, row.letter)?.is_none() {
+        let stored = find_receipt(draft, row.letter)?;
+        if stored.is_none() || is_partition {
             let arrival = Arrival {
                 index,
                 ordinal: row.ordinal,
@@ -70,12 +79,27 @@ pub(super) fn put_read(
             };
             receipts.entry(row.letter).or_insert(Receipt {
                 arrival,
-                has_letter: false,
+                has_letter: stored.is_some_and(|receipt| receipt.has_letter),
             });
         }
     }
-    put_receipts(draft, receipts);
     put_letters(draft, view, letters)
+}
+
+/// Stores the receipts of a source's command. A version that a message has `confirmed` counts as having arrived with that message.
+pub(super) fn put_read_receipts(
+    draft: &mut Draft<'_>,
+    mut receipts: BTreeMap<Digest, Receipt>,
+    confirmed: &BTreeMap<LetterPosition, u32>,
+) {
+    for (version, ordinal) in confirmed {
+        let receipt = Receipt {
+            arrival: Arrival::of((draft.position.index, *ordinal)),
+            has_letter: false,
+        };
+        receipts.insert(version_receipt_id(*version), receipt);
+    }
+    put_receipts(draft, receipts);
 }
 
 /// Handles [`crate::Command::UpdateLetters`], and returns how many dead letters it deleted.

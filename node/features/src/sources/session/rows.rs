@@ -83,7 +83,10 @@ impl IngestSession {
                 batch.retain(|row| has_times[row]);
                 unreadable
             }
-            (true, Origin::Partition { messages, .. }, Delivery::Missing(_)) => {
+            // With an event key, leaving a message out would let an earlier one win, and a replay cannot duplicate it.
+            (true, Origin::Partition { messages, .. }, Delivery::Missing(_))
+                if self.view.definition.event_key.is_empty() =>
+            {
                 self.remove_lettered(self.unit(origin), messages, &mut batch)
                     .await?
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
 
+use covey_runtime::group_client::encode;
 use covey_sources::kafka::ChangeClock;
 use covey_state::dead_letter::RawMessage;
 use covey_state::source::{IngestPosition, Mark, Offsets, OnRecreate, Source};
@@ -17,8 +18,15 @@ pub(super) struct Checkpoint {
     pub(super) offsets: Offsets,
     /// Where reading begins, if the offsets are not known yet.
     pub(super) begin: Option<Begin>,
-    /// The offset of the source's `start`, before which nothing is read after a restore either.
+    /// The offset of the source's `start`, before which nothing is read after a restore either. It moves to the first
+    /// message that is decoded with new settings, because the rows of earlier ones could not be recognized.
     start: i64,
+    /// The clock at `start`.
+    start_clock: ChangeClock,
+    /// A digest of the settings that decoded the messages since `start`.
+    settings: Option<String>,
+    /// The source's counters include the messages before this offset, which are read again after a restore.
+    pub(super) counted: i64,
     /// How often reading has restarted in a recreated topic. Offsets repeat then, so they need another producer name.
     generation: u32,
     topic_id: Option<u128>,
@@ -107,6 +115,12 @@ impl Checkpoint {
                 _ => Begin::Earliest,
             }),
             start: field(mark, "start").unwrap_or(0),
+            start_clock: ChangeClock {
+                last: field(mark, "start_clock").map(Timestamp::from_micros),
+                is_running: mark.data.contains_key("start_clock_runs"),
+            },
+            settings: field(mark, "settings"),
+            counted: field(mark, "counted").unwrap_or(0),
             generation: field(mark, "generation").unwrap_or(0),
             topic_id: field(mark, "topic_id"),
             is_recreated: mark.data.contains_key("recreated"),
@@ -127,6 +141,16 @@ impl Checkpoint {
         });
         let fields = [
             ("begin", begin),
+            (
+                "start_clock",
+                self.start_clock.last.map(|last| last.micros().to_string()),
+            ),
+            (
+                "start_clock_runs",
+                self.start_clock.is_running.then(|| "true".to_owned()),
+            ),
+            ("settings", self.settings.clone()),
+            ("counted", (self.counted != 0).then(|| self.counted.to_string())),
             ("start", (self.start != 0).then(|| self.start.to_string())),
             (
                 "generation",
@@ -167,6 +191,26 @@ impl Checkpoint {
         self.cluster != cluster || self.offsets.next < self.offsets.inherited
     }
 
+    /// Notes the settings that decode the next messages.
+    pub(super) fn note_settings(&mut self, source: &Source) {
+        let options = &source.options;
+        let settings = (
+            &source.rename,
+            options.format,
+            &options.schema_registry,
+            options.envelope,
+        );
+        let digest: String = Digest::of(&encode(&settings))
+            .to_string()
+            .chars()
+            .take(16)
+            .collect();
+        if self.settings.as_ref().is_some_and(|former| *former != digest) {
+            (self.start, self.start_clock) = (self.offsets.next, self.clock);
+        }
+        self.settings = Some(digest);
+    }
+
     /// The checkpoint from which this cluster reads on, and the number of lost offsets that it skips.
     pub(super) fn resume(
         &self,
@@ -185,6 +229,7 @@ impl Checkpoint {
             // A truncated or mirrored topic looks the same, and has messages that are stored already.
             resumed.move_to(low, high);
             (resumed.start, resumed.last, resumed.generation) = (0, None, self.generation + 1);
+            (resumed.start_clock, resumed.counted) = (resumed.clock, 0);
         }
         let Offsets {
             next,
@@ -204,8 +249,10 @@ impl Checkpoint {
         }
         if self.cluster != cluster {
             // The groups of a backup are from different points in time, so any message may be missing.
+            resumed.note_settings(source);
+            resumed.counted = resumed.counted.max(next);
             resumed.move_to(resumed.start.max(low), high);
-            resumed.clock = ChangeClock::default();
+            resumed.clock = resumed.start_clock;
         } else if lost > 0 {
             resumed.move_to(low, inherited.max(until));
         }
@@ -337,6 +384,19 @@ mod tests {
         );
         checkpoint.start = 12;
         assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((12, 30, 0)));
+    }
+
+    #[test]
+    fn restored_checkpoint_skips_messages_of_former_settings() {
+        let (mut source, mut checkpoint) = (source(false, None), released(1, 20..20));
+        checkpoint.note_settings(&source);
+        assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((5, 30, 0)));
+        source.rename.insert("amt".to_owned(), "amount".to_owned());
+        assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((20, 30, 0)));
+        checkpoint.note_settings(&source);
+        checkpoint.move_to(25, 0);
+        let (resumed, _) = checkpoint.resume((&source, CLUSTER), &observed(5..30)).unwrap();
+        assert_eq!((resumed.offsets.next, resumed.counted), (20, 25));
     }
 
     #[test]

@@ -258,12 +258,12 @@ impl Fetch {
                 partition.ready().await;
             }
             let memory = shared.reserve().await?;
-            // Rows that may be stored already are not mixed with new ones.
-            let boundary = if from < offsets.inherited {
-                offsets.inherited
-            } else {
-                i64::MAX
-            };
+            // Rows that may be counted or stored already are not mixed with new ones.
+            let boundaries = [checkpoint.counted, offsets.inherited].into_iter();
+            let boundary = boundaries
+                .filter(|offset| from < *offset)
+                .min()
+                .unwrap_or(i64::MAX);
             let (returned, messages) = match from < offsets.until {
                 true => self.take_all(partition, offsets.until).await?,
                 false => self.take(partition, shared.limit(boundary)).await?,

@@ -169,6 +169,7 @@ impl PartitionWriter {
         } = rows;
         if let Some(last) = messages.last() {
             let session = poll.session;
+            self.checkpoint.note_settings(&session.record.source);
             // A registry's response can change between attempts, and with it the number of rows.
             let contents = session
                 .has_details()
@@ -191,9 +192,11 @@ impl PartitionWriter {
                 false => write_missing(poll, origin, batch).await?,
             };
             let rejected: BTreeSet<u64> = written.rejected.iter().map(|location| location.row).collect();
-            self.counts.merge(&written.counts);
-            self.counts.merge(&counts);
-            self.counts.corrected += updates.difference(&rejected).count() as u64;
+            if last.offset >= self.checkpoint.counted {
+                self.counts.merge(&written.counts);
+                self.counts.merge(&counts);
+                self.counts.corrected += updates.difference(&rejected).count() as u64;
+            }
             (self.checkpoint.last, self.checkpoint.clock) = (Some(Fingerprint::of(last)), clock);
             self.behind_since = last.at.filter(|_| fetched.has_more);
         }
