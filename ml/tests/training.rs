@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use covey_ml::boosting::shard::Shard;
-use covey_ml::training::growing::shard;
+use covey_ml::training::PartitionCache;
+use covey_ml::training::growing::{PartitionSpan, shard};
 use covey_ml::{
     Algorithm, Column, Error, FeatureSpec, Frame, Model, Partial, Task, TrainedModel, Trainer, TrainingSpec,
     metrics, train,
@@ -110,13 +111,16 @@ fn algorithms() -> [Algorithm; 6] {
 
 /// Executes a task as `workers` workers would, each in its own order, then sorts the results by partition.
 fn execute_task(task: &Task, partitions: &[Frame], workers: usize) -> Vec<Partial> {
+    let task = task.clone().prepare().unwrap();
+    let spans = PartitionSpan::from_sizes(partitions.iter().map(Frame::rows));
     let mut results: Vec<(usize, Partial)> = Vec::new();
     for worker in 0..workers {
         for part in (0..partitions.len())
             .rev()
             .filter(|part| part % workers == worker)
         {
-            let wire = postcard::to_allocvec(&task.execute(&partitions[part]).unwrap()).unwrap();
+            let partial = task.execute_in((&partitions[part], &spans[part]), &mut PartitionCache::default());
+            let wire = postcard::to_allocvec(&partial.unwrap()).unwrap();
             results.push((part, postcard::from_bytes(&wire).unwrap()));
         }
     }

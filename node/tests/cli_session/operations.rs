@@ -127,7 +127,9 @@ fn drift_is_listed(session: &Session) {
         "2024-01-05",
     ];
     session.json(&predict);
-    assert_eq!(session.json(&["drift", "flush", "demand-live"])["rows"], 3);
+    // The periodic flush may have sent the rows already. The window below must have them either way.
+    let flushed = session.json(&["drift", "flush", "demand-live"]);
+    assert!(flushed["rows"] == 3 || flushed["rows"] == 0, "{flushed}");
     let windows = session.json(&["drift", "list", "demand-live"]);
     assert_eq!(
         (
