@@ -13,6 +13,7 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 use crate::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
+use crate::version::ClusterVersion;
 
 /// A restored cluster and the changes that create it.
 #[derive(Debug, Clone, PartialEq)]
@@ -28,6 +29,7 @@ pub struct RestoredCluster {
 }
 
 /// Plans a restore under the new id `cluster`, with `first` as the only node. Returns `None` if `control` holds no cluster.
+/// Every group has the writes that were acknowledged before `as_of`, if that is known.
 ///
 /// # Errors
 /// When the group cannot be read.
@@ -35,6 +37,7 @@ pub fn plan_restore(
     control: &dyn StateReader,
     cluster: u128,
     first: &NodeSpec,
+    as_of: Option<Timestamp>,
 ) -> Result<Option<RestoredCluster>, Fault> {
     let Some(Record::Cluster(former)) = control.get(&Key::Cluster)? else {
         return Ok(None);
@@ -45,13 +48,16 @@ pub fn plan_restore(
         next_node: former.next_node + 1,
         // A promoted mirror is no longer a copy.
         mirror_as_of: None,
+        restored_from: as_of
+            .filter(|_| former.version >= ClusterVersion::V3)
+            .map(|at| (former.id, at)),
         ..former
     };
     let mut changes = remove_former_nodes(control)?;
     changes.push(Change::Put(Key::Cluster, cluster.clone().into()));
     changes.push(Change::Put(
         Key::Node(node),
-        new_node(node, first, now(control)?).into(),
+        new_node(node, first, group_time(control)?).into(),
     ));
     let mut groups = Vec::new();
     control.scan(&Key::Placement(GroupId::CONTROL), &mut |key, record| {
@@ -86,8 +92,12 @@ pub fn lift_fence(group: &dyn StateReader) -> Result<Option<Change>, Fault> {
     Ok(fenced.map(|clock| Change::Put(Key::Clock, lifted(clock).into())))
 }
 
-fn now(control: &dyn StateReader) -> Result<Timestamp, Fault> {
-    let clock = control.get(&Key::Clock)?;
+/// The time of a group's last entry.
+///
+/// # Errors
+/// When the group cannot be read.
+pub fn group_time(group: &dyn StateReader) -> Result<Timestamp, Fault> {
+    let clock = group.get(&Key::Clock)?;
     let clock = clock.and_then(|record| GroupClock::try_from(record).ok());
     Ok(clock.map_or(Timestamp::MIN, |clock| clock.now))
 }

@@ -47,6 +47,11 @@ pub struct Cluster {
     #[n(10)]
     #[serde(skip)]
     pub mirror_as_of: Option<Timestamp>,
+    /// The id of the cluster that this one was restored from, and the time before which no group lacks an acknowledged write.
+    /// Since cluster version 3.
+    #[n(11)]
+    #[serde(skip)]
+    pub restored_from: Option<(u128, Timestamp)>,
 }
 
 /// A node's membership state.

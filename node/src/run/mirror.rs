@@ -151,6 +151,7 @@ impl Mirror {
             &self.stores,
             &created,
             statedb.encryption().is_enabled(),
+            Some(as_of),
         )?;
         self.data.store(&identity)?;
         MirrorStatus::remove(&self.config.data_dir)?;

@@ -54,7 +54,8 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
         for group in &groups {
             salvage::catch_up((&stores.raftdb, &stores.statedb), *group, &PlanMachine)?;
         }
-        let identity = restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled())?;
+        let identity =
+            restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled(), None)?;
         data.end_recovery(&identity)?;
         Ok(identity)
     });

@@ -24,7 +24,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
 use covey_state::restore;
-use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, StateReader as _};
+use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::artifacts::CHUNK_BYTES;
 use covey_storage::{ArtifactStore, Encryption, SnapshotFile, SnapshotManifest};
 use sha2::{Digest as _, Sha256};
@@ -113,7 +113,7 @@ fn restore_stores(
             advance(*group).with_context(|| format!("cannot apply the log of group {group}"))?;
         }
     }
-    reset_to_single_node(config, stores, &groups, encryption.is_enabled())
+    reset_to_single_node(config, stores, &groups, encryption.is_enabled(), restore_point.at)
 }
 
 /// The groups that have been created, according to the control group in these stores.
@@ -123,15 +123,22 @@ pub(super) fn created_groups(stores: &NodeStores) -> anyhow::Result<BTreeSet<Gro
 }
 
 /// Makes this node the sole member of a cluster with a new id, and of every group in these stores. No group may be missing.
+/// `as_of` is the time up to which all groups are complete. Without it, the group with the oldest last entry determines that.
 pub(super) fn reset_to_single_node(
     config: &Config,
     stores: &NodeStores,
     groups: &BTreeSet<GroupId>,
     encrypted: bool,
+    as_of: Option<Timestamp>,
 ) -> anyhow::Result<Identity> {
+    let mut times = Vec::new();
+    for group in groups {
+        times.push(restore::group_time(&stores.statedb.group(*group).read())?);
+    }
+    let as_of = as_of.or_else(|| times.into_iter().min());
     let cluster_id = Uuid::new_v4();
     let control = stores.statedb.group(GroupId::CONTROL).read();
-    let reset = restore::plan_restore(&control, cluster_id.as_u128(), &node_spec(config))?
+    let reset = restore::plan_restore(&control, cluster_id.as_u128(), &node_spec(config), as_of)?
         .ok_or_else(|| anyhow!("the data contains no cluster"))?;
     let authentication = match control.get(&Key::AccessSettings)? {
         Some(Record::AccessSettings(settings)) => settings.authentication,

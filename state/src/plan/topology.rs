@@ -40,6 +40,7 @@ pub(super) fn new_cluster(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, 
         created_at: draft.now,
         backup_as_of: None,
         mirror_as_of: None,
+        restored_from: None,
     }
 }
 

@@ -20,7 +20,8 @@ fn restored_cluster_has_one_new_node_holding_every_group() {
     let two_more = [2, 3].map(|number| Command::RegisterNode(samples::node(number)));
     let mut world = TestGroup::after([samples::init()].into_iter().chain(two_more));
     let before = placement(&world, 1);
-    let restored = plan_restore(&world.map, 99, &samples::node(9)).expect("in-memory reads cannot fail");
+    let restored =
+        plan_restore(&world.map, 99, &samples::node(9), None).expect("in-memory reads cannot fail");
     let restored = restored.expect("there is a cluster");
     assert_eq!((restored.node, restored.cluster.id), (NodeId::new(4), 99));
     assert_eq!(restored.groups, [0, 1, 2].map(GroupId::new));
@@ -55,7 +56,7 @@ fn restored_cluster_has_one_new_node_holding_every_group() {
 fn group_without_a_cluster_cannot_be_restored() {
     let empty = MemoryState::default();
     assert_eq!(
-        plan_restore(&empty, 1, &samples::node(1)).expect("in-memory reads cannot fail"),
+        plan_restore(&empty, 1, &samples::node(1), None).expect("in-memory reads cannot fail"),
         None
     );
 }

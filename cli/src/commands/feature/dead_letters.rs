@@ -84,6 +84,13 @@ impl DeadLetters {
                 break;
             }
         }
+        if totals.skipped > 0 {
+            warn(&format!(
+                "{} dead letters were skipped: either their source has `mode: follow`, so fix the table instead, or they have \
+                 neither a complete row nor raw content that a source can decode, so send them again",
+                totals.skipped
+            ));
+        }
         let remaining = totals.rejected + totals.skipped;
         if remaining > 0 {
             let view = &request.view;

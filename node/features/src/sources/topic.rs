@@ -6,6 +6,7 @@
 
 mod checkpoint;
 mod fetcher;
+mod history;
 mod settings;
 mod subscription;
 mod writer;

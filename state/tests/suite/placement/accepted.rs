@@ -30,6 +30,7 @@ fn control(problem: &Problem, before: &Placements) -> TestGroup {
         created_at: Timestamp::default(),
         backup_as_of: None,
         mirror_as_of: None,
+        restored_from: None,
     };
     let nodes = problem.nodes.iter();
     let nodes = nodes.map(|node| (Key::Node(node.id), Record::from(node.clone())));

@@ -10,6 +10,8 @@ use covey_state::dead_letter::RawMessage;
 use covey_state::source::{IngestPosition, Mark, Offsets, OnRecreate, Source};
 use covey_state::{Digest, Timestamp};
 
+use super::history::History;
+
 /// What the log has about a partition. Before cluster version 3, only `cluster` and `offsets` are stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Checkpoint {
@@ -18,13 +20,14 @@ pub(super) struct Checkpoint {
     pub(super) offsets: Offsets,
     /// Where reading begins, if the offsets are not known yet.
     pub(super) begin: Option<Begin>,
-    /// The offset of the source's `start`, before which nothing is read after a restore either. It moves to the first
-    /// message that is decoded with new settings, because the rows of earlier ones could not be recognized.
+    /// The offset of the source's `start`, before which nothing is read after a restore either.
     start: i64,
-    /// The clock at `start`.
-    start_clock: ChangeClock,
-    /// A digest of the settings that decoded the messages since `start`.
+    /// When earlier offsets were reached.
+    pub(super) history: History,
+    /// A digest of the settings that decode messages.
     settings: Option<String>,
+    /// Messages before this offset were decoded with other settings, so their rows cannot be recognized.
+    settings_since: i64,
     /// The source's counters include the messages before this offset, which are read again after a restore.
     pub(super) counted: i64,
     /// How often reading has restarted in a recreated topic. Offsets repeat then, so they need another producer name.
@@ -56,7 +59,7 @@ pub(super) struct Fingerprint {
     hash: u64,
 }
 
-/// What the broker has now.
+/// What the broker and the cluster have now.
 #[derive(Debug, Clone)]
 pub(super) struct Observed {
     pub(super) topic_id: Option<u128>,
@@ -65,6 +68,8 @@ pub(super) struct Observed {
     pub(super) start: Option<i64>,
     /// The message at the offset of [`Checkpoint::last`], unless it has been deleted.
     pub(super) last: Option<Fingerprint>,
+    /// The cluster that this one was restored from, and a time by its readers' clocks up to which no write is missing.
+    pub(super) restored_from: Option<(u128, Timestamp)>,
 }
 
 /// Why reading cannot resume.
@@ -74,6 +79,8 @@ pub(super) enum Obstacle {
     Lost(i64),
     /// The partition is not the one that was read, for this reason.
     Recreated(&'static str),
+    /// A restore may lack rows from the first offset up to the second, which were decoded with other settings.
+    Unverifiable(i64, i64),
 }
 
 impl Fingerprint {
@@ -115,10 +122,8 @@ impl Checkpoint {
                 _ => Begin::Earliest,
             }),
             start: field(mark, "start").unwrap_or(0),
-            start_clock: ChangeClock {
-                last: field(mark, "start_clock").map(Timestamp::from_micros),
-                is_running: mark.data.contains_key("start_clock_runs"),
-            },
+            history: History::from_text(mark.data.get("history").map_or("", String::as_str)),
+            settings_since: field(mark, "settings_since").unwrap_or(0),
             settings: field(mark, "settings"),
             counted: field(mark, "counted").unwrap_or(0),
             generation: field(mark, "generation").unwrap_or(0),
@@ -141,13 +146,10 @@ impl Checkpoint {
         });
         let fields = [
             ("begin", begin),
+            ("history", self.history.to_text()),
             (
-                "start_clock",
-                self.start_clock.last.map(|last| last.micros().to_string()),
-            ),
-            (
-                "start_clock_runs",
-                self.start_clock.is_running.then(|| "true".to_owned()),
+                "settings_since",
+                (self.settings_since != 0).then(|| self.settings_since.to_string()),
             ),
             ("settings", self.settings.clone()),
             ("counted", (self.counted != 0).then(|| self.counted.to_string())),
@@ -206,7 +208,7 @@ impl Checkpoint {
             .take(16)
             .collect();
         if self.settings.as_ref().is_some_and(|former| *former != digest) {
-            (self.start, self.start_clock) = (self.offsets.next, self.clock);
+            self.settings_since = self.offsets.next.max(self.counted);
         }
         self.settings = Some(digest);
     }
@@ -229,7 +231,7 @@ impl Checkpoint {
             // A truncated or mirrored topic looks the same, and has messages that are stored already.
             resumed.move_to(low, high);
             (resumed.start, resumed.last, resumed.generation) = (0, None, self.generation + 1);
-            (resumed.start_clock, resumed.counted) = (resumed.clock, 0);
+            (resumed.history, resumed.settings_since, resumed.counted) = (History::default(), 0, 0);
         }
         let Offsets {
             next,
@@ -239,7 +241,7 @@ impl Checkpoint {
         } = resumed.offsets;
         // Before cluster version 3, an unread partition of a restored source has offset 0.
         let is_unread = self.cluster != cluster && until == 0;
-        let lost = if next < low && !is_unread {
+        let mut lost = if next < low && !is_unread {
             low.abs_diff(next)
         } else {
             0
@@ -247,18 +249,39 @@ impl Checkpoint {
         if lost > 0 && !source.skip_lost {
             return Err(Obstacle::Lost(next));
         }
-        if self.cluster != cluster {
-            // The groups of a backup are from different points in time, so any message may be missing.
+        if resumed.settings.is_some() {
             resumed.note_settings(source);
-            resumed.counted = resumed.counted.max(next);
-            resumed.move_to(resumed.start.max(low), high);
-            resumed.clock = resumed.start_clock;
+        }
+        if self.cluster != cluster {
+            resumed.rewind(now);
         } else if lost > 0 {
             resumed.move_to(low, inherited.max(until));
+        }
+        let (from, since) = (resumed.offsets.next, resumed.settings_since);
+        if from < since {
+            if !source.skip_lost {
+                return Err(Obstacle::Unverifiable(from, since));
+            }
+            lost += since.abs_diff(from);
+            resumed.move_to(since, resumed.offsets.inherited);
+            resumed.clock = self.clock;
         }
         (resumed.cluster, resumed.begin, resumed.is_recreated) = (cluster, None, false);
         resumed.topic_id = now.topic_id.or(self.topic_id);
         Ok((resumed, lost))
+    }
+
+    /// Moves back to the newest offset that every restored group is known to have. The groups are from different points in time.
+    fn rewind(&mut self, now: &Observed) {
+        // The time says nothing about a mark that the former cluster had itself inherited.
+        let restored = now.restored_from.filter(|(former, _)| *former == self.cluster);
+        let (offset, clock) = self
+            .history
+            .rewind(restored.map(|(_, at)| at))
+            .unwrap_or_default();
+        self.counted = self.counted.max(self.offsets.next);
+        self.move_to(offset.max(self.start).max(now.offsets.start), now.offsets.end);
+        self.clock = clock;
     }
 
     /// The evidence that the partition is not the one that was read, if there is any.
@@ -339,6 +362,7 @@ mod tests {
             offsets,
             start: None,
             last: None,
+            restored_from: None,
         }
     }
 
@@ -387,16 +411,34 @@ mod tests {
     }
 
     #[test]
-    fn restored_checkpoint_skips_messages_of_former_settings() {
+    fn restored_checkpoint_compares_only_the_uncertain_tail() {
+        let hour = |number: i64| Timestamp::from_micros(number * 3_600_000_000);
+        let restored = |former: u128, at: i64| Observed {
+            restored_from: Some((former, hour(at))),
+            ..observed(5..30)
+        };
         let (mut source, mut checkpoint) = (source(false, None), released(1, 20..20));
         checkpoint.note_settings(&source);
-        assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((5, 30, 0)));
+        checkpoint.history.record(hour(1), 10, ChangeClock::default());
+        checkpoint.history.record(hour(3), 20, ChangeClock::default());
+        for (former, at, next) in [(1, 0, 5), (1, 2, 10), (1, 3, 20), (2, 3, 5)] {
+            assert_eq!(
+                resume(&checkpoint, &source, &restored(former, at)),
+                Ok((next, 30, 0))
+            );
+        }
+        let (catching_up, _) = checkpoint.resume((&source, CLUSTER), &restored(1, 2)).unwrap();
         source.rename.insert("amt".to_owned(), "amount".to_owned());
-        assert_eq!(resume(&checkpoint, &source, &observed(5..30)), Ok((20, 30, 0)));
-        checkpoint.note_settings(&source);
-        checkpoint.move_to(25, 0);
-        let (resumed, _) = checkpoint.resume((&source, CLUSTER), &observed(5..30)).unwrap();
-        assert_eq!((resumed.offsets.next, resumed.counted), (20, 25));
+        assert_eq!(resume(&checkpoint, &source, &restored(1, 3)), Ok((20, 30, 0)));
+        for checkpoint in [&checkpoint, &catching_up] {
+            source.skip_lost = false;
+            assert_eq!(
+                resume(checkpoint, &source, &restored(1, 2)),
+                Err(Obstacle::Unverifiable(10, 20))
+            );
+            source.skip_lost = true;
+            assert_eq!(resume(checkpoint, &source, &restored(1, 2)), Ok((20, 30, 10)));
+        }
     }
 
     #[test]

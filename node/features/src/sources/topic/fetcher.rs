@@ -11,6 +11,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner, Purpose, VALUE_BYTES};
 use covey_sources::kafka::{BatchLimit, Consumer, FetchError, Partition};
+use covey_state::Timestamp;
 use covey_state::dead_letter::RawMessage;
 use covey_state::source::{Source, StartPosition};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -110,6 +111,17 @@ impl FetchContext {
         })
     }
 
+    /// See [`Observed::restored_from`]. A reader's clock and a leader's may each be off by the allowed skew.
+    fn restored_from(&self) -> Option<(u128, Timestamp)> {
+        let catalog = self.context.control.current();
+        let (former, as_of) = catalog.cluster.as_ref()?.restored_from?;
+        let margin = i64::try_from(2 * self.context.config.max_clock_skew.as_micros()).ok()?;
+        Some((
+            former,
+            Timestamp::from_micros(as_of.micros().saturating_sub(margin)),
+        ))
+    }
+
     fn batch_memory_max(&self) -> u64 {
         (self.context.memory.requests.caller_limit() / 4).min(BATCH_MEMORY_MAX)
     }
@@ -192,6 +204,7 @@ impl Fetch {
             topic_id: metadata.id,
             start: self.start(&checkpoint, &offsets).await?,
             last: self.probe(checkpoint.last, &offsets).await?,
+            restored_from: shared.restored_from(),
             offsets,
         };
         let resumed = checkpoint.resume((&shared.source, shared.cluster), &observed);
@@ -365,6 +378,12 @@ impl Fetch {
             Obstacle::Lost(offset) => FileReadError::new(
                 format!("{partition} does not have offset {offset} any more"),
                 "push the missing rows from elsewhere, and declare the source with `skip_lost: true`",
+            ),
+            Obstacle::Unverifiable(from, until) => FileReadError::new(
+                format!(
+                    "the restore may lack rows from offset {from} up to {until} of {partition}, which were decoded with other settings"
+                ),
+                "check these rows, push any that are missing, and declare the source with `skip_lost: true`",
             ),
             Obstacle::Recreated(evidence) => FileReadError::new(
                 format!("{partition} was recreated or truncated: {evidence}"),

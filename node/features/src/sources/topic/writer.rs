@@ -203,6 +203,8 @@ impl PartitionWriter {
         let offsets = &mut self.checkpoint.offsets;
         (offsets.next, offsets.until, offsets.messages) = (fetched.until, fetched.until, 0);
         self.checkpoint.batch = None;
+        let (now, clock) = (poll.session.context.clock.now(), self.checkpoint.clock);
+        self.checkpoint.history.record(now, fetched.until, clock);
         drop(fetched.memory);
         Ok(())
     }
