@@ -301,3 +301,24 @@ def test_a_restored_cluster_resumes_a_topic_without_duplicates(shell: Shell, kaf
     node.start(0, allowed)
     node.wait("payments", rows=500)
     assert total(node) == 500
+
+
+def test_an_entity_erased_before_the_backup_stays_erased(shell: Shell, broker: Broker) -> None:
+    node, log = Covey(shell), partition(range(4))
+    flags = f"--allow-source kafka://{broker.address} --max-clock-skew 1s"
+    broker.topics["erased"] = Topic([log])
+    node.start(0, f"--init lake {flags}")
+    node.view("erased")
+    node.source("erased", f"kafka://{broker.address}/erased")
+    node.wait("erased", rows=4)
+    certain_at = time.monotonic() + 2.1
+    shell.run("covey feature erase --entity card_id=c2")
+    # The messages must precede the backup by twice the allowed clock skew.
+    time.sleep(max(0.0, certain_at - time.monotonic()))
+    shell.run("covey backup create backups")
+    shell.kill(0)
+    log.add(records(range(4, 6)))
+    shell.run("rm -r n0 && covey restore backups --data-dir n0")
+    node.start(0, flags)
+    node.wait("erased", rows=6)
+    assert node.rows("erased") == [(0,), (1,), (3,), (4,), (5,)]
