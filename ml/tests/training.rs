@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use covey_ml::boosting::shard::Shard;
-use covey_ml::training::PartitionCache;
+use covey_ml::training::execute::PartitionCache;
 use covey_ml::training::growing::{PartitionSpan, shard};
 use covey_ml::{
     Algorithm, Column, Error, FeatureSpec, Frame, Model, Partial, Task, TrainedModel, Trainer, TrainingSpec,
