@@ -27,6 +27,7 @@ TESTED_PAGES = {
     *GUIDES.values(),
     "docs/reference/api.md",
     "docs/integrations/feast.md",
+    "docs/guides/dead-letters.md",
     "docs/guides/ingest-files.md",
     "docs/guides/sql-queries.md",
 }

@@ -308,7 +308,7 @@ def test_an_entity_erased_before_the_backup_stays_erased(shell: Shell, broker: B
     flags = f"--allow-source kafka://{broker.address} --max-clock-skew 1s"
     broker.topics["erased"] = Topic([log])
     node.start(0, f"--init lake {flags}")
-    node.view("erased")
+    node.view("erased", event_key="payment_id")
     node.source("erased", f"kafka://{broker.address}/erased")
     node.wait("erased", rows=4)
     certain_at = time.monotonic() + 2.1

@@ -50,7 +50,7 @@ pub fn plan_restore(
         mirror_as_of: None,
         restored_from: as_of
             .filter(|_| former.version >= ClusterVersion::V3)
-            .map(|at| (former.id, at)),
+            .map(|at| Box::new((former.id, at))),
         ..former
     };
     let mut changes = remove_former_nodes(control)?;

@@ -51,7 +51,7 @@ pub struct Cluster {
     /// Since cluster version 3.
     #[n(11)]
     #[serde(skip)]
-    pub restored_from: Option<(u128, Timestamp)>,
+    pub restored_from: Option<Box<(u128, Timestamp)>>,
 }
 
 /// A node's membership state.

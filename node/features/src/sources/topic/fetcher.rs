@@ -50,6 +50,8 @@ pub(super) struct FetchContext {
     cluster: u128,
     /// Whether a partition stops at a message that needs a schema registry. Before cluster version 3, none can be configured.
     requires_registry: bool,
+    /// Whether equal rows are one event. Otherwise their number matters, which only reading all messages gives.
+    has_event_key: bool,
     consumer: Consumer,
     decoding: Arc<Decoding>,
     batches: Arc<Semaphore>,
@@ -105,6 +107,7 @@ impl FetchContext {
             source: session.record.source.clone(),
             cluster: session.cluster,
             requires_registry: session.has_details() && !decoding.has_registry(),
+            has_event_key: !session.view.definition.event_key.is_empty(),
             consumer,
             decoding: Arc::new(decoding),
             batches: Arc::new(Semaphore::new(BATCHES_MAX)),
@@ -114,7 +117,7 @@ impl FetchContext {
     /// See [`Observed::restored_from`]. A reader's clock and a leader's may each be off by the allowed skew.
     fn restored_from(&self) -> Option<(u128, Timestamp)> {
         let catalog = self.context.control.current();
-        let (former, as_of) = catalog.cluster.as_ref()?.restored_from?;
+        let (former, as_of) = *catalog.cluster.as_ref()?.restored_from.as_deref()?;
         let margin = i64::try_from(2 * self.context.config.max_clock_skew.as_micros()).ok()?;
         Some((
             former,
@@ -204,7 +207,7 @@ impl Fetch {
             topic_id: metadata.id,
             start: self.start(&checkpoint, &offsets).await?,
             last: self.probe(checkpoint.last, &offsets).await?,
-            restored_from: shared.restored_from(),
+            restored_from: shared.restored_from().filter(|_| shared.has_event_key),
             offsets,
         };
         let resumed = checkpoint.resume((&shared.source, shared.cluster), &observed);
