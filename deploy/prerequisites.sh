@@ -40,11 +40,8 @@ has_libclang() {
         { any_file '/usr/lib/llvm-*/lib/clang/*/include/stddef.h' || any_file '/usr/lib*/clang/*/include/stddef.h'; }
 }
 
-# librdkafka is linked with OpenSSL's static libraries, which pkg-config locates.
-has_static_openssl() {
-    [ -z "${OPENSSL_DIR:-}${OPENSSL_LIB_DIR:-}" ] || return 0
-    [ -e /usr/include/openssl/ssl.h ] && { any_file '/usr/lib/*/libssl.a' || any_file '/usr/lib*/libssl.a'; }
-}
+# librdkafka needs OpenSSL, which pkg-config locates.
+has_openssl() { [ -n "${OPENSSL_DIR:-}${OPENSSL_LIB_DIR:-}" ] || pkg-config --exists openssl 2>/dev/null; }
 
 # True when version $1 is at least version $2.
 at_least() { [ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n 1)" = "$2" ]; }
@@ -60,7 +57,7 @@ rust_is_ready() {
 missing_packages() {
     if ! { has gcc && has g++ && has make; }; then echo build-essential; fi
     has_libclang || echo libclang-dev
-    has_static_openssl || echo libssl-dev
+    has_openssl || echo libssl-dev
     has pkg-config || echo pkg-config
     if [ "$against" = --python ]; then has_venv || echo python3-venv; fi
     if [ "$against" = --bench ]; then

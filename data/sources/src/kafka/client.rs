@@ -107,7 +107,7 @@ impl ConsumerConfig {
         if !self.topic.has_tls {
             return;
         }
-        // The statically linked OpenSSL knows only the CA path of the distribution that built it.
+        // Looks for the CA bundle in the standard locations of all distributions.
         config.set("ssl.ca.location", "probe");
         for (name, path) in [
             ("ssl.ca.location", &credentials.ca),
