@@ -26,6 +26,9 @@ pub const SIGNIFICANCE_LEVEL: f64 = 0.004;
 const PREDICTION_WEIGHT_MIN: f64 = 0.1;
 /// The expected square of the Kolmogorov-Smirnov statistic without drift, per unit of 1/n + 1/m.
 const KOLMOGOROV_SQUARE: f64 = std::f64::consts::PI * std::f64::consts::PI / 12.0;
+/// The smallest material share of rows that move from known to unseen categories. Where unseen categories are already common, that
+/// does not double their odds.
+const MOVED_SHARE_MIN: f64 = 0.05;
 
 /// What makes a significant change material, and a window drifted. Unset thresholds are not applied. The default is that of a
 /// monitor without settings.
@@ -268,10 +271,15 @@ fn reason(table: &Table, significant: &[Test], is_distant: bool, thresholds: &Th
     let new_share = table
         .unseen
         .map_or(0.0, |share| share.change() * table.unseen_scale);
+    let seen_share = table.unseen.map_or(1.0, |share| {
+        1.0 - (share.reference() * table.unseen_scale).min(1.0)
+    });
+    let has_moved = thresholds.twofold_shares && new_share >= MOVED_SHARE_MIN * seen_share;
     // With explicit thresholds, a twofold change only explains a distance.
     let shares_count = thresholds.twofold_shares || is_distant;
     let is_material = |test: &&Test| match (test.reason, thresholds.new_category_share) {
         (Reason::NewCategories, Some(min)) => new_share >= min,
+        (Reason::NewCategories, None) if has_moved => true,
         _ => test.is_material && shares_count,
     };
     let is_about_values = |test: &Test| !matches!(test.reason, Reason::Missing | Reason::NewCategories);

@@ -121,7 +121,7 @@ fn uniform(categories: f64, new: f64) -> Shape {
 }
 
 /// Each distribution before and after a material shift, and the rows that are needed to see it.
-fn shifts() -> [(Shape, Shape, usize); 8] {
+fn shifts() -> [(Shape, Shape, usize); 9] {
     [
         (Shape::Normal { mean: 0.0 }, Shape::Normal { mean: 0.5 }, 250),
         (
@@ -142,6 +142,7 @@ fn shifts() -> [(Shape, Shape, usize); 8] {
         ),
         (uniform(12.0, 0.0), uniform(12.0, 0.05), 250),
         (uniform(20_000.0, 0.0), uniform(20_000.0, 0.6), 250),
+        (uniform(20_000.0, 0.0), uniform(20_000.0, 0.1), 10_000),
         (Shape::Zipf { new: 0.0 }, Shape::Zipf { new: 0.35 }, 250),
     ]
 }

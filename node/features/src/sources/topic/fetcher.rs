@@ -1,4 +1,4 @@
-//! The task that fetches and decodes one partition, one batch ahead of its writer. It waits for brokers and the schema registry,
+//! The task that fetches and decodes one partition, up to one batch ahead of its writer. It waits for brokers and the schema registry,
 //! so that the writers of other partitions never do.
 
 use std::ops::Range;
@@ -14,7 +14,7 @@ use covey_sources::kafka::{BatchLimit, Consumer, FetchError, Partition};
 use covey_state::Timestamp;
 use covey_state::dead_letter::RawMessage;
 use covey_state::source::{Source, StartPosition};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -81,6 +81,8 @@ pub(super) struct FetchedBatch {
     /// Whether more messages were waiting.
     pub(super) has_more: bool,
     pub(super) memory: (Lease, OwnedSemaphorePermit),
+    /// Dropped once the batch is written.
+    pub(super) in_progress: oneshot::Sender<()>,
 }
 
 /// Why a partition cannot be read.
@@ -298,12 +300,18 @@ impl Fetch {
             let decoded = shared.decoding.decode(self.number, messages, clock).await?;
             (clock, has_sent) = (decoded.clock, true);
             self.end.fetch_max(until, Ordering::Relaxed);
+            let (in_progress, written) = oneshot::channel();
             slot.send(Event::Batch(Box::new(FetchedBatch {
                 decoded,
                 until,
                 has_more: partition.has_more(),
                 memory,
+                in_progress,
             })));
+            // Without a backlog, a batch taken ahead would only make the messages after it wait for one more write.
+            if partition.is_at_end() {
+                let _ = written.await;
+            }
         }
         Ok(())
     }

@@ -205,7 +205,7 @@ impl PartitionWriter {
         self.checkpoint.batch = None;
         let (now, clock) = (poll.session.context.clock.now(), self.checkpoint.clock);
         self.checkpoint.history.record(now, fetched.until, clock);
-        drop(fetched.memory);
+        drop((fetched.memory, fetched.in_progress));
         Ok(())
     }
 
