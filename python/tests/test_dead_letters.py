@@ -152,12 +152,13 @@ def test_status_and_doctor_report_a_bad_file_and_a_missing_directory(node: covey
 
 def test_options_that_do_not_apply_are_rejected(node: covey.Client, lake: Path) -> None:
     node.apply(view("plain"))
-    for options, message in [
+    cases: list[tuple[dict[str, Any], str]] = [
         ({"format": "avro"}, "applies only to Kafka topics"),
         ({"format": "xml"}, "use json, avro, protobuf"),
         ({"mode": "follow"}, "need an `event_key`"),
         ({"file_options": {"decimal": "comma"}}, "decimal_separator"),
-    ]:
+    ]
+    for options, message in cases:
         with pytest.raises(covey.InvalidError, match=message):
             node.apply(source(lake, "plain", **options))
 

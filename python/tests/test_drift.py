@@ -12,7 +12,13 @@ from manual import Shell
 
 import covey
 
-TYPES = {"x": "float64", "idle": "float64", "refund": "float64", "merchant": "string", "country": "string"}
+TYPES: dict[str, Any] = {
+    "x": "float64",
+    "idle": "float64",
+    "refund": "float64",
+    "merchant": "string",
+    "country": "string",
+}
 RANDOM = np.random.default_rng(48)
 
 
@@ -112,8 +118,8 @@ def test_an_alert_names_the_segment_that_drifted(trained: covey.Client, shell: S
     scores = replay(trained, "countries", [mix, local], segments=["country", "contry"], watch=["x"])
     assert [list(each) for each in scores.groupby("day")["drifted_segments"].first()] == [[], ["country=NZ"]]
     assert not scores["drifted"][scores["day"] == 2].any()
-    (alert,) = trained.drift_alerts("countries", segment="country=NZ").to_pandas().itertuples()
-    assert (alert.window.day, list(alert.features), list(alert.segments)) == (
+    (alert,) = trained.drift_alerts("countries", segment="country=NZ").to_pandas().to_dict("records")
+    assert (alert["window"].day, list(alert["features"]), list(alert["segments"])) == (
         2,
         ["prediction", "x"],
         ["country=NZ"],

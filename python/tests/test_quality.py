@@ -18,6 +18,7 @@ from sklearn.calibration import calibration_curve
 from sklearn.linear_model import LinearRegression, LogisticRegression
 
 import covey
+from covey.frame import Frame
 from covey.node import find_binary
 
 SERVICE = "quality"
@@ -26,7 +27,7 @@ JUNE, JULY = "2024-06-01T12:00:00Z", "2024-07-01T12:00:00Z"
 
 @pytest.fixture(scope="module")
 def shop(client: covey.Client) -> covey.Client:
-    request = {"size": "float64", "country": "string", "search": "int64"}
+    request: dict[str, Any] = {"size": "float64", "country": "string", "search": "int64"}
     client.apply(covey.FeatureService(name=SERVICE, request=request))
     return client
 
@@ -62,11 +63,11 @@ def serve(client: covey.Client, name: str, rows: pd.DataFrame, at: Any = JUNE) -
     return predictions
 
 
-def values(report: covey.Frame, segment: str | None = None) -> dict[str, float]:
+def values(report: Frame, segment: str | None = None) -> dict[str, float]:
     return {row["metric"]: row["value"] for row in report if row["segment"] == segment}
 
 
-def counts(report: covey.Frame) -> list[tuple[int, int, int, bool]]:
+def counts(report: Frame) -> list[tuple[int, int, int, bool]]:
     """The predictions, labels, defaulted labels and maturity of each window."""
     columns = ("predictions", "labels", "defaulted_labels", "mature")
     return list({row["window"]: tuple(row[name] for name in columns) for row in report}.values())
@@ -234,7 +235,7 @@ def test_regression_and_ranking_quality_match_scikit_learn(shop: covey.Client) -
 def test_a_quantile_model_reports_the_pinball_loss_at_its_quantile(shop: covey.Client) -> None:
     rows = requests(400).assign(price=price, event_time=pd.Timestamp(JUNE))
     training_set = shop.build_dataset("q_quantile", rows, service=SERVICE, label="price")
-    parameters = {"objective": "quantile", "quantile": 0.75, "n_estimators": 5}
+    parameters: dict[str, Any] = {"objective": "quantile", "quantile": 0.75, "n_estimators": 5}
     shop.train(training_set, algorithm="gradient_boosting", model="q-quantile", parameters=parameters)
     shop.apply(covey.Deployment(name="q-quantile", model="q-quantile", version=1, log_predictions=True))
     scores = serve(shop, "q-quantile", rows)["prediction"]

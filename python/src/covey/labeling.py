@@ -29,7 +29,7 @@ class Labelled(Card):
     # Labels without a prediction, and how many of them are kept in case it arrives later.
     unmatched: int
     waiting: int
-    # Labels that changed nothing, because their predictions were already labeled. `correct=True` replaces labels.
+    # Labels for predictions that already had one, which only `correct=True` replaces.
     repeated: int
     # Labels that replaced an earlier one.
     corrected: int = 0
@@ -73,7 +73,7 @@ def label(
     repeated = sum(reply.repeated for reply in replies)
     if repeated and not correct:
         logging.getLogger("covey").warning(
-            "%d predictions keep their earlier label, even if it differs; pass correct=True to replace labels",
+            "%d predictions keep their earlier label, even if it differs; pass correct=True to replace it",
             repeated,
         )
     return Labelled(
