@@ -14,6 +14,8 @@ address="127.0.0.1:$(python3 -c 'import socket; print(socket.create_server(("127
 broker=$!
 trap 'kill -KILL "$broker" 2>/dev/null || true; wait; rm -rf "$directory"' EXIT
 
+# Tansu 0.6 cannot return Snappy batches to any client.
+export COVEY_TEST_KAFKA_CODECS="none gzip lz4 zstd"
 # Kafka clients retry until the broker listens.
 if ! COVEY_TEST_KAFKA_BROKERS="$address" "$@"; then
     tail -n 20 "$directory/tansu.log" >&2

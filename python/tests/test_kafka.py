@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from manual import Shell
 from topics.broker import Broker, Topic
-from topics.cluster import TIMEOUT_SECONDS, Covey, Kafka, payment
+from topics.cluster import CODECS, TIMEOUT_SECONDS, Covey, Kafka, payment
 from topics.log import LOG_APPEND_TIME, MILLIS, Partition, Record
 from topics.sasl import MECHANISMS, PASSWORD, TOKEN, USER
 
@@ -62,11 +62,11 @@ def test_every_codec_is_read_and_offsets_are_published(node: Covey, kafka: Kafka
     topic = kafka.create()
     node.view("codecs")
     node.source("codecs", kafka.address(topic), consumer_group=topic)
-    for index, codec in enumerate(["none", "gzip", "snappy", "lz4", "zstd"]):
+    for index, codec in enumerate(CODECS):
         numbers = range(100 * index, 100 * index + 100)
         kafka.produce(topic, [(str(number), payment(number)) for number in numbers], codec)
-    node.wait("codecs", rows=500, pending=0)
-    assert node.rows("codecs") == ids(range(500))
+    node.wait("codecs", rows=100 * len(CODECS), pending=0)
+    assert node.rows("codecs") == ids(range(100 * len(CODECS)))
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while lag := kafka.lag(topic, topic):
         assert time.monotonic() < deadline, f"the group still lags by {lag}"
@@ -289,14 +289,14 @@ def test_kafka_ingestion_is_exactly_once_across_node_crashes(shell: Shell, kafka
 def test_a_restored_cluster_resumes_a_topic_without_duplicates(shell: Shell, kafka: Kafka) -> None:
     node, topic, allowed = Covey(shell), kafka.create(), f"--allow-source kafka://{kafka.brokers}"
     node.start(0, f"--init lake {allowed}")
-    produce_equal(kafka, topic, "snappy", 100)
+    produce_equal(kafka, topic, "lz4", 100)
     declare_counted(node, kafka.address(topic))
     node.wait("payments", rows=100)
     shell.run("covey backup create backups")
     shell.kill(0)
     # Identical messages in separate batches.
     for _ in range(2):
-        produce_equal(kafka, topic, "snappy", 200)
+        produce_equal(kafka, topic, "lz4", 200)
     shell.run("rm -r n0 && covey restore backups --data-dir n0")
     node.start(0, allowed)
     node.wait("payments", rows=500)

@@ -17,6 +17,7 @@ from topics.log import MILLIS
 # The mock creates this many partitions.
 PARTITIONS = 4
 TIMEOUT_SECONDS = 60
+CODECS = os.environ.get("COVEY_TEST_KAFKA_CODECS", "none gzip snappy lz4 zstd").split()
 COLUMNS = {"amount": "float64", "shop": "string", "day": "date", "paid_at": "timestamp"}
 Message = tuple[bytes | str | None, bytes | str | None]
 
