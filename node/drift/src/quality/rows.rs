@@ -34,8 +34,8 @@ const MEASURING: Purpose = Purpose {
     what: "computing live quality",
     hint: "choose a shorter window or fewer segments",
 };
-/// The memory per labeled prediction, including the copies that the metrics make.
-const ROW_BYTES: usize = 112;
+/// The memory per labeled prediction, including the copies that the metrics make, apart from its ID's text.
+const ROW_BYTES: usize = 144;
 /// The memory per distinct segment value, apart from its text.
 const VALUE_BYTES: usize = 64;
 /// The maximum number of distinct values that are tracked per segment column and window.
@@ -54,6 +54,8 @@ pub(super) struct SpanRows {
     pub(super) tasks: BTreeMap<VersionId, Option<Arc<ModelTask>>>,
     /// When the rows change without a write: a default label becomes due, or a prediction expires.
     pub(super) valid_until: Timestamp,
+    /// The ID of each labeled prediction, until the windows are sorted.
+    ids: BTreeMap<(Timestamp, VersionId), Vec<String>>,
     /// Holds the memory until the metrics are computed.
     memory: Lease,
 }
@@ -102,6 +104,7 @@ pub(super) async fn read(
         windows: BTreeMap::new(),
         tasks: BTreeMap::new(),
         valid_until: Timestamp::MAX,
+        ids: BTreeMap::new(),
         memory: context
             .memory
             .requests
@@ -119,6 +122,11 @@ pub(super) async fn read(
     }
     rows.add_outcomes(context, caller, plan, span).await?;
     rows.windows.retain(|_, window| !window.labeled.is_empty());
+    for (key, ids) in std::mem::take(&mut rows.ids) {
+        if let Some(window) = rows.windows.get_mut(&key) {
+            window.sort_by_id(&ids);
+        }
+    }
     let versions: Vec<VersionId> = rows.windows.keys().map(|(_, version)| version.clone()).collect();
     for version in versions {
         if rows.tasks.contains_key(&version) {
@@ -162,7 +170,11 @@ impl SpanRows {
                 segments.add(segment, label.is_some());
             }
             let Some(label) = label else { continue };
-            bytes += ROW_BYTES + size_of::<usize>() * segments.len();
+            bytes += ROW_BYTES + size_of::<usize>() * segments.len() + rows.ids[row].len();
+            match self.ids.get_mut(&key) {
+                Some(ids) => ids.push(rows.ids[row].clone()),
+                None => drop(self.ids.insert(key.clone(), vec![rows.ids[row].clone()])),
+            }
             window.labeled.push(LabeledRow {
                 label: label.number,
                 score: rows.scores[row],
@@ -196,22 +208,28 @@ impl SpanRows {
                 }
             }
             let records = prediction_records(context, caller, &plan.deployment, &ids).await?;
-            for ((start, outcome), record) in outcomes.into_iter().zip(records) {
+            let found_ids = ids.len();
+            for (((start, outcome), record), id) in outcomes.into_iter().zip(records).zip(ids) {
                 match record {
                     Some(PredictionRecord::Served(logged)) if logged.has_outcome(&outcome) => {
                         self.valid_until = self.valid_until.min(logged.until);
                     }
-                    _ => self.add_outcome(plan, start, outcome)?,
+                    _ => self.add_outcome(plan, (start, id), outcome)?,
                 }
             }
-            if ids.len() < found {
+            if found_ids < found {
                 break;
             }
         }
         Ok(())
     }
 
-    fn add_outcome(&mut self, plan: &Plan, start: Timestamp, outcome: Outcome) -> Result<(), Failure> {
+    fn add_outcome(
+        &mut self,
+        plan: &Plan,
+        (start, id): (Timestamp, String),
+        outcome: Outcome,
+    ) -> Result<(), Failure> {
         let key = (start.floor_to(plan.window_micros), outcome.version);
         let window = window(&mut self.windows, &key, plan);
         window.predictions += 1;
@@ -224,8 +242,21 @@ impl SpanRows {
         for segments in &mut window.segments {
             segments.add(OTHER, true);
         }
-        let bytes = ROW_BYTES + size_of::<usize>() * plan.segments.len();
+        let bytes = ROW_BYTES + size_of::<usize>() * plan.segments.len() + id.len();
+        self.ids.entry(key).or_default().push(id);
         self.memory.grow(MEASURING, bytes as u64)
+    }
+}
+
+impl WindowRows {
+    /// Orders the labeled predictions by ID, so that sums do not depend on the order in which nodes flushed them.
+    fn sort_by_id(&mut self, ids: &[String]) {
+        let mut order: Vec<usize> = (0..ids.len()).collect();
+        order.sort_unstable_by_key(|row| &ids[*row]);
+        self.labeled = order.iter().map(|row| self.labeled[*row]).collect();
+        for segments in &mut self.segments {
+            segments.labeled = order.iter().map(|row| segments.labeled[*row]).collect();
+        }
     }
 }
 
