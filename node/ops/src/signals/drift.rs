@@ -77,13 +77,21 @@ fn observe(
     (name, start, version): (&str, Timestamp, &VersionId),
     report: &DriftReport,
 ) -> Observation {
-    let description = format!(
-        "its data has drifted: {} (version {} of model `{}`, window from {})",
-        covey_drift::describe_drift(report, &is_hidden),
-        version.number,
-        version.model,
-        covey_files::format_timestamp(start.micros())
-    );
+    let drifted = if report.details.is_some() {
+        format!(
+            "{} (version {} of model `{}`, window from {})",
+            covey_drift::describe_drift(report, &is_hidden),
+            version.number,
+            version.model,
+            covey_files::format_timestamp(start.micros())
+        )
+    } else {
+        // A report from before cluster version 3 has no ranking, and its alert keeps the released text.
+        let scores = report.scores.iter().filter(|score| score.drifted);
+        let names: Vec<&str> = scores.map(|score| score.feature.as_str()).collect();
+        names.join(", ")
+    };
+    let description = format!("its data has drifted: {drifted}");
     let mut observation = Observation::new(format!("deployment/{name}"), flag(report.drifted), description)
         .with("deployment", name)
         .with("model", &version.model)
