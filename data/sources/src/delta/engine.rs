@@ -19,7 +19,7 @@ use super::object_adapter::ObjectAdapter;
 use crate::store::{DELTA_LOG, Store};
 
 /// The URL under which the kernel sees every table. Its paths are those of the [`Store`].
-pub(super) const ROOT: &str = "table://root/";
+pub(super) const ROOT: &str = "table://delta/";
 /// The maximum number of log files that are read at a time.
 const OPEN_FILES_MAX: std::num::NonZeroUsize = std::num::NonZeroUsize::new(16).expect("it is not zero");
 
