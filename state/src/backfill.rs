@@ -1,7 +1,9 @@
-//! Backfills: computing the tiles of new aggregates from a view's stored history.
+//! Backfills: a pass over a view's history that seals its rows and recomputes its tiles.
 //!
-//! Invariant: reads are exact throughout. They ignore a new tile width until it is complete, and recompute incomplete tiles from
-//! rows.
+//! It runs when a view gains aggregates that its tiles lack, when its retention is shortened, and once to convert a view from
+//! before cluster version 3.
+//!
+//! Invariant: reads are exact throughout. They use rows or narrower tiles in place of a missing or incomplete tile.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -27,13 +29,10 @@ pub struct BackfillProgress {
 /// A data group's position in a backfill.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct BackfillCursor {
-    /// The tile widths that reads must not use yet.
+    /// The tile widths that reads must not use until the view is converted, although its windows have them.
     #[cbor(n(0), with = "crate::packed")]
     pub new_hops: Vec<Hop>,
-    /// Whether the tiles of the other widths lack parts.
-    #[n(1)]
-    pub has_new_parts: bool,
-    /// Whether the current rows are done, so that only replaced rows remain.
+    /// Whether the entities with a current row are done, so that only those with replaced events remain.
     #[n(2)]
     pub is_second_pass: bool,
     /// The next entity.

@@ -94,7 +94,7 @@ pub enum Key {
     PipelineRun(String, u64),
     /// Data: the current row of an entity in a view.
     Latest(EntityKey, ViewId),
-    /// Data: one row of an entity in a view, newest first.
+    /// Data: a row or a block of rows of an entity in a view, newest first; see [`crate::history`].
     History(EntityKey, ViewId, Reverse<RowVersion>),
     /// Data: one tile of an entity in a view, oldest first.
     Tile(EntityKey, ViewId, Hop, Timestamp),
@@ -189,6 +189,8 @@ pub enum Key {
     LetterCounts(ViewId),
     /// Data: a note about a dead letter or its replay: start of its time bucket, id.
     Receipt(Timestamp, Digest),
+    /// Data: marks a view that was created at cluster version 3 or has been converted since. Its tiles of all widths are usable.
+    Columnar(ViewId),
 }
 
 impl Key {
@@ -214,7 +216,7 @@ impl Key {
             | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
             | Self::PairSet(_) | Self::ScorePair(..)
             | Self::Omissions(_) | Self::LastNumber(_)
-            | Self::LetterCounts(_) | Self::Receipt(..) => Table::Records,
+            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
                 Table::History
@@ -280,7 +282,7 @@ impl Key {
             | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
             | Self::NextExperiment | Self::RunIndex(..)
             | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
-            | Self::LetterCounts(_) | Self::Receipt(..) => None,
+            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => None,
         }
     }
 
@@ -291,13 +293,7 @@ impl Key {
 
     /// The newest possible history key of an entity in a view at or before `at`: where an as-of read begins.
     pub fn history_from(entity: EntityKey, view: ViewId, at: Timestamp) -> Self {
-        let newest = RowVersion {
-            event_time: at,
-            created_time: Timestamp::MAX,
-            log_index: u64::MAX,
-            ordinal: u32::MAX,
-        };
-        Self::History(entity, view, Reverse(newest))
+        Self::History(entity, view, Reverse(RowVersion::newest_at(at)))
     }
 
     /// The key of an object's last version number.

@@ -20,7 +20,7 @@ pub enum LifecycleCommand {
     /// Control: applies all declarations or none.
     #[n(1)]
     Apply(#[n(0)] Declarations),
-    /// Data: performs one step of a view's backfill, which ends at the first day boundary after this many rows.
+    /// Data: performs one step of a view's backfill, which ends at the first full second after this many rows.
     #[n(2)]
     Backfill(#[n(0)] ViewId, #[n(1)] u64),
     /// Control: records the progress of a backfill.

@@ -29,8 +29,10 @@ mod protection;
 mod registry;
 mod requests;
 mod rows;
+mod sealing;
 mod source;
 mod stored_rows;
+mod tile_builder;
 mod topology;
 mod tracking;
 

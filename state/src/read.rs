@@ -8,9 +8,9 @@
 mod cover;
 mod history;
 mod read_time;
-mod row_scan;
 mod sums;
 mod sweep;
+mod tiling;
 mod visibility;
 mod window_plan;
 mod windows;
@@ -23,18 +23,17 @@ use crate::id::Timestamp;
 use crate::key::Key;
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
-use crate::tile::{Layout, Tile};
-use crate::window::Hop;
 
 pub use self::cover::Cover;
+pub(crate) use self::cover::Segment;
 pub(crate) use self::history::event_of;
-pub use self::history::rows;
 use self::history::{History, typed};
+pub use self::history::{Scan, rows};
 pub use self::read_time::{AsOf, Cutoff, ReadTime};
 pub use self::sums::WindowSums;
 pub use self::sweep::{Sweep, SweepVisitor};
+pub(crate) use self::tiling::{Tiling, scans};
 pub(crate) use self::visibility::RowVisibility;
-use self::visibility::ValidityRange;
 pub use self::window_plan::WindowPlan;
 pub use self::windows::{Windows, aggregates};
 
@@ -108,35 +107,4 @@ fn earlier_row(view: &dyn StateReader, scope: RowScope<'_>, as_of: AsOf) -> Resu
         ControlFlow::Break(())
     })?;
     Ok(found)
-}
-
-/// Computes the tile of one hop from history, over the rows that were known.
-pub(crate) fn rebuild_tile(
-    view: &dyn StateReader,
-    scope: RowScope<'_>,
-    tile_key: (Hop, Timestamp),
-    layout: &Layout<'_>,
-    as_of: AsOf,
-) -> Result<Tile, Fault> {
-    let history = History::new(view, scope, (as_of.through, Columns::All));
-    recompute_tile(&history, as_of.read_time, tile_key, layout).map(|(_, tile)| tile)
-}
-
-/// Like [`rebuild_tile`], but also returns the range of read times for which the tile is valid.
-fn recompute_tile(
-    history: &History<'_>,
-    read_time: ReadTime,
-    (hop, start): (Hop, Timestamp),
-    layout: &Layout<'_>,
-) -> Result<(ValidityRange, Tile), Fault> {
-    let mut tile = Tile::empty(layout);
-    let last = start.plus_micros(hop.micros() - 1);
-    let validity = history.visit(last, read_time, &mut |row| {
-        if row.event_time < start {
-            return ControlFlow::Break(());
-        }
-        tile.observe(row, layout);
-        ControlFlow::Continue(())
-    })?;
-    Ok((validity, tile))
 }

@@ -10,6 +10,7 @@ use crate::access::{AccessSettings, ApiToken, Role, RoleBinding};
 use crate::alerting::AlertRuleState;
 use crate::audit::{AuditBook, AuditRecord, SealedRecord};
 use crate::backfill::BackfillCursor;
+use crate::block::Block;
 use crate::catalog::{Entity, FeatureService, InstalledView};
 use crate::clock::GroupClock;
 use crate::comparison::{PairSet, ScorePair};
@@ -258,6 +259,9 @@ pub enum Record {
     /// See [`crate::Key::Receipt`].
     #[n(69)]
     Receipt(#[n(0)] Receipt),
+    /// Sealed rows under a [`crate::Key::History`].
+    #[n(70)]
+    Block(#[n(0)] Block),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -319,6 +323,7 @@ kinds! {
     DriftFlush(FlushMark);
     Outcome(Outcome);
     Row(Row);
+    Block(Block);
     Tile(Tile);
     Plain(Vec<u8>);
     Answered(Answered);

@@ -35,6 +35,19 @@ pub enum Columns<'a> {
     Only(&'a [usize]),
 }
 
+impl Columns<'_> {
+    /// Whether the column at `position` is needed.
+    pub(crate) fn contains(self, position: usize) -> bool {
+        match self {
+            Self::All => true,
+            // Positions are usually sorted.
+            Self::Only(positions) => {
+                positions.binary_search(&position).is_ok() || positions.contains(&position)
+            }
+        }
+    }
+}
+
 /// A row of a push request, not validated yet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct IncomingRow {
@@ -69,9 +82,25 @@ impl RowVersion {
         log_index: 0,
         ordinal: 0,
     };
+
+    /// The maximum version with this event time.
+    pub const fn newest_at(event_time: Timestamp) -> Self {
+        Self {
+            event_time,
+            created_time: Timestamp::MAX,
+            log_index: u64::MAX,
+            ordinal: u32::MAX,
+        }
+    }
 }
 
 impl Row {
+    /// Approximate memory use, in bytes.
+    pub fn bytes(&self) -> usize {
+        let content: usize = self.values.iter().map(Value::content_bytes).sum();
+        size_of::<Self>() + size_of_val(self.values.as_slice()) + content
+    }
+
     /// This row's position in the last-write-wins order.
     pub const fn version(&self) -> RowVersion {
         RowVersion {

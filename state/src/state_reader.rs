@@ -5,11 +5,12 @@ use std::ops::{ControlFlow, Range};
 
 use crate::change::Change;
 use crate::entity::EntityKey;
+use crate::history;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::read::WindowSums;
 use crate::record::{Record, WrongKind};
-use crate::row::{Columns, Row};
+use crate::row::{Columns, Row, RowVersion};
 use crate::tile::{StoredTile, Tile};
 use crate::window::Hop;
 
@@ -69,26 +70,12 @@ pub trait StateReader {
     /// Visits an entity's rows in a view, newest first, starting at an event time. Unrequested columns may be null.
     fn history(
         &self,
-        (entity, view): (&EntityKey, ViewId),
+        scope: (&EntityKey, ViewId),
         newest: Timestamp,
-        _columns: Columns<'_>,
+        columns: Columns<'_>,
         visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        let mut error = None;
-        let from = Key::history_from(entity.clone(), view, newest);
-        self.glance(&from, &mut |key, record| match (key, record) {
-            (Key::History(key_entity, key_view, _), Record::Row(row))
-                if key_entity == entity && *key_view == view =>
-            {
-                visit(row)
-            }
-            (Key::History(key_entity, key_view, _), other) if key_entity == entity && *key_view == view => {
-                error = Row::try_from(other.clone()).err();
-                ControlFlow::Break(())
-            }
-            _ => ControlFlow::Break(()),
-        })?;
-        error.map_or(Ok(()), |error| Err(error.into()))
+        history::rows(self, scope, RowVersion::newest_at(newest), columns, visit)
     }
 
     /// Visits an entity's tiles in a view that start within a time range, oldest first. Stops at the visitor's first error.

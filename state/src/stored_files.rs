@@ -73,6 +73,7 @@ impl Record {
             | Self::SourceMark(_)
             | Self::Revision(_)
             | Self::Backfill(_)
+            | Self::Block(_)
             | Self::Omissions(_)
             | Self::PairSet(_)
             | Self::ScorePair(_)

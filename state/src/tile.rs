@@ -28,6 +28,9 @@ pub use self::recent::Recent;
 pub use self::squares::{SQUARED_MAGNITUDE_MAX, Squares};
 pub use self::stored::{MalformedTile, PackedTile, StoredTile};
 
+/// Since cluster version 3, a range gets a tile only once it has this many rows. Fewer are cheaper to read from their block.
+pub const TILE_ROWS_MIN: usize = 32;
+
 /// The partial aggregates of one column over the rows of one hop. Nulls are ignored.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ColumnTile {
@@ -130,7 +133,24 @@ impl ColumnTile {
 }
 
 impl Tile {
-    /// An empty tile.
+    /// An empty sum, which grows its parts as rows and tiles are added. Stored tiles start from [`Self::empty`] instead.
+    pub(crate) const EMPTY: Self = Self {
+        through: 0,
+        known: Some(Timestamp::MIN),
+        rows: 0,
+        columns: Vec::new(),
+        details: Details {
+            squares: Vec::new(),
+            distinct: Vec::new(),
+            ranked: Vec::new(),
+            lists: Lists {
+                frequent: Vec::new(),
+                recent: Vec::new(),
+            },
+        },
+    };
+
+    /// An empty tile with all parts of the layout.
     pub fn empty(layout: &Layout<'_>) -> Self {
         Self {
             through: 0,

@@ -34,7 +34,7 @@ pub const LIST_LENGTH_MAX: u16 = 100;
 /// The finest step of a window.
 pub const STEP_MICROS_MIN: i64 = SECOND;
 
-/// The width of a tile.
+/// The width of a tile. The derived order is that of the stored keys, not of the widths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Hop {
     /// Five minutes, for windows under 12 hours.
@@ -43,15 +43,30 @@ pub enum Hop {
     Hour,
     /// One day, for longer windows.
     Day,
+    /// Fifteen seconds, for the edges of a busy entity's windows; since cluster version 3.
+    FifteenSeconds,
+    /// One second, likewise.
+    Second,
 }
 
 impl Hop {
+    /// All widths. Each divides the one before it.
+    pub const WIDEST_FIRST: [Self; 5] = [
+        Self::Day,
+        Self::Hour,
+        Self::FiveMinutes,
+        Self::FifteenSeconds,
+        Self::Second,
+    ];
+
     /// The width in microseconds.
     pub const fn micros(self) -> i64 {
         match self {
             Self::FiveMinutes => 5 * MINUTE,
             Self::Hour => HOUR,
             Self::Day => DAY,
+            Self::FifteenSeconds => 15 * SECOND,
+            Self::Second => SECOND,
         }
     }
 }

@@ -103,6 +103,7 @@ mod tag {
     pub(super) const LOG_CHANGES: u8 = 78;
     pub(super) const LETTER_COUNTS: u8 = 81;
     pub(super) const RECEIPT: u8 = 82;
+    pub(super) const COLUMNAR: u8 = 83;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -151,6 +152,8 @@ mod tag {
     pub(super) const HOP_FIVE_MINUTES: u8 = 0;
     pub(super) const HOP_HOUR: u8 = 1;
     pub(super) const HOP_DAY: u8 = 2;
+    pub(super) const HOP_FIFTEEN_SECONDS: u8 = 3;
+    pub(super) const HOP_SECOND: u8 = 4;
 }
 
 #[cfg(test)]
@@ -214,6 +217,7 @@ mod tests {
             Key::Omissions(covey_state::ViewId::new(3)),
             Key::LetterCounts(covey_state::ViewId::new(3)),
             Key::Receipt(Timestamp::from_micros(5), covey_state::Digest::of(b"letter")),
+            Key::Columnar(covey_state::ViewId::new(3)),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -7,9 +7,10 @@
 mod in_place;
 mod packed_row;
 
-pub(crate) use in_place::{read_row, read_tile};
+pub(crate) use in_place::{newest_time, read_row, read_tile, visit_rows};
 pub use packed_row::PackedRow;
 
+use covey_state::block::Block;
 use covey_state::tile::{Details, Tile};
 use covey_state::{ClusterVersion, Record, Timestamp};
 
@@ -29,6 +30,8 @@ const FORMAT_TILE: u8 = 5;
 const FORMAT_DETAILED_TILE: u8 = 6;
 /// A tile and its details followed by the state of list aggregates, in postcard.
 const FORMAT_LIST_TILE: u8 = 7;
+/// A [`Block`] of rows.
+const FORMAT_BLOCK: u8 = 8;
 
 /// Initial buffer capacity, enough for a single-column tile.
 const TILE_CAPACITY: usize = 128;
@@ -52,6 +55,7 @@ impl From<String> for RecordDecodeError {
 pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Vec<u8> {
     let payload = match record {
         Record::Row(row) => packed_row::pack(&[FORMAT_ROW], row),
+        Record::Block(Block(bytes)) => [&[FORMAT_BLOCK], bytes.as_slice()].concat(),
         Record::Plain(bytes) => [&[FORMAT_PLAIN], bytes.as_slice()].concat(),
         Record::Tile(
             tile @ Tile {
@@ -129,6 +133,7 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeErr
             let row = PackedRow::new(body).and_then(|row| row.unpack())?;
             Ok(Record::Row(row))
         }
+        Some((&FORMAT_BLOCK, body)) => Ok(Record::Block(Block(body.to_vec()))),
         Some((&FORMAT_PLAIN, body)) => Ok(Record::Plain(body.to_vec())),
         Some((&format @ (FORMAT_TILE | FORMAT_DETAILED_TILE | FORMAT_LIST_TILE), body)) => {
             Ok(Record::Tile(unpack_tile(body, format)?))
@@ -142,7 +147,7 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeErr
         }),
         // The checksum matched, so this is not corruption.
         Some((format, _)) => Err(RecordDecodeError::Newer(format!(
-            "its format is {format}, this binary supports {FORMAT_POSITIONAL} to {FORMAT_LIST_TILE}"
+            "its format is {format}, this binary supports {FORMAT_POSITIONAL} to {FORMAT_BLOCK}"
         ))),
         None => Err("it is empty".to_owned().into()),
     }
@@ -284,7 +289,7 @@ mod tests {
         assert_eq!(
             decode(b"key", &value),
             Err(RecordDecodeError::Newer(
-                "its format is 9, this binary supports 1 to 7".to_owned()
+                "its format is 9, this binary supports 1 to 8".to_owned()
             ))
         );
     }

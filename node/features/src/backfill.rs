@@ -2,8 +2,10 @@
 //!
 //! Invariant: each group stores its own position, so a new leader resumes without repeating work.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -11,48 +13,105 @@ use covey_state::backfill::BackfillProgress;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::output::CommandOutput;
-use covey_state::{Command, GroupId};
+use covey_state::{ClusterVersion, Command, GroupId, Key, ViewId};
 use tokio::time::{Instant, timeout};
 
 /// How long one view is backfilled before its progress is reported and the next view takes its turn. Also the retry interval.
 const TURN: Duration = Duration::from_secs(1);
 /// The size of a step. A request that shares a CPU with a step can wait until it ends, and each step costs a log sync.
-const STEP_ROWS: u64 = 160;
+const STEP_ROWS: u64 = 512;
+
+/// For each view ID, the schema version that was checked and the number of groups that need no backfill for it.
+type Checked = BTreeMap<ViewId, (u32, u64)>;
 
 /// Runs as long as the node does.
 pub async fn run(ctx: Context) {
-    let mut changes = ctx.control.changes();
+    let (mut changes, mut checked) = (ctx.control.changes(), Checked::new());
     while !matches!(timeout(TURN, changes.changed()).await, Ok(Err(_))) {
         let catalog = ctx.control.current();
+        if catalog.version() < ClusterVersion::V3 {
+            continue;
+        }
+        checked.retain(|id, _| catalog.views.values().any(|view| view.id == *id));
         for (name, view) in &catalog.views {
-            if let Some(progress) = view.backfill()
-                && view.phase == Phase::Active
-                && ctx.groups.leads(GroupId::CONTROL)
-                && let Err(failure) = take_turn(&ctx, view, progress).await
-            {
+            if view.phase != Phase::Active || !ctx.groups.leads(GroupId::CONTROL) {
+                continue;
+            }
+            let outcome = match view.backfill() {
+                Some(progress) => take_turn(&ctx, view, progress).await,
+                None => reorganize(&ctx, view, &mut checked).await,
+            };
+            if let Err(failure) = outcome {
                 tracing::warn!(view = %name, %failure, "backfill interrupted; it will be resumed");
             }
         }
     }
 }
 
-/// Proposes one step at a time, which leaves the other groups and CPUs to requests.
-async fn take_turn(ctx: &Context, view: &InstalledView, progress: &BackfillProgress) -> Result<(), Failure> {
-    let (mut rows, mut groups, end) = (progress.rows, progress.groups, Instant::now() + TURN);
-    while groups < view.span.groups && Instant::now() < end {
-        let (group, step) = (
-            GroupId::new(view.span.first + groups),
-            Command::Lifecycle(LifecycleCommand::Backfill(view.id, STEP_ROWS)),
+/// Takes a turn of a backfill that no feature waits for: a conversion, or one after the retention was shortened.
+async fn reorganize(ctx: &Context, view: &InstalledView, checked: &mut Checked) -> Result<(), Failure> {
+    let (version, groups) = checked.entry(view.id).or_default();
+    if std::mem::replace(version, view.schema_version) != view.schema_version {
+        *groups = 0;
+    }
+    let end = Instant::now() + TURN;
+    while *groups < view.span.groups && Instant::now() < end {
+        let (group, caller) = (
+            GroupId::new(view.span.first + *groups),
+            Caller::internal("backfill"),
         );
+        let keys = vec![Key::Columnar(view.id), Key::Backfill(view.id)];
+        let records = ctx
+            .groups
+            .get_many(&caller, group, keys, Consistency::Linearizable)
+            .await?;
+        if !matches!(records.as_slice(), [Some(_), None]) {
+            if !run_steps(ctx, (group, view.id), end, &mut 0).await? {
+                break;
+            }
+            tracing::info!(view = %view.definition.name, %group, "sealed history into column blocks");
+        }
+        *groups += 1;
+    }
+    Ok(())
+}
+
+/// Proposes one step at a time, which leaves the other groups and CPUs to requests. Adds to `rows`, and returns whether the group
+/// finished before `end`.
+async fn run_steps(
+    ctx: &Context,
+    (group, view): (GroupId, ViewId),
+    end: Instant,
+    rows: &mut u64,
+) -> Result<bool, Failure> {
+    while Instant::now() < end {
+        let step = Command::Lifecycle(LifecycleCommand::Backfill(view, STEP_ROWS));
         match ctx
             .groups
             .propose_unique(&Caller::internal("backfill"), group, step)
             .await?
             .response
         {
-            CommandOutput::Number(read) => rows += read,
-            _ => groups += 1,
+            CommandOutput::Number(read) => *rows += read,
+            _ => return Ok(true),
         }
+    }
+    Ok(false)
+}
+
+/// Takes a turn of a backfill for new aggregates, and reports its progress.
+async fn take_turn(ctx: &Context, view: &InstalledView, progress: &BackfillProgress) -> Result<(), Failure> {
+    let (mut rows, mut groups, end) = (progress.rows, progress.groups, Instant::now() + TURN);
+    while groups < view.span.groups
+        && run_steps(
+            ctx,
+            (GroupId::new(view.span.first + groups), view.id),
+            end,
+            &mut rows,
+        )
+        .await?
+    {
+        groups += 1;
     }
     let report = LifecycleCommand::ReportBackfill {
         view: view.definition.name.clone(),

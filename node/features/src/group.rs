@@ -11,7 +11,6 @@ mod nearest;
 mod new_rows;
 #[cfg(test)]
 mod replay;
-mod scan_cache;
 mod spine;
 mod traces;
 mod usage;
@@ -23,8 +22,10 @@ use std::time::Duration;
 use covey_cluster::ReadPoint;
 use covey_proto::node::v1::{ReadFeaturesReply, ReadFeaturesRequest};
 use covey_proto::v1;
+use covey_state::entity::EntityKey;
 use covey_state::load::RetiredState;
-use covey_state::{ClusterVersion, Fault, GroupId, Record, Rejection, StateReader, ViewId};
+use covey_state::row::RowVersion;
+use covey_state::{ClusterVersion, Fault, GroupId, Record, Rejection, Row, StateReader, ViewId, history};
 use futures::future::{join, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -85,6 +86,8 @@ pub enum Query {
     NewRows(NewRowsQuery),
     /// Since cluster version 3: dead letters with their details.
     LetterDetails(LetterQuery),
+    /// Since cluster version 3: the history rows of a view with these entities and versions.
+    Rows(ViewId, Vec<(EntityKey, RowVersion)>),
 }
 
 /// A group's reply. The variant matches the query.
@@ -110,6 +113,8 @@ pub enum Reply {
     NewRows(NewRows),
     /// See [`Query::LetterDetails`].
     LetterDetails(DetailedLetters),
+    /// See [`Query::Rows`]; `None` for a row that history does not have.
+    Rows(Vec<Option<Row>>),
 }
 
 /// Reads a page of a view's history as of a group's log index. Before cluster version 3, ties are neither kept nor counted.
@@ -361,6 +366,7 @@ impl Query {
             | Self::LetterDetails(_)
             | Self::NewRows(_)
             | Self::Traces(_)
+            | Self::Rows(..)
             | Self::Current(_) => 0,
             Self::Nearest(nearest) => memory::estimate_table(2 * nearest.count, 2),
         }
@@ -371,7 +377,7 @@ impl Query {
         match self {
             Self::Vectors(reads) => reads.iter().map(|read| read.view.id).collect(),
             Self::Spine(page) | Self::History(page, _) | Self::Newest(page) => vec![page.view],
-            Self::Current(view) => vec![*view],
+            Self::Current(view) | Self::Rows(view, _) => vec![*view],
             Self::Nearest(nearest) => vec![nearest.view],
             Self::Point
             | Self::Letters { .. }
@@ -385,6 +391,7 @@ impl Query {
     fn rows(&self) -> Option<usize> {
         match self {
             Self::Point => Some(0),
+            Self::Rows(_, rows) => Some(rows.len()),
             Self::Vectors(reads) => Some(reads.iter().map(|read| read.rows.len()).sum()),
             Self::Spine(_)
             | Self::History(..)
@@ -435,6 +442,11 @@ fn execute_query(
         }
         Query::NewRows(query) => Reply::NewRows(new_rows::count(view, query)?),
         Query::Newest(page) => Reply::Spine(spine::read_newest(view, page)?),
+        Query::Rows(id, rows) => {
+            let find =
+                |(entity, version): &(EntityKey, RowVersion)| history::find(view, (entity, *id), *version);
+            Reply::Rows(rows.iter().map(find).collect::<Result<_, _>>()?)
+        }
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),
         Query::Nearest(nearest) => Reply::Nearest(nearest.search(view)?),

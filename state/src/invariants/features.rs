@@ -1,13 +1,15 @@
 //! Invariants for current rows, history and tiles.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
+use crate::history::HistoryEntry;
 use crate::id::{Timestamp, ViewId};
 use crate::invariants::ensure;
 use crate::key::Key;
-use crate::read::event_of;
+use crate::read::{Tiling, event_of};
 use crate::record::Record;
 use crate::row::{Row, RowVersion};
 use crate::state_reader::MemoryState;
@@ -17,47 +19,74 @@ use crate::window::Hop;
 
 type TileKey<'a> = (&'a EntityKey, ViewId, Hop, Timestamp);
 
+/// All rows of history with their entities and views, newest first. Fails if entries overlap or have the wrong key.
+fn history(view: &MemoryState) -> Result<Vec<(&EntityKey, ViewId, Row)>, String> {
+    let mut all = Vec::new();
+    for (key, record) in view.entries() {
+        let Key::History(entity, id, version) = key else {
+            continue;
+        };
+        let rows = HistoryEntry::of(record).and_then(|entry| entry.rows());
+        let rows = rows.map_err(|error| format!("{key:?} cannot be read: {error:?}"))?;
+        ensure(version.0 == rows[0].version(), || {
+            format!("row {:?} is stored under {:?}", rows[0].version(), version.0)
+        })?;
+        all.extend(rows.into_iter().rev().map(|row| (entity, *id, row)));
+    }
+    let is_ordered = all.is_sorted_by(|one, next| {
+        (one.0, one.1, Reverse(one.2.version())) < (next.0, next.1, Reverse(next.2.version()))
+    });
+    ensure(is_ordered, || "entries of history overlap".to_owned())?;
+    Ok(all)
+}
+
 /// An entity's current row in a view is the newest of its history, and every entity with history has a current row.
 pub(super) fn latest_is_newest_history(view: &MemoryState) -> Result<(), String> {
-    let mut latest = BTreeMap::new();
+    let (history, mut latest) = (history(view)?, BTreeMap::new());
     let mut newest: BTreeMap<(&EntityKey, ViewId), &Row> = BTreeMap::new();
     for (key, record) in view.entries() {
         if let (Key::Latest(entity, id), Record::Row(row)) = (key, record) {
             latest.insert((entity, *id), row);
         }
-        if let (Key::History(entity, id, version), Record::Row(row)) = (key, record) {
-            ensure(version.0 == row.version(), || {
-                format!("row {:?} is stored under {:?}", row.version(), version.0)
-            })?;
-            newest.entry((entity, *id)).or_insert(row);
-        }
+    }
+    for (entity, id, row) in &history {
+        newest.entry((entity, *id)).or_insert(row);
     }
     ensure(latest == newest, || {
         format!("current rows {latest:?}, newest of history {newest:?}")
     })
 }
 
-/// Every tile has the values computed from the rows of its hop, and every hop with rows has a tile.
+/// Every usable tile has the values computed from the rows of its range. Before cluster version 3, every range with rows has one.
 pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
-    let heads = heads(view);
+    let mut tilings = BTreeMap::new();
+    for (id, head) in heads(view) {
+        let tiling = Tiling::of(view, head).map_err(|error| format!("{error:?}"))?;
+        tilings.insert(id, (tiling, Layout::of(head.stored())));
+    }
     let mut expected: BTreeMap<TileKey<'_>, Tile> = BTreeMap::new();
     let mut stored: BTreeMap<TileKey<'_>, &Tile> = BTreeMap::new();
     for (key, record) in view.entries() {
-        if let (Key::History(entity, id, _), Record::Row(row)) = (key, record) {
-            let Some(head) = heads.get(id) else { continue };
-            let layout = Layout::of(head.stored());
-            for hop in complete_hops(view, head) {
-                let tile_key = (entity, *id, hop, row.event_time.floor_to(hop.micros()));
-                let tile = expected.entry(tile_key).or_insert_with(|| Tile::empty(&layout));
-                tile.observe(row, &layout);
-            }
-        }
         if let (Key::Tile(entity, id, hop, start), Record::Tile(tile)) = (key, record)
-            && heads
+            && tilings
                 .get(id)
-                .is_some_and(|head| complete_hops(view, head).contains(hop))
+                .is_some_and(|(tiling, _)| tiling.hops().any(|usable| usable == *hop))
         {
             stored.insert((entity, *id, *hop, *start), tile);
+        }
+    }
+    for (entity, id, row) in history(view)? {
+        let Some((tiling, layout)) = tilings.get(&id) else {
+            continue;
+        };
+        for hop in tiling.hops() {
+            let tile_key = (entity, id, hop, row.event_time.floor_to(hop.micros()));
+            if tiling.is_dense || stored.contains_key(&tile_key) {
+                expected
+                    .entry(tile_key)
+                    .or_insert_with(|| Tile::empty(layout))
+                    .observe(&row, layout);
+            }
         }
     }
     // A tile without rows only records when the last event in it was replaced or deleted.
@@ -83,16 +112,14 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
 pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
     let heads = heads(view);
     let mut in_history: BTreeMap<(&EntityKey, ViewId, EntityKey), RowVersion> = BTreeMap::new();
-    for (key, record) in view.entries() {
-        let (Key::History(entity, id, version), Record::Row(row)) = (key, record) else {
-            continue;
-        };
-        let positions = heads.get(id).map(|head| head.stored().event_positions());
+    for (entity, id, row) in history(view)? {
+        let version = row.version();
+        let positions = heads.get(&id).map(|head| head.stored().event_positions());
         let Some(event) = positions.filter(|positions| !positions.is_empty()) else {
             continue;
         };
-        let event = event_of(row, &event).ok_or_else(|| format!("row {version:?} has no event key"))?;
-        let before = in_history.insert((entity, *id, event), version.0);
+        let event = event_of(&row, &event).ok_or_else(|| format!("row {version:?} has no event key"))?;
+        let before = in_history.insert((entity, id, event), version);
         ensure(before.is_none(), || {
             format!("{version:?} and {before:?} are versions of the same event")
         })?;
@@ -151,13 +178,4 @@ fn heads(view: &MemoryState) -> BTreeMap<ViewId, &InstalledView> {
         }
     }
     heads
-}
-
-/// The tile widths of a view that are not being backfilled.
-fn complete_hops(view: &MemoryState, head: &InstalledView) -> Vec<Hop> {
-    let mut hops = head.stored().hops();
-    if let Ok(Some(Record::Backfill(cursor))) = view.get(&Key::Backfill(head.id)) {
-        hops.retain(|hop| !cursor.new_hops.contains(hop));
-    }
-    hops
 }

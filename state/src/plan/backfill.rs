@@ -1,88 +1,91 @@
 //! Handles the steps of a backfill. See [`crate::backfill`].
 //!
-//! The first pass computes tiles from current rows. The second marks the new tiles in which an event was replaced, so that reads
-//! from before the replacement bypass them.
+//! A step takes an entity's newest remaining rows, seals them, and replaces the tiles that start among them. A conversion has a
+//! second pass for entities whose events were all deleted, because they have tiles but no current row.
 //!
 //! Invariant: expired rows never affect a step, because replicas delete them at different times.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use crate::backfill::BackfillCursor;
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
-use crate::event::Replacement;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::catalog::newest_schema;
-use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::read::{AsOf, rebuild_tile};
+use crate::plan::draft::{Draft, PlanResult};
+use crate::plan::sealing::{Sealer, block_span};
+use crate::plan::tile_builder::TileBuilder;
+use crate::read::Tiling;
 use crate::record::Record;
-use crate::row::{Columns, Row, RowVersion};
+use crate::row::{Columns, Row};
 use crate::state_reader::Fault;
-use crate::tile::{Layout, Tile};
-use crate::window::{DAY, Hop};
+use crate::tile::{Layout, TILE_ROWS_MIN, Tile};
+use crate::window::{Hop, SECOND};
 
 /// Entity records are scanned in pages of this size.
 const PAGE_ENTITIES: usize = 16;
 /// Maximum number of pages per step.
-const STEP_PAGES: usize = 32;
+const STEP_PAGES: usize = 8;
 
-/// Starts or restarts the group's backfill if `next` needs tiles that `previous` does not maintain.
+/// Starts or restarts the group's backfill if the stored history does not suit `next`.
 pub(super) fn begin(
     draft: &mut Draft<'_>,
     previous: &InstalledView,
     next: &InstalledView,
 ) -> Result<(), Fault> {
     let (before, after) = (previous.stored(), next.stored());
-    let mut has_new_parts = Layout::of(before).shape() != Layout::of(after).shape();
     let mut new_hops = after.hops();
-    new_hops.retain(|hop| !before.hops().contains(hop));
-    if new_hops.is_empty() && !has_new_parts {
+    let is_converted = is_converted(draft, next.id)?;
+    new_hops.retain(|hop| !is_converted && !before.hops().contains(hop));
+    if new_hops.is_empty()
+        && Layout::of(before).shape() == Layout::of(after).shape()
+        && block_span(&previous.definition) <= block_span(&next.definition)
+    {
         return Ok(());
     }
     let key = Key::Backfill(next.id);
-    if let Some(running) = draft.get::<BackfillCursor>(&key)? {
-        new_hops.extend(running.new_hops);
-        has_new_parts |= running.has_new_parts;
-    }
-    let (entity, newest) = (EntityKey(Vec::new()), Timestamp::MAX);
-    draft.put(
-        key,
-        BackfillCursor {
-            new_hops,
-            has_new_parts,
-            is_second_pass: false,
-            entity,
-            newest,
-        },
+    new_hops.extend(
+        draft
+            .get::<BackfillCursor>(&key)?
+            .into_iter()
+            .flat_map(|running| running.new_hops),
     );
+    draft.put(key, start(new_hops, false));
     Ok(())
 }
 
-/// Performs one step of about `rows` rows. Returns the number read, or `Done` if no backfill is running.
+fn is_converted(draft: &Draft<'_>, id: ViewId) -> Result<bool, Fault> {
+    Ok(draft.view().get(&Key::Columnar(id))?.is_some())
+}
+
+/// The beginning of a pass.
+const fn start(new_hops: Vec<Hop>, is_second_pass: bool) -> BackfillCursor {
+    BackfillCursor {
+        new_hops,
+        is_second_pass,
+        entity: EntityKey(Vec::new()),
+        newest: Timestamp::MAX,
+    }
+}
+
+/// Performs one step of about `rows` rows. Returns the number read, or `Done` if the view needs no backfill.
 pub(super) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
-    let key = Key::Backfill(id);
+    let (key, is_converted) = (Key::Backfill(id), is_converted(draft, id)?);
     let head = newest_schema(draft, id, draft.get(&Key::SchemaHead(id))?)?;
-    let Some((cursor, view)) = draft.get::<BackfillCursor>(&key)?.zip(head) else {
+    let is_retired = draft.view().get(&Key::Retired(id))?.is_some();
+    let cursor = draft.get::<BackfillCursor>(&key)?;
+    let cursor = cursor.or_else(|| (!is_converted && !is_retired).then(|| start(Vec::new(), false)));
+    let Some((cursor, view)) = cursor.zip(head) else {
         return Ok(CommandOutput::Done);
     };
-    let mut hops = view.stored().hops();
-    hops.retain(|hop| cursor.new_hops.contains(hop) || cursor.has_new_parts && !cursor.is_second_pass);
-    let oldest = view
-        .retained_since(draft.now)
-        .map_or(Timestamp::MIN, |since| since.floor_to(DAY));
-    let layout = Layout::of(view.stored());
-    let columns: BTreeSet<usize> = layout.positions().collect();
     let mut step = Step {
-        view: &view,
-        layout,
-        columns: columns.into_iter().collect(),
+        id,
+        builder: TileBuilder::new(draft.view(), id, Layout::of(view.stored())),
+        sealer: Sealer::new(&view, draft.now),
         cursor: &cursor,
-        hops,
-        oldest,
         rows: 0,
         rows_max: rows.max(1),
     };
@@ -96,19 +99,11 @@ pub(super) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
                 ..cursor
             },
         ),
-        None if cursor.is_second_pass => draft.delete(key),
-        None => {
-            let (entity, newest) = (EntityKey(Vec::new()), Timestamp::MAX);
-            draft.put(
-                key,
-                BackfillCursor {
-                    is_second_pass: true,
-                    entity,
-                    newest,
-                    ..cursor
-                },
-            );
+        None if is_converted || cursor.is_second_pass => {
+            draft.delete(key);
+            draft.put(Key::Columnar(id), Record::Marker);
         }
+        None => draft.put(key, start(cursor.new_hops, true)),
     }
     Ok(CommandOutput::Number(rows))
 }
@@ -133,38 +128,38 @@ pub(super) fn report(
     Ok(CommandOutput::Done)
 }
 
-type Tiles = BTreeMap<(Hop, Timestamp), Tile>;
-
 struct Step<'a> {
-    view: &'a InstalledView,
-    layout: Layout<'a>,
-    /// The positions of the aggregated and filter columns.
-    columns: Vec<usize>,
+    id: ViewId,
+    builder: TileBuilder<'a>,
+    sealer: Sealer,
     cursor: &'a BackfillCursor,
-    hops: Vec<Hop>,
-    /// The oldest event time that every replica still stores.
-    oldest: Timestamp,
     rows: u64,
-    /// The step ends at the first day boundary after this many rows.
+    /// The step ends at the first full second after this many rows.
     rows_max: u64,
 }
 
 impl Step<'_> {
     /// Returns where the next step continues; `None` at the end of the pass.
-    fn run(&mut self, draft: &mut Draft<'_>) -> Result<Option<(EntityKey, Timestamp)>, PlanError> {
+    fn run(&mut self, draft: &mut Draft<'_>) -> Result<Option<(EntityKey, Timestamp)>, Fault> {
         let mut first = self.cursor.entity.clone();
         for _ in 0..STEP_PAGES {
             let (entities, next) = self.entities(draft, &first)?;
             for entity in entities {
+                if self.rows >= self.rows_max {
+                    return Ok(Some((entity, Timestamp::MAX)));
+                }
                 let newest = if entity == self.cursor.entity {
                     self.cursor.newest
                 } else {
                     Timestamp::MAX
                 };
-                let (tiles, remaining) = self.aggregate(draft, &entity, newest)?;
-                self.write(draft, &entity, tiles)?;
-                if let Some(newest) = remaining {
-                    return Ok(Some((entity, newest)));
+                let (rows, times) = self.next_rows(draft, &entity, newest)?;
+                self.sealer.reseal(draft, &entity, &times)?;
+                if !self.builder.layout.is_empty() {
+                    self.replace_tiles(draft, &entity, (&rows, &times))?;
+                }
+                if times.start > self.sealer.oldest {
+                    return Ok(Some((entity, times.start.plus_micros(-1))));
                 }
             }
             let Some(next) = next else { return Ok(None) };
@@ -179,7 +174,7 @@ impl Step<'_> {
         draft: &Draft<'_>,
         first: &EntityKey,
     ) -> Result<(Vec<EntityKey>, Option<EntityKey>), Fault> {
-        let id = self.view.id;
+        let id = self.id;
         let from = match self.cursor.is_second_pass {
             false => Key::Latest(first.clone(), id),
             true => Key::Replacement(first.clone(), id),
@@ -200,79 +195,78 @@ impl Step<'_> {
         Ok((entities, next))
     }
 
-    /// Aggregates whole days of an entity, newest first. Also returns the newest event time that remains.
-    fn aggregate(
+    /// An entity's next rows, newest first, and the range of event times in which it has no others.
+    fn next_rows(
         &mut self,
         draft: &Draft<'_>,
         entity: &EntityKey,
         newest: Timestamp,
-    ) -> Result<(Tiles, Option<Timestamp>), Fault> {
-        let (mut tiles, mut remaining, mut last_day) = (Tiles::new(), None, None);
-
-        let mut visit = |row: &Row| {
-            let day = row.event_time.floor_to(DAY);
-            if row.event_time < self.oldest {
-                return ControlFlow::Break(());
-            }
-            if last_day.replace(day) != Some(day) && self.rows >= self.rows_max {
-                remaining = Some(day.plus_micros(DAY - 1));
-                return ControlFlow::Break(());
-            }
-            self.rows += 1;
-            for hop in &self.hops {
-                let tile = tiles.entry((*hop, row.event_time.floor_to(hop.micros())));
-                tile.or_insert_with(|| Tile::empty(&self.layout))
-                    .observe(row, &self.layout);
-            }
-            ControlFlow::Continue(())
-        };
-        let id = self.view.id;
-        if self.cursor.is_second_pass {
-            let version = RowVersion {
-                event_time: newest,
-                created_time: Timestamp::MAX,
-                log_index: u64::MAX,
-                ordinal: u32::MAX,
-            };
-            let from = Key::Replaced(entity.clone(), id, Reverse(version));
-            draft
-                .view()
-                .glance(&from, &mut |key, record| match (key, record) {
-                    (Key::Replaced(owner, view, _), Record::Row(row)) if owner == entity && *view == id => {
-                        visit(row)
-                    }
-                    _ => ControlFlow::Break(()),
-                })?;
-        } else {
-            draft
-                .view()
-                .history((entity, id), newest, Columns::Only(&self.columns), &mut visit)?;
-        }
-        Ok((tiles, remaining))
+    ) -> Result<(Vec<Row>, Range<Timestamp>), Fault> {
+        let (mut rows, mut from) = (Vec::<Row>::new(), self.sealer.oldest);
+        let columns = Columns::Only(&self.builder.columns);
+        draft
+            .view()
+            .history((entity, self.id), newest, columns, &mut |row| {
+                if row.event_time < from {
+                    return ControlFlow::Break(());
+                }
+                let second = rows.last().map(|last| last.event_time.floor_to(SECOND));
+                if let Some(second) =
+                    second.filter(|second| self.rows >= self.rows_max && row.event_time < *second)
+                {
+                    from = second;
+                    return ControlFlow::Break(());
+                }
+                self.rows += 1;
+                rows.push(row.clone());
+                ControlFlow::Continue(())
+            })?;
+        Ok((rows, from..newest.plus_micros(1).max(from)))
     }
 
-    fn write(&self, draft: &mut Draft<'_>, entity: &EntityKey, tiles: Tiles) -> Result<(), Fault> {
-        let replacement = draft.get::<Replacement>(&Key::Replacement(entity.clone(), self.view.id))?;
-        for ((hop, start), mut tile) in tiles {
-            let key = Key::Tile(entity.clone(), self.view.id, hop, start);
-            match replacement {
-                Some(replacement) if self.cursor.is_second_pass => {
-                    tile = rebuild_tile(
-                        draft.view(),
-                        (entity, self.view),
-                        (hop, start),
-                        &self.layout,
-                        AsOf::EVERYTHING,
-                    )?;
-                    tile.replace(replacement);
-                }
-                Some(_) => draft
-                    .get::<Tile>(&key)?
-                    .iter()
-                    .for_each(|stored| tile.keep_replacements_of(stored)),
-                None => {}
+    /// Replaces the tiles that start within `times`. The tiles after it are complete already.
+    fn replace_tiles(
+        &self,
+        draft: &mut Draft<'_>,
+        entity: &EntityKey,
+        (rows, times): (&[Row], &Range<Timestamp>),
+    ) -> Result<(), Fault> {
+        let layout = &self.builder.layout;
+        for hop in Hop::WIDEST_FIRST {
+            let (start_of, mut tiles) = (|at: Timestamp| at.floor_to(hop.micros()), BTreeMap::new());
+            let last = start_of(times.end);
+            if times.contains(&last) && times.end < Timestamp::MAX {
+                let later = (entity, times.end..last.plus_micros(hop.micros()));
+                tiles.insert(
+                    last,
+                    self.builder
+                        .sum(later, Tiling::COLUMNAR.below(hop), &BTreeSet::new())?,
+                );
             }
-            draft.put(key, tile);
+            for rows in rows.chunk_by(|one, next| start_of(one.event_time) == start_of(next.event_time)) {
+                let start = start_of(rows[0].event_time);
+                if start >= times.start && (rows.len() >= TILE_ROWS_MIN || tiles.contains_key(&start)) {
+                    let tile = tiles.entry(start).or_insert_with(|| Tile::empty(layout));
+                    rows.iter().for_each(|row| tile.observe(row, layout));
+                }
+            }
+            tiles.retain(|_, tile| tile.rows >= TILE_ROWS_MIN as u64);
+            let (key, mut obsolete) = (|start| Key::Tile(entity.clone(), self.id, hop, start), Vec::new());
+            draft
+                .view()
+                .tiles((entity, self.id, hop), times.clone(), &mut |start, _| {
+                    obsolete.extend((!tiles.contains_key(&start)).then_some(start));
+                    Ok(())
+                })?;
+            obsolete.into_iter().for_each(|start| draft.delete(key(start)));
+            for (start, mut tile) in tiles {
+                self.builder.mark_replacements(
+                    entity,
+                    &(start..start.plus_micros(hop.micros())),
+                    &mut tile,
+                )?;
+                draft.put(key(start), tile);
+            }
         }
         Ok(())
     }

@@ -247,11 +247,14 @@ pub(super) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> P
     let newest = draft.get::<u64>(&head)?;
     let version = u64::from(schema.schema_version);
     if newest.is_none_or(|newest| newest < version) {
-        if let Some(existing) = newest_schema(draft, schema.id, newest)? {
-            match schema.storage {
-                Some(_) => backfill::begin(draft, &existing, schema)?,
-                None => feature_view::check_compatible(&existing.definition, &schema.definition)?,
-            }
+        let existing = newest_schema(draft, schema.id, newest)?;
+        if let Some(existing) = existing.as_ref().filter(|_| schema.storage.is_none()) {
+            feature_view::check_compatible(&existing.definition, &schema.definition)?;
+        }
+        match existing {
+            _ if draft.version < ClusterVersion::V3 => {}
+            Some(existing) => backfill::begin(draft, &existing, schema)?,
+            None => draft.put(Key::Columnar(schema.id), Record::Marker),
         }
         draft.put(head, version);
     }

@@ -51,12 +51,7 @@ fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize
 /// The half-open key ranges of an entity's history, replaced rows, events and tiles in a view.
 pub(super) fn ranges(view: ViewId, entity: &EntityKey) -> [(Key, Key); 4] {
     // Rows are stored newest first.
-    let newest = Reverse(RowVersion {
-        event_time: Timestamp::MAX,
-        created_time: Timestamp::MAX,
-        log_index: u64::MAX,
-        ordinal: u32::MAX,
-    });
+    let newest = Reverse(RowVersion::newest_at(Timestamp::MAX));
     let start_keys: [&dyn Fn(ViewId) -> Key; 4] = [
         &|view| Key::History(entity.clone(), view, newest),
         &|view| Key::Replaced(entity.clone(), view, newest),

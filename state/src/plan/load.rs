@@ -115,7 +115,12 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
         None => return Err(wrong_state("view", &id.to_string(), "in use", "close it first").into()),
         Some(RetiredState::Closed) => {
             draft.put(Key::Retired(id), RetiredState::Cleared);
-            for key in [Key::Backfill(id), Key::Omissions(id), Key::LetterCounts(id)] {
+            for key in [
+                Key::Backfill(id),
+                Key::Omissions(id),
+                Key::LetterCounts(id),
+                Key::Columnar(id),
+            ] {
                 if draft.view().get(&key)?.is_some() {
                     draft.delete(key);
                 }

@@ -3,10 +3,11 @@
 //! This is the hot path. The rows are checked first. Then every current row and tile that they touch is read once, in two
 //! batches, updated in memory, and written once. So a row sees the effect of earlier rows of its own command.
 //!
-//! Invariants: the current row is the newest of history by [`crate::row::RowVersion`]; a tile counts each row of its hop once.
+//! Invariants: the current row is the newest of history by [`crate::row::RowVersion`]; a tile counts each row of its range once.
 
 mod check;
 mod dedup;
+mod dense_tiles;
 mod events;
 mod identity;
 mod letters;
@@ -20,6 +21,7 @@ use std::ops::ControlFlow;
 use crate::catalog::InstalledView;
 use crate::dead_letter::{Provenance, TracedPush};
 use crate::entity::EntityKey;
+use crate::event::Replacement;
 use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
@@ -27,6 +29,7 @@ use crate::output::{CommandOutput, RefusedRow};
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, ensure};
 use crate::plan::load;
+use crate::plan::sealing::Sealer;
 use crate::producer::ProducerId;
 use crate::rejection::Rejection;
 use crate::request::RequestId;
@@ -69,6 +72,18 @@ struct ValidRow {
 struct Batch {
     entities: Vec<EntityKey>,
     rows: Vec<ValidRow>,
+}
+
+/// What a command changes in one entity's history.
+struct EntityChanges<'a> {
+    entity: &'a EntityKey,
+    /// The newest row before the command.
+    newest: Option<RowVersion>,
+    /// In version order.
+    added: Vec<Row>,
+    removed: BTreeSet<RowVersion>,
+    /// The replacements, by the event times of the versions that they concern.
+    replaced: BTreeMap<Timestamp, Replacement>,
 }
 
 /// Stores rows of one view; each is accepted or rejected individually.
@@ -145,13 +160,10 @@ fn store(
     if draft.version < ClusterVersion::V3 {
         event_changes.warnings.clear();
     }
-    draft.reserve(batch.rows.len() + 2 * batch.entities.len());
+    draft.reserve(3 * batch.entities.len());
+    let newest: Vec<_> = current.iter().map(|row| row.as_ref().map(Row::version)).collect();
     put_current(draft, &schema, (keys, current), (&batch, &event_changes))?;
-    tiles::put(draft, head, &batch, &event_changes)?;
-    for ValidRow { entity, row } in batch.rows {
-        let key = Key::History(batch.entities[entity].clone(), view, Reverse(row.version()));
-        draft.put(key, row);
-    }
+    put_history(draft, head, (batch, &newest), &event_changes)?;
     if has_new_letters {
         let letters = Expiry::DeadLetters(view, draft.position.index);
         draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
@@ -164,6 +176,54 @@ fn store(
         present: event_changes.duplicates,
         warnings: event_changes.warnings,
     })
+}
+
+/// Writes the batch to history and tiles. `newest` has each entity's newest row before the command.
+fn put_history(
+    draft: &mut Draft<'_>,
+    head: &InstalledView,
+    (batch, newest): (Batch, &[Option<RowVersion>]),
+    events: &EventChanges,
+) -> Result<(), PlanError> {
+    if draft.version < ClusterVersion::V3 {
+        dense_tiles::put(draft, head, &batch, events)?;
+        for ValidRow { entity, row } in batch.rows {
+            let key = Key::History(batch.entities[entity].clone(), head.id, Reverse(row.version()));
+            draft.put(key, row);
+        }
+        return Ok(());
+    }
+    let entities = batch.entities.iter().zip(newest).enumerate();
+    let mut changes: Vec<EntityChanges<'_>> = entities
+        .map(|(index, (entity, newest))| EntityChanges {
+            entity,
+            newest: *newest,
+            added: Vec::new(),
+            removed: events.removed.get(&index).cloned().unwrap_or_default(),
+            replaced: BTreeMap::new(),
+        })
+        .collect();
+    for ValidRow { entity, row } in batch.rows {
+        changes[entity].added.push(row);
+    }
+    for (entity, at, replacement) in &events.changed {
+        let last = changes[*entity].replaced.entry(*at).or_insert(*replacement);
+        *last = last.fieldwise_max(*replacement);
+    }
+    changes
+        .iter_mut()
+        .for_each(|changes| changes.added.sort_by_key(Row::version));
+    let sealer = Sealer::new(head, draft.now);
+    tiles::put(draft, (head, sealer.oldest), &changes)?;
+    for changes in changes {
+        sealer.put(
+            draft,
+            (changes.entity, changes.newest),
+            changes.added,
+            changes.removed,
+        )?;
+    }
+    Ok(())
 }
 
 /// Splits the command into valid and rejected rows.
@@ -188,8 +248,11 @@ fn partition_rows(
         };
         match checked {
             Ok((key, values)) => {
-                let entity = match indexes.get(&key) {
-                    Some(entity) => *entity,
+                // The rows of a bulk load are sorted by entity.
+                let previous = batch.rows.last().map(|valid| valid.entity);
+                let previous = previous.filter(|entity| batch.entities[*entity] == key);
+                let entity = match previous.or_else(|| indexes.get(&key).copied()) {
+                    Some(entity) => entity,
                     None => {
                         batch.entities.push(key.clone());
                         indexes.insert(key, batch.entities.len() - 1);

@@ -3,17 +3,19 @@
 //! Event updates and filled-in columns replace rows. Only reads from before the last replacement look for them.
 
 use std::cell::{Cell, RefCell};
-use std::ops::ControlFlow;
+use std::cmp::Reverse;
+use std::ops::{ControlFlow, Range};
 
 use crate::catalog::InstalledView;
 use crate::entity::{EntityKey, KeyPart};
 use crate::event::{Event, Replacement};
+use crate::history;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::read::visibility::{RowVisibility, ValidityRange};
+use crate::read::visibility::RowVisibility;
 use crate::read::{AsOf, ReadTime, RowScope};
 use crate::record::{Record, WrongKind};
-use crate::row::{Columns, Row};
+use crate::row::{Columns, Row, RowVersion};
 use crate::state_reader::{Fault, StateReader};
 
 /// Replaced rows that are read in one batch.
@@ -49,14 +51,14 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Visits the visible rows, newest first, starting at event time `newest`. Returns the range of read times that would visit
-    /// the same rows.
+    /// Visits the visible rows, newest first, starting at event time `newest`. Returns whether it skipped no row that becomes
+    /// known later.
     pub(super) fn visit(
         &self,
         newest: Timestamp,
         read_time: ReadTime,
         visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
-    ) -> Result<ValidityRange, Fault> {
+    ) -> Result<bool, Fault> {
         let (entity, installed) = self.scope;
         let visibility = RowVisibility::new(AsOf {
             read_time,
@@ -66,25 +68,21 @@ impl<'a> History<'a> {
             true => visit(row),
             false => ControlFlow::Continue(()),
         };
+        let scope = (entity, installed.id);
         if self.sees_all_replacements(&visibility)? {
-            let scope = (entity, installed.id);
             self.view.history(scope, newest, self.columns, visit)?;
-            return Ok(visibility.validity());
+            return Ok(!visibility.has_skipped());
         }
-        let from = Key::history_from(entity.clone(), installed.id, newest);
         let mut replaced = self.replaced.borrow_mut();
         let replaced = replaced.get_or_insert_with(|| ReplacedCursor::new(self.view, installed));
-        let replaced = Some(replaced.seek(&from));
-        visit_all(
-            self.view,
-            &from,
-            (replaced, &visibility),
-            &mut |key, row| match key {
-                Key::History(scope, view_id, _) if scope == entity && *view_id == installed.id => visit(row),
-                _ => ControlFlow::Break(()),
-            },
-        )?;
-        Ok(visibility.validity())
+        replaced.seek((entity, RowVersion::newest_at(newest)));
+        let mut merge = Merge::new(Some(replaced), &visibility);
+        let visit = &mut |_: &EntityKey, row: &Row| visit(row);
+        self.view.history(scope, newest, self.columns, &mut |row| {
+            merge.visit(entity, row, visit)
+        })?;
+        merge.finish(Some((entity, RowVersion::OLDEST)), visit)?;
+        Ok(!visibility.has_skipped())
     }
 
     /// Whether all of the entity's replacements are visible to the read, so that history alone suffices.
@@ -106,60 +104,101 @@ impl<'a> History<'a> {
     }
 }
 
-/// Visits a view's rows by entity, newest first, starting at history key `from`. `installed` must be the newest schema.
-/// Each row is visited under its current or former
-/// history key.
-pub fn rows(
-    view: &dyn StateReader,
-    installed: &InstalledView,
-    from: &Key,
-    as_of: AsOf,
-    visit: &mut dyn FnMut(&Key, &Row) -> ControlFlow<()>,
-) -> Result<(), Fault> {
-    let visibility = RowVisibility::new(as_of);
-    let mut replaced = ReplacedCursor::new(view, installed);
-    let has_versions = !installed.definition.event_key.is_empty() || installed.schema_version > 1;
-    let replaced = has_versions.then(|| replaced.seek(from));
-    visit_all(view, from, (replaced, &visibility), &mut |key, row| match key {
-        Key::History(_, view_id, _)
-            if *view_id == installed.id && visibility.is_visible(row.created_time, row.log_index) =>
-        {
-            visit(key, row)
-        }
-        _ => ControlFlow::Continue(()),
-    })
+/// A scan over the rows of all entities in a view.
+#[derive(Debug, Clone)]
+pub struct Scan<'a> {
+    /// The view's newest schema.
+    pub installed: &'a InstalledView,
+    /// Which rows are visible.
+    pub as_of: AsOf,
+    /// The event times to visit. Blocks outside this range are skipped without decoding.
+    pub times: Range<Timestamp>,
+    /// The columns to read; others may be null.
+    pub columns: Columns<'a>,
 }
 
-/// Visits history starting at `from`, merging in replaced rows that were current, until the visitor breaks.
-fn visit_all(
+/// Receives a row with its entity.
+type VisitRow<'a> = &'a mut dyn FnMut(&EntityKey, &Row) -> ControlFlow<()>;
+
+/// A row's place in a scan: by entity, then newest first.
+type Place<'a> = (&'a EntityKey, RowVersion);
+
+/// Visits a view's rows by entity, newest first, starting at the row with this entity and version.
+pub fn rows(
     view: &dyn StateReader,
-    from: &Key,
-    (mut replaced, visibility): (Option<&mut ReplacedCursor<'_>>, &RowVisibility),
-    visit: &mut dyn FnMut(&Key, &Row) -> ControlFlow<()>,
+    scan: &Scan<'_>,
+    from: (&EntityKey, RowVersion),
+    visit: &mut dyn FnMut(&EntityKey, &Row) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
-    let mut outcome = Ok(ControlFlow::Continue(()));
-    view.glance(from, &mut |key, record| {
-        let (Key::History(..), Record::Row(row)) = (key, record) else {
-            if matches!(key, Key::History(..)) {
-                outcome = typed::<Row>(record.clone()).map(|_| ControlFlow::Break(()));
-            }
-            return ControlFlow::Break(());
-        };
-        if let Some(replaced) = &mut replaced {
-            outcome = replaced.visit_until(Some(key), visibility, visit);
+    let (installed, visibility) = (scan.installed, RowVisibility::new(scan.as_of));
+    let has_versions = !installed.definition.event_key.is_empty() || installed.schema_version > 1;
+    let mut replaced = ReplacedCursor::new(view, installed);
+    replaced.seek(from);
+    let mut merge = Merge::new(has_versions.then_some(&mut replaced), &visibility);
+    let visit = &mut |entity: &EntityKey, row: &Row| match scan.times.contains(&row.event_time)
+        && visibility.is_visible(row.created_time, row.log_index)
+    {
+        true => visit(entity, row),
+        false => ControlFlow::Continue(()),
+    };
+    let (start, mut buffer) = (
+        Key::History(from.0.clone(), installed.id, Reverse(from.1)),
+        Row::default(),
+    );
+    let last = RowVersion::newest_at(scan.times.end.plus_micros(-1));
+    history::scan(view, &start, &mut |(entity, id, oldest), entry| {
+        if id != installed.id || oldest > last || entry.newest_time() < scan.times.start {
+            return Ok(ControlFlow::Continue(()));
         }
-        if let Ok(ControlFlow::Continue(())) = outcome {
-            outcome = Ok(visit(key, row));
-        }
-        match outcome {
-            Ok(flow) => flow,
-            Err(_) => ControlFlow::Break(()),
-        }
+        let newest = if entity == from.0 { last.min(from.1) } else { last };
+        entry.visit(newest, (scan.columns, &mut buffer), &mut |row| {
+            merge.visit(entity, row, visit)
+        })
     })?;
-    if let (ControlFlow::Continue(()), Some(replaced)) = (outcome?, replaced) {
-        let _ = replaced.visit_until(None, visibility, visit)?;
+    merge.finish(None, visit)
+}
+
+/// Merges the replaced rows that were current into a scan of history.
+struct Merge<'m, 'a> {
+    replaced: Option<&'m mut ReplacedCursor<'a>>,
+    visibility: &'m RowVisibility,
+    outcome: Result<ControlFlow<()>, Fault>,
+}
+
+impl<'m, 'a> Merge<'m, 'a> {
+    const fn new(replaced: Option<&'m mut ReplacedCursor<'a>>, visibility: &'m RowVisibility) -> Self {
+        Self {
+            replaced,
+            visibility,
+            outcome: Ok(ControlFlow::Continue(())),
+        }
     }
-    Ok(())
+
+    /// Visits the replaced rows before `row`, then `row`.
+    fn visit(&mut self, entity: &EntityKey, row: &Row, visit: VisitRow<'_>) -> ControlFlow<()> {
+        if let Some(replaced) = &mut self.replaced {
+            self.outcome = replaced.visit_until(Some((entity, row.version())), self.visibility, visit);
+        }
+        if let Ok(flow @ ControlFlow::Continue(())) = &mut self.outcome {
+            *flow = visit(entity, row);
+        }
+        *self.outcome.as_ref().unwrap_or(&ControlFlow::Break(()))
+    }
+
+    /// Visits the remaining replaced rows up to `end`, unless the visitor has stopped.
+    fn finish(self, end: Option<Place<'_>>, visit: VisitRow<'_>) -> Result<(), Fault> {
+        match (self.outcome?, self.replaced) {
+            (ControlFlow::Continue(()), Some(replaced)) => {
+                replaced.visit_until(end, self.visibility, visit).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether a scan reaches `one` before `other`.
+fn precedes(one: Place<'_>, other: Place<'_>) -> bool {
+    (one.0, Reverse(one.1)) < (other.0, Reverse(other.1))
 }
 
 /// A buffered cursor over a view's replaced rows, in history order.
@@ -167,8 +206,8 @@ struct ReplacedCursor<'a> {
     view: &'a dyn StateReader,
     installed: &'a InstalledView,
     event_positions: Vec<usize>,
-    /// The history key at which the buffered range starts.
-    first: Option<Key>,
+    /// Where the buffered range starts.
+    first: Option<(EntityKey, RowVersion)>,
     buffer: Vec<ReplacedRow>,
     /// Where to continue reading; `None` at the end.
     next: Option<Key>,
@@ -177,8 +216,7 @@ struct ReplacedCursor<'a> {
 }
 
 struct ReplacedRow {
-    /// The key that it had in history.
-    key: Key,
+    entity: EntityKey,
     row: Row,
     /// The event that it belongs to, once it has been read: most reads end before they need it.
     event: Option<Option<Event>>,
@@ -197,46 +235,51 @@ impl<'a> ReplacedCursor<'a> {
         }
     }
 
-    /// Moves to the first replaced row at or after history key `from`.
-    fn seek(&mut self, from: &Key) -> &mut Self {
-        let reaches = self.next.is_none() || self.buffer.last().is_some_and(|last| last.key >= *from);
-        if self.first.as_ref().is_some_and(|first| first <= from) && reaches {
-            self.position = self.buffer.partition_point(|replaced| replaced.key < *from);
-            return self;
+    /// Moves to the first replaced row at or after `from`.
+    fn seek(&mut self, from: Place<'_>) {
+        let reaches = self.next.is_none()
+            || self
+                .buffer
+                .last()
+                .is_some_and(|last| !precedes(last.place(), from));
+        if reaches
+            && self
+                .first
+                .as_ref()
+                .is_some_and(|(entity, version)| !precedes(from, (entity, *version)))
+        {
+            self.position = self
+                .buffer
+                .partition_point(|replaced| precedes(replaced.place(), from));
+            return;
         }
         self.buffer.clear();
         self.position = 0;
-        self.first = Some(from.clone());
-        self.next = match from {
-            Key::History(entity, view_id, version) => Some(Key::Replaced(entity.clone(), *view_id, *version)),
-            _ => None,
-        };
-        self
+        self.first = Some((from.0.clone(), from.1));
+        self.next = Some(Key::Replaced(from.0.clone(), self.installed.id, Reverse(from.1)));
     }
 
-    /// Visits the replaced rows before `end` that were current, in history order.
+    /// Visits the replaced rows up to `end` that were current, in history order.
     fn visit_until(
         &mut self,
-        end: Option<&Key>,
+        end: Option<Place<'_>>,
         visibility: &RowVisibility,
-        visit: &mut dyn FnMut(&Key, &Row) -> ControlFlow<()>,
+        visit: VisitRow<'_>,
     ) -> Result<ControlFlow<()>, Fault> {
         loop {
             while let Some(replaced) = self.buffer.get_mut(self.position) {
-                if end.is_some_and(|end| replaced.key > *end) {
+                if end.is_some_and(|end| precedes(end, replaced.place())) {
                     return Ok(ControlFlow::Continue(()));
                 }
                 self.position += 1;
                 if replaced.event.is_none() {
-                    let (entity, event) =
-                        match (&replaced.key, event_of(&replaced.row, &self.event_positions)) {
-                            (Key::History(entity, ..), Some(event)) => (entity, event),
-                            _ => continue,
-                        };
-                    let event = Key::Event(entity.clone(), self.installed.id, event);
+                    let Some(event) = event_of(&replaced.row, &self.event_positions) else {
+                        continue;
+                    };
+                    let event = Key::Event(replaced.entity.clone(), self.installed.id, event);
                     replaced.event = Some(self.view.get(&event)?.map(typed).transpose()?);
                 }
-                if replaced.was_current(visibility) && visit(&replaced.key, &replaced.row).is_break() {
+                if replaced.was_current(visibility) && visit(&replaced.entity, &replaced.row).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
@@ -254,7 +297,7 @@ impl<'a> ReplacedCursor<'a> {
         let (found, next, view_id) = (&mut self.buffer, &mut self.next, self.installed.id);
         let full = found.len() + CHUNK_ROWS;
         self.view.glance(&from, &mut |key, record| {
-            let (Key::Replaced(entity, key_view, version), Record::Row(row)) = (key, record) else {
+            let (Key::Replaced(entity, key_view, _), Record::Row(row)) = (key, record) else {
                 return ControlFlow::Break(());
             };
             if found.len() == full {
@@ -263,7 +306,7 @@ impl<'a> ReplacedCursor<'a> {
             }
             if *key_view == view_id {
                 found.push(ReplacedRow {
-                    key: Key::History(entity.clone(), *key_view, *version),
+                    entity: entity.clone(),
                     row: row.clone(),
                     event: None,
                 });
@@ -275,6 +318,10 @@ impl<'a> ReplacedCursor<'a> {
 }
 
 impl ReplacedRow {
+    const fn place(&self) -> Place<'_> {
+        (&self.entity, self.row.version())
+    }
+
     /// Whether this version of its event was current at the read time.
     fn was_current(&self, visibility: &RowVisibility) -> bool {
         let event = self.event.iter().flatten().next();

@@ -1,7 +1,7 @@
 //! An entity's partial window aggregates, excluding the last few minutes, which a store can cache between reads.
 //!
-//! Windows start on step boundaries, and only rows after the last whole tile are aggregated individually. So for several minutes
-//! all reads of an entity share the same partial sums, and on-time events do not invalidate them.
+//! Windows start on step boundaries, and the sums end at a multiple of five minutes. So for several minutes all
+//! reads of an entity share the same partial sums, and on-time events do not invalidate them.
 //!
 //! Invariant: the sums include every stored row in their time range, so they are valid until a row or tile in that range changes.
 
@@ -33,7 +33,7 @@ struct Selection {
     starts: Vec<Timestamp>,
     /// When the last of the rows became known: the sums are valid for read times after it.
     known_at: Timestamp,
-    /// One per interval between window starts; empty if there are no rows.
+    /// One per interval between window starts.
     parts: Vec<Tile>,
 }
 
@@ -70,7 +70,7 @@ impl WindowSums {
             .selections
             .iter()
             .find(|selection| selection.is_for(plan, cover))?;
-        let is_valid = self.until == cover.head_from() && cover.read_time.knows(found.known_at);
+        let is_valid = self.until == cover.head_from && cover.read_time.knows(found.known_at);
         is_valid.then_some(&found.parts)
     }
 
@@ -80,7 +80,7 @@ impl WindowSums {
         (plan, cover): (&WindowPlan<'_>, &Cover),
         parts: Vec<Tile>,
     ) -> Self {
-        let until = cover.head_from();
+        let until = cover.head_from;
         let newest = Arc::new(Selection {
             shape: plan.layout.shape(),
             starts: cover.starts.clone(),
@@ -104,7 +104,7 @@ impl Selection {
 }
 
 /// When the last row of these parts became known; never, if one of their tiles does not record it.
-pub(super) fn known_at(parts: &[Tile]) -> Timestamp {
+fn known_at(parts: &[Tile]) -> Timestamp {
     let known = parts.iter().map(|part| part.known.unwrap_or(Timestamp::MAX));
     known.max().unwrap_or(Timestamp::MIN)
 }

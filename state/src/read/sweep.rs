@@ -1,32 +1,33 @@
 //! Computes one entity's windows at many read times in one pass over its rows: the merge scan for training sets.
 //!
-//! Rows and read times advance together, oldest first. A window is a two-stack queue (Tangwongsan, Hirzel and Schneider,
-//! *Sliding-Window Aggregation Algorithms*, 2018): rows before a pivot are aggregated backwards and the rest forwards, so each
-//! row is processed about twice, however many windows contain it, and nothing is subtracted.
+//! Rows and read times advance together, oldest first. If the entity has many rows before the first read time, tiles stand in
+//! for them, so memory does not depend on the window length.
 //!
 //! Invariant: it yields the same bits as [`super::Windows`], because a tile depends only on the set of its rows.
 
+mod queue;
+
 use std::ops::ControlFlow;
 
+use self::queue::Queue;
 use crate::entity::EntityKey;
 use crate::id::Timestamp;
-use crate::read::history::History;
+use crate::read::cover::Segment;
+use crate::read::tiling::scans;
 use crate::read::visibility::RowVisibility;
-use crate::read::{AsOf, ReadTime, WindowPlan};
+use crate::read::window_plan::accumulate;
+use crate::read::{AsOf, ReadTime, WindowPlan, Windows};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
 use crate::tile::Tile;
 use crate::value::Value;
-use crate::window::Aggregate;
 
 /// The number of rows that cost as much to scan as one tile-based read.
-const ROWS_PER_TILE_READ: usize = 32;
+const ROWS_PER_TILE_READ: usize = 128;
 /// Memory budget for a sweep's rows.
 const ROWS_BYTES_MAX: usize = 16 << 20;
-/// Maximum number of window starts to precompute.
-const PRECOMPUTED_STARTS_MAX: usize = 64;
-/// Maximum number of late rows aggregated individually for each read time.
-const LATE_MAX: usize = 32;
+/// Maximum number of window starts whose sums are taken from tiles.
+const EARLIER_SUMS_MAX: usize = 4_096;
 
 /// Receives a read time's index, the newest row at that time, and the plan's aggregate values, which it may take.
 pub type SweepVisitor<'a> = &'a mut dyn FnMut(usize, Option<&Row>, &mut Vec<Value>) -> Result<(), Fault>;
@@ -35,8 +36,21 @@ pub type SweepVisitor<'a> = &'a mut dyn FnMut(usize, Option<&Row>, &mut Vec<Valu
 pub struct Sweep<'a> {
     plan: &'a WindowPlan<'a>,
     read_times: &'a [ReadTime],
-    /// In version order, oldest first.
+    /// In version order, oldest first. It lacks the rows that `earlier` counts.
     rows: Vec<Row>,
+    /// For window starts in ascending order, the sum of the rows that the first read time sees. Empty if `rows` has them.
+    earlier: Vec<(Timestamp, Tile)>,
+    /// The newest row that `earlier` counts.
+    newest_earlier: Option<Row>,
+}
+
+/// How a scan for a sweep's rows ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scanned {
+    Everything,
+    /// It reached the first read time, and stopped within the windows that end there.
+    LaterRows,
+    TooManyRows,
 }
 
 impl<'a> Sweep<'a> {
@@ -50,99 +64,160 @@ impl<'a> Sweep<'a> {
         read_times: &'a [ReadTime],
         through: Option<u64>,
     ) -> Result<Option<Self>, Fault> {
-        let (Some(&first @ (ReadTime::AsOf(_) | ReadTime::Before(_))), Some(&last)) =
-            (read_times.first(), read_times.last())
-        else {
+        let Some(&read_time @ (ReadTime::AsOf(_) | ReadTime::Before(_))) = read_times.first() else {
             return Ok(None);
         };
-        let (scope, columns) = ((entity, plan.installed), Columns::Only(&plan.columns));
-        let as_of = AsOf {
-            read_time: first,
-            through,
-        };
-        if !History::new(view, scope, (through, columns)).sees_all_replacements(&RowVisibility::new(as_of))? {
+        let (windows, as_of) = (
+            Windows::new(view, entity, plan, through),
+            AsOf { read_time, through },
+        );
+        if !windows
+            .history
+            .sees_all_replacements(&RowVisibility::new(as_of))?
+        {
             return Ok(None);
         }
-        let starts = plan
-            .requested
-            .iter()
-            .flatten()
-            .map(|window| window.span(first.at()).tail);
+        let mut sweep = Self {
+            plan,
+            read_times,
+            rows: Vec::new(),
+            earlier: Vec::new(),
+            newest_earlier: None,
+        };
+        let is_complete = match sweep.scan_rows(view, entity, as_of)? {
+            Scanned::Everything => true,
+            Scanned::LaterRows => sweep.sum_earlier_rows(&windows)?,
+            Scanned::TooManyRows => false,
+        };
+        sweep.rows.reverse();
+        Ok(is_complete.then_some(sweep))
+    }
+
+    /// Collects rows, newest first, while that is cheaper than reading tiles.
+    fn scan_rows(
+        &mut self,
+        view: &dyn StateReader,
+        entity: &EntityKey,
+        as_of: AsOf,
+    ) -> Result<Scanned, Fault> {
+        let (plan, first, last) = (
+            self.plan,
+            as_of.read_time,
+            self.read_times[self.read_times.len() - 1],
+        );
+        let starts = plan.windows.iter().map(|window| window.span(first.at()).tail);
         let start = starts.min().unwrap_or(Timestamp::MAX);
-        let (mut rows, mut scanned, mut bytes) = (Vec::new(), 0, 0);
-        let is_within_budget =
-            |scanned, bytes| scanned <= ROWS_PER_TILE_READ * read_times.len() && bytes <= ROWS_BYTES_MAX;
-        view.history((entity, plan.installed.id), last.newest(), columns, &mut |row| {
-            scanned += 1;
-            let is_needed = as_of.includes(row) && last.sees(row);
-            if is_needed {
-                bytes += row_bytes(row);
-                rows.push(row.clone());
+        let mut later_budget = ROWS_PER_TILE_READ * self.read_times.len();
+        let mut earlier_budget = ROWS_PER_TILE_READ * (1 + self.earlier_starts_max());
+        let (mut bytes, mut outcome) = (0, Scanned::Everything);
+        let (scope, columns) = ((entity, plan.installed.id), Columns::Only(&plan.columns));
+        view.history(scope, last.newest(), columns, &mut |row| {
+            let (budget, exceeded) = match row.event_time > first.newest() {
+                true => (&mut later_budget, Scanned::TooManyRows),
+                false => (&mut earlier_budget, Scanned::LaterRows),
+            };
+            if *budget == 0 || bytes > ROWS_BYTES_MAX {
+                outcome = exceeded;
+                return ControlFlow::Break(());
             }
+            *budget -= 1;
+            if !(as_of.includes(row) && last.sees(row)) {
+                return ControlFlow::Continue(());
+            }
+            bytes += row.bytes();
+            self.rows.push(row.clone());
             // The oldest row needed is the one current at the first read time, or the one before its windows.
-            let is_last = is_needed && row.event_time < start && first.sees(row);
-            match is_last || !is_within_budget(scanned, bytes) {
+            match row.event_time < start && first.sees(row) {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             }
         })?;
-        rows.reverse();
-        Ok(is_within_budget(scanned, bytes).then_some(Self {
-            plan,
-            read_times,
-            rows,
-        }))
+        Ok(outcome)
+    }
+
+    /// An upper bound for the number of distinct window starts before the first read time.
+    fn earlier_starts_max(&self) -> usize {
+        let (first, last) = (
+            self.read_times[0].at(),
+            self.read_times[self.read_times.len() - 1].at(),
+        );
+        let starts = self.plan.windows.iter().map(|window| {
+            let step = window.step_micros.unwrap_or(window.hop().micros());
+            let steps = last
+                .micros()
+                .saturating_sub(first.micros())
+                .min(window.window_micros)
+                / step;
+            self.read_times
+                .len()
+                .min(usize::try_from(steps + 2).unwrap_or(usize::MAX))
+        });
+        starts.sum()
+    }
+
+    /// Replaces the rows that the first read time sees with sums. Returns `false` if they cannot be: there are too many sums or
+    /// late rows, or the row that is current at the first read time was not reached.
+    fn sum_earlier_rows(&mut self, windows: &Windows<'_>) -> Result<bool, Fault> {
+        let (first, last) = (self.read_times[0], self.read_times[self.read_times.len() - 1]);
+        let (end, plan) = (first.newest().plus_micros(1), self.plan);
+        let mut starts = Vec::new();
+        for window in &plan.windows {
+            let tails = self.read_times.iter().map(|it| window.span(it.at()).tail);
+            starts.extend(tails.take_while(|tail| *tail < end));
+        }
+        starts.sort_unstable();
+        starts.dedup();
+        self.newest_earlier = self.rows.iter().find(|row| first.sees(row)).cloned();
+        let is_in_window = |row: &Row| starts.first().is_some_and(|start| *start <= row.event_time);
+        if starts.len() > EARLIER_SUMS_MAX || !self.newest_earlier.as_ref().is_some_and(is_in_window) {
+            return Ok(false);
+        }
+        self.rows.retain(|row| row.event_time >= end);
+        let mut bytes: usize = self.rows.iter().map(Row::bytes).sum();
+        let segments: Vec<Segment> = Segment::between(&starts, end).collect();
+        let mut sums = vec![Tile::EMPTY; starts.len()];
+        let (untiled, _) = windows.add_tiles(first, &segments, &mut sums)?;
+        for mut scan in scans(&untiled, 0).collect::<Vec<_>>().into_iter().rev() {
+            let newest = scan[scan.len() - 1].until.plus_micros(-1);
+            windows.history.visit(newest, last, &mut |row| {
+                match Segment::part_at(&mut scan, row.event_time).filter(|_| bytes <= ROWS_BYTES_MAX) {
+                    None => return ControlFlow::Break(()),
+                    Some(part) if first.sees(row) => sums[part].observe(row, &plan.layout),
+                    Some(_) => {
+                        bytes += row.bytes();
+                        self.rows.push(row.clone());
+                    }
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        accumulate(&mut sums);
+        self.earlier = starts.into_iter().zip(sums).collect();
+        Ok(bytes <= ROWS_BYTES_MAX)
     }
 
     /// Visits the read times in order, stopping at the first error.
     pub fn visit(&self, visit: SweepVisitor<'_>) -> Result<(), Fault> {
-        let (mut queues, queue_indexes) = self.queues();
+        let mut queues: Vec<Queue<'a>> = self.plan.windows.iter().copied().map(Queue::new).collect();
         let mut arrivals = self.arrivals().into_iter().peekable();
-        let (mut newest, mut values) = (None, Vec::new());
+        let (mut newest, mut end, mut values) = (self.newest_earlier.as_ref(), 0, Vec::new());
         for (index, read_time) in self.read_times.iter().enumerate() {
-            while let Some(row) = arrivals.next_if(|row| read_time.sees(&self.rows[*row])) {
-                newest = newest.max(Some(row));
-                queues.iter_mut().for_each(|queue| queue.add(self, row));
+            while let Some(arrived) = arrivals.next_if(|row| read_time.sees(&self.rows[*row])) {
+                let row = &self.rows[arrived];
+                newest = newest
+                    .filter(|newest| newest.version() > row.version())
+                    .or(Some(row));
+                queues.iter_mut().for_each(|queue| queue.add(self, arrived));
             }
-            queues.iter_mut().for_each(|queue| queue.advance(self, index));
+            end = self.first_row(end, read_time.newest().plus_micros(1));
+            queues
+                .iter_mut()
+                .for_each(|queue| queue.advance(self, index, end));
             values.clear();
-            values.extend(
-                self.plan
-                    .requested
-                    .iter()
-                    .zip(&queue_indexes)
-                    .map(|requested| match requested {
-                        (Some(aggregate), Some(queue)) => {
-                            self.plan.layout.value(aggregate, &queues[*queue].sum)
-                        }
-                        _ => Value::Null,
-                    }),
-            );
-            visit(index, newest.map(|row| &self.rows[row]), &mut values)?;
+            values.extend(self.plan.values_of(|window| &queues[window].sum));
+            visit(index, newest, &mut values)?;
         }
         Ok(())
-    }
-
-    /// Returns one queue per window length and step, and each requested aggregate's queue index.
-    fn queues(&self) -> (Vec<Queue<'a>>, Vec<Option<usize>>) {
-        let mut queues: Vec<Queue<'a>> = Vec::new();
-        let shape = |window: &Aggregate| (window.window_micros, window.step_micros);
-        let mut queue_index = |window: &'a Aggregate| {
-            let known = queues
-                .iter()
-                .position(|queue| shape(queue.window) == shape(window));
-            known.unwrap_or_else(|| {
-                queues.push(Queue::new(window));
-                queues.len() - 1
-            })
-        };
-        let queue_indexes = self
-            .plan
-            .requested
-            .iter()
-            .map(|requested| requested.map(&mut queue_index))
-            .collect();
-        (queues, queue_indexes)
     }
 
     /// Row indexes, in the order in which the rows become visible.
@@ -161,97 +236,10 @@ impl<'a> Sweep<'a> {
             .take_while(|row| row.event_time < start)
             .count()
     }
-}
 
-/// A row's memory use, in bytes.
-fn row_bytes(row: &Row) -> usize {
-    let content: usize = row.values.iter().map(Value::content_bytes).sum();
-    size_of::<Row>() + size_of_val(row.values.as_slice()) + content
-}
-
-/// A sliding window. Rows are identified by their index in the sweep.
-struct Queue<'a> {
-    window: &'a Aggregate,
-    /// The first row of the window at the last read time.
-    first: usize,
-    /// The first row that is aggregated forwards.
-    pivot: usize,
-    /// For each upcoming window start, the aggregate from that row to the pivot. The next start is last.
-    older: Vec<(usize, Tile)>,
-    /// The rows before the pivot that became known after `older` was computed.
-    late: Vec<usize>,
-    /// The aggregate of the known rows from the pivot on.
-    newer: Tile,
-    /// The window's aggregate at the last read time.
-    sum: Tile,
-    /// Whether a row has become known since `sum` was computed.
-    is_stale: bool,
-}
-
-impl<'a> Queue<'a> {
-    fn new(window: &'a Aggregate) -> Self {
-        Self {
-            window,
-            first: 0,
-            pivot: usize::MAX,
-            older: Vec::new(),
-            late: Vec::new(),
-            newer: Tile::default(),
-            sum: Tile::default(),
-            is_stale: true,
-        }
-    }
-
-    /// Adds a row that has become known.
-    fn add(&mut self, sweep: &Sweep<'_>, row: usize) {
-        self.is_stale = true;
-        match row < self.pivot {
-            true => self.late.push(row),
-            false => self.newer.observe(&sweep.rows[row], &sweep.plan.layout),
-        }
-    }
-
-    /// Computes the window for the read time at this index.
-    fn advance(&mut self, sweep: &Sweep<'_>, index: usize) {
-        let first = sweep.first_row(self.first, self.window.span(sweep.read_times[index].at()).tail);
-        if first == self.first && !self.is_stale {
-            return;
-        }
-        (self.first, self.is_stale) = (first, false);
-        while self.older.pop_if(|(row, _)| *row < first).is_some() {}
-        if self.older.is_empty() || self.late.len() > LATE_MAX {
-            self.flip(sweep, index);
-        }
-        let (_, older) = self.older.last().expect("a flip covers the first row");
-        self.sum.copy_from(older);
-        self.sum.merge(&self.newer);
-        for row in self.late.iter().filter(|row| **row >= first) {
-            self.sum.observe(&sweep.rows[*row], &sweep.plan.layout);
-        }
-    }
-
-    /// Moves the pivot to the read time at this index, and aggregates the rows before it backwards.
-    fn flip(&mut self, sweep: &Sweep<'_>, index: usize) {
-        let (read_time, layout) = (sweep.read_times[index], &sweep.plan.layout);
-        self.pivot = sweep.first_row(self.first, read_time.newest().plus_micros(1));
-        let mut firsts = vec![self.first];
-        for later in &sweep.read_times[index + 1..] {
-            let last = firsts[firsts.len() - 1];
-            let first = sweep.first_row(last, self.window.span(later.at()).tail);
-            if first > self.pivot || firsts.len() == PRECOMPUTED_STARTS_MAX {
-                break;
-            }
-            firsts.extend((first > last).then_some(first));
-        }
-        self.newer = Tile::empty(layout);
-        self.late.clear();
-        self.older.clear();
-        let (mut sum, mut until) = (Tile::empty(layout), self.pivot);
-        for first in firsts.into_iter().rev() {
-            let known = sweep.rows[first..until].iter().filter(|row| read_time.sees(row));
-            known.for_each(|row| sum.observe(row, layout));
-            self.older.push((first, sum.clone()));
-            until = first;
-        }
+    /// The sum of the rows from a window start on that [`Self::rows`] lacks.
+    fn earlier_sum(&self, start: Timestamp) -> Option<&Tile> {
+        let index = self.earlier.binary_search_by_key(&start, |(start, _)| *start);
+        index.ok().map(|index| &self.earlier[index].1)
     }
 }

@@ -1,11 +1,11 @@
-//! Window aggregates, assembled from tiles and raw rows.
+//! Window aggregates, assembled from tiles and rows.
 //!
 //! A [`WindowPlan`] is built once per read, a [`Cover`] once per read time, and [`Windows`] once per entity. A store may cache
 //! [`WindowSums`], so that later reads scan only the last few minutes.
+//!
+//! A busy range has a tile and a quiet one has few rows, so the cost of a read does not grow with the entity's traffic.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
 use crate::catalog::InstalledView;
@@ -15,20 +15,22 @@ use crate::id::Timestamp;
 use crate::key::Key;
 use crate::read::cover::{Cover, Segment};
 use crate::read::history::{History, typed};
-use crate::read::row_scan::RowScan;
-use crate::read::sums::{WindowSums, known_at};
-use crate::read::visibility::{RowVisibility, ValidityRange};
+use crate::read::sums::WindowSums;
+use crate::read::tiling::{Tiling, scans};
+use crate::read::visibility::RowVisibility;
 use crate::read::window_plan::WindowPlan;
-use crate::read::{AsOf, ReadTime, recompute_tile};
+use crate::read::{AsOf, ReadTime};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
-use crate::tile::{StoredTile, Tile};
+use crate::tile::{StoredTile, TILE_ROWS_MIN, Tile};
 use crate::value::Value;
 use crate::version::ClusterVersion;
-use crate::window::Hop;
+use crate::window::DAY;
 
-/// Maximum number of recomputed tiles to cache; the longest windows of a view have fewer.
-const RECOMPUTED_TILES_MAX: usize = 1_024;
+/// A row scan switches to tiles after this many rows of one day, because the day then probably has a tile.
+const DAY_ROWS_MAX: usize = TILE_ROWS_MIN * 3 / 2;
+/// The same limit for all days together, until a view is converted: its rows are not in blocks, and all have tiles.
+const UNCONVERTED_ROWS_MAX: usize = 16;
 
 /// The values of the aggregates at positions `requested` of the view's definition, in that order. A position that the
 /// definition does not have yields null.
@@ -48,27 +50,14 @@ pub struct Windows<'a> {
     view: &'a dyn StateReader,
     entity: &'a EntityKey,
     plan: &'a WindowPlan<'a>,
-    history: History<'a>,
-    /// Tiles recomputed from rows, with their validity ranges. Nearby reads reuse most of them.
-    recomputed: BTreeMap<(Hop, Timestamp), (ValidityRange, Tile)>,
+    pub(super) history: History<'a>,
     /// When the rows of legacy tiles were all known, loaded lazily.
     legacy_known_at: Cell<Option<Timestamp>>,
-    /// The tile sums of the last read, if cached.
-    cached: Option<CachedTileSums>,
-    caches_tiles: bool,
     /// Whether to read and populate the store's [`WindowSums`] cache.
     uses_shared_cache: bool,
-    /// Whether raw rows are tried before tiles.
+    /// Whether rows are tried before tiles.
     scans_rows: bool,
     newest: Option<Row>,
-}
-
-/// The sums of a cover's tiles. Nearby read times need the same tiles.
-struct CachedTileSums {
-    tiles: Vec<(Hop, Vec<Segment>)>,
-    /// When the last row in them became known: they are valid for read times after it.
-    known_at: Timestamp,
-    parts: Vec<Tile>,
 }
 
 impl<'a> Windows<'a> {
@@ -85,21 +74,11 @@ impl<'a> Windows<'a> {
             entity,
             plan,
             history: History::new(view, (entity, plan.installed), (through, columns)),
-            recomputed: BTreeMap::new(),
             legacy_known_at: Cell::new(None),
-            cached: None,
-            caches_tiles: false,
             uses_shared_cache: true,
             scans_rows: false,
             newest: None,
         }
-    }
-
-    /// Caches tile sums, which helps when the entity is read at several nearby times.
-    #[must_use]
-    pub const fn with_tile_cache(mut self) -> Self {
-        self.caches_tiles = true;
-        self.without_shared_cache()
     }
 
     /// Bypasses the store's cached sums, which are meant for read times that many reads share.
@@ -109,7 +88,7 @@ impl<'a> Windows<'a> {
         self
     }
 
-    /// Scans raw rows instead of tiles while the entity has few, so that any number of windows needs one scan.
+    /// Scans rows instead of tiles while the entity has few, so that any number of windows needs one scan.
     #[must_use]
     pub const fn with_row_scan(mut self) -> Self {
         self.scans_rows = true;
@@ -123,26 +102,37 @@ impl<'a> Windows<'a> {
 
     /// The plan's aggregate values at the read time of `cover`, which must come from the same plan.
     pub fn at(&mut self, cover: &Cover) -> Result<Vec<Value>, Fault> {
-        let (plan, scope) = (self.plan, (self.entity, self.plan.installed.id));
+        let (plan, scope, count) = (
+            self.plan,
+            (self.entity, self.plan.installed.id),
+            cover.starts.len(),
+        );
         let use_cache = self.shares_sums(cover)?;
         let shared = match use_cache {
             true => self.view.window_sums(scope)?,
             false => None,
         };
-        let mut parts = vec![Tile::empty(&plan.layout); cover.starts.len()];
         self.newest = None;
-        if let Some(older) = shared.as_ref().and_then(|sums| sums.parts(plan, cover)) {
-            self.aggregate_head(cover, &mut parts)?;
-            merge_parts(&mut parts, older);
-        } else {
-            let (older, has_all_rows) = self.aggregate_cover(cover, &mut parts)?;
-            merge_parts(&mut parts, &older);
-            if use_cache && has_all_rows {
-                let sums = WindowSums::with(shared, (plan, cover), older);
-                self.view.keep_window_sums(scope, sums);
-            }
+        let cached = shared.as_ref().and_then(|sums| sums.parts(plan, cover));
+        // Empty tiles allocate nothing until a row falls into them.
+        let mut parts = vec![Tile::EMPTY; 2 * count];
+        let has_all_rows = match cached {
+            Some(_) if self.has_empty_head(cover)? => true,
+            Some(_) => self.aggregate(cover.read_time, cover.head(), &mut parts)?,
+            None => self.aggregate(cover.read_time, &cover.segments, &mut parts)?,
+        };
+        let (older, totals) = parts.split_at_mut(count);
+        for (total, older) in totals.iter_mut().zip(cached.unwrap_or(older)) {
+            total.merge(older);
         }
-        Ok(plan.values(cover, parts))
+        let values = plan.values(cover, totals);
+        if use_cache && has_all_rows && cached.is_none() {
+            parts.truncate(count);
+            parts.shrink_to_fit();
+            self.view
+                .keep_window_sums(scope, WindowSums::with(shared, (plan, cover), parts));
+        }
+        Ok(values)
     }
 
     /// Whether this read can share cached sums: it has a single read time and sees only current rows.
@@ -154,10 +144,10 @@ impl<'a> Windows<'a> {
         Ok(is_online && !cover.starts.is_empty() && self.history.sees_all_replacements(&visibility)?)
     }
 
-    /// Aggregates the rows in a cover's head, skipping the scan if the entity's newest row is older.
-    fn aggregate_head(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(), Fault> {
+    /// Whether the entity's newest row is older than the cover's head. If so, it is the result of [`Self::newest`].
+    fn has_empty_head(&mut self, cover: &Cover) -> Result<bool, Fault> {
         // A row older than all windows may already have expired from history.
-        let older = cover.starts[0]..cover.head_from();
+        let older = cover.starts[0]..cover.head_from;
         let is_older = |row: &Row| older.contains(&row.event_time) && cover.read_time.sees(row);
         let (entity, columns) = (self.entity, Columns::Only(&self.plan.columns));
         let (newest, mut is_empty) = (&mut self.newest, false);
@@ -167,145 +157,88 @@ impl<'a> Windows<'a> {
                 *newest = row.filter(|_| is_empty).cloned();
                 Ok(())
             })?;
-        if !is_empty {
-            self.aggregate_rows(cover.read_time, &cover.head, parts, None)?;
-        }
-        Ok(())
+        Ok(is_empty)
     }
 
-    /// Aggregates a cover's head. Returns each part's sums before the head, and whether they include every stored row.
-    fn aggregate_cover(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(Vec<Tile>, bool), Fault> {
-        let mut row_scan = self.scans_rows.then(|| RowScan::new(cover, &self.plan.layout));
-        let mut has_all_rows = self.aggregate_rows(cover.read_time, &cover.head, parts, row_scan.as_mut())?;
-        if let Some(older) = row_scan.and_then(RowScan::finish) {
-            return Ok((older, has_all_rows));
-        }
-        self.scans_rows = false;
-        let (mut older, all_valid) = self.tile_sums(cover)?;
-        for scan in cover.rows.iter().rev() {
-            has_all_rows &= self.aggregate_rows(cover.read_time, scan, &mut older, None)?;
-        }
-        Ok((older, has_all_rows && all_valid))
-    }
-
-    /// Returns each part's tile sums, and whether all tiles were valid as stored.
-    fn tile_sums(&mut self, cover: &Cover) -> Result<(Vec<Tile>, bool), Fault> {
-        let is_same = |cached: &&CachedTileSums| {
-            let is_known = cover.read_time.knows(cached.known_at);
-            is_known && cached.parts.len() == cover.starts.len() && cached.tiles == cover.tiles
-        };
-        if let Some(cached) = self.cached.as_ref().filter(is_same) {
-            return Ok((cached.parts.clone(), true));
-        }
-        let mut parts = vec![Tile::empty(&self.plan.layout); cover.starts.len()];
-        let mut all_valid = true;
-        for (hop, scan) in &cover.tiles {
-            all_valid &= self.aggregate_tiles(cover.read_time, (*hop, scan), &mut parts)?;
-        }
-        if self.caches_tiles && all_valid {
-            self.cached = Some(CachedTileSums {
-                tiles: cover.tiles.clone(),
-                known_at: known_at(&parts),
-                parts: parts.clone(),
-            });
-        }
-        Ok((parts, all_valid))
-    }
-
-    /// Aggregates one scan's rows, newest first, and passes older ones to `row_scan`. An empty scan only finds the newest row.
-    /// Returns whether every row encountered was visible.
-    fn aggregate_rows(
+    /// Aggregates adjacent segments that end at the read time, and finds the newest row. Returns whether the sums include every
+    /// stored row.
+    fn aggregate(
         &mut self,
         read_time: ReadTime,
-        scan: &[Segment],
-        parts: &mut [Tile],
-        mut row_scan: Option<&mut RowScan<'_>>,
-    ) -> Result<bool, Fault> {
-        let (layout, newest) = (&self.plan.layout, &mut self.newest);
-        let from = match scan.last() {
-            Some(last) => last.until.plus_micros(-1),
-            None => read_time.newest(),
-        };
-        let mut remaining = scan;
-        let validity = self.history.visit(from, read_time, &mut |row| {
-            newest.get_or_insert_with(|| row.clone());
-            while let [older @ .., segment] = remaining {
-                if segment.from <= row.event_time {
-                    parts[segment.part].observe(row, layout);
-                    return ControlFlow::Continue(());
-                }
-                remaining = older;
-            }
-            row_scan
-                .as_mut()
-                .map_or(ControlFlow::Break(()), |row_scan| row_scan.observe(row))
-        })?;
-        Ok(validity.is_unbounded())
-    }
-
-    /// Aggregates one scan's tiles. Returns whether all were valid as stored.
-    fn aggregate_tiles(
-        &mut self,
-        read_time: ReadTime,
-        (hop, scan): (Hop, &[Segment]),
+        segments: &[Segment],
         parts: &mut [Tile],
     ) -> Result<bool, Fault> {
-        let (Some(first), Some(last)) = (scan.first(), scan.last()) else {
-            return Ok(true);
-        };
-        let scope = (self.entity, self.plan.installed.id, hop);
-        let mut remaining = scan;
-        let mut changed = Vec::new();
-        self.view
-            .tiles(scope, first.from..last.until, &mut |start, tile| {
-                while let [passed, rest @ ..] = remaining
-                    && passed.until <= start
-                {
-                    remaining = rest;
-                }
-                if let Some(segment) = remaining.first().filter(|segment| segment.from <= start) {
-                    match self.is_tile_valid(read_time, &tile)? {
-                        true => tile.add_to(&mut parts[segment.part])?,
-                        false => changed.push((start, segment.part)),
-                    }
-                }
-                Ok(())
+        if let Some(has_all_rows) = self.scan_rows(read_time, segments, parts)? {
+            return Ok(has_all_rows);
+        }
+        parts.fill(Tile::EMPTY);
+        let (untiled, mut has_all_rows) = self.add_tiles(read_time, segments, parts)?;
+        for mut scan in scans(&untiled, 0) {
+            let newest = scan[scan.len() - 1].until.plus_micros(-1);
+            has_all_rows &= self.history.visit(newest, read_time, &mut |row| {
+                let Some(part) = Segment::part_at(&mut scan, row.event_time) else {
+                    return ControlFlow::Break(());
+                };
+                parts[part].observe(row, &self.plan.layout);
+                ControlFlow::Continue(())
             })?;
-        // A tile with rows that the read must not see, or without a column that was added later, is replaced by the narrower ones in
-        // it, and the narrowest are computed from their rows.
-        let narrower = self.plan.hops.iter().rev().find(|other| **other < hop);
-        for (start, part) in changed.iter().copied().rev() {
-            match narrower {
-                None => parts[part].merge(self.recompute(read_time, (hop, start))?),
-                Some(narrower) => {
-                    let until = start.plus_micros(hop.micros());
-                    let within = Segment {
-                        from: start,
-                        until,
-                        part,
-                    };
-                    self.aggregate_tiles(read_time, (*narrower, &[within]), parts)?;
-                }
-            }
         }
-        Ok(changed.is_empty())
+        Ok(has_all_rows)
     }
 
-    /// A tile computed from the rows that were known, or the cached one if it is valid for this read time.
-    fn recompute(&mut self, read_time: ReadTime, tile_key: (Hop, Timestamp)) -> Result<&Tile, Fault> {
-        if self.recomputed.len() >= RECOMPUTED_TILES_MAX {
-            self.recomputed.clear();
-        }
-        let count = || recompute_tile(&self.history, read_time, tile_key, &self.plan.layout);
-        let (_, tile) = match self.recomputed.entry(tile_key) {
-            Entry::Vacant(vacant) => vacant.insert(count()?),
-            Entry::Occupied(cached) if cached.get().0.contains(read_time) => cached.into_mut(),
-            Entry::Occupied(mut cached) => {
-                cached.insert(count()?);
-                cached.into_mut()
-            }
+    /// Like [`Self::aggregate`], from rows alone. Returns `None` if it stopped because they are too many.
+    fn scan_rows(
+        &mut self,
+        read_time: ReadTime,
+        mut segments: &[Segment],
+        parts: &mut [Tile],
+    ) -> Result<Option<bool>, Fault> {
+        let is_columnar = self.plan.tiling == Tiling::COLUMNAR;
+        let rows_max = match (self.scans_rows, is_columnar) {
+            (false, _) => 0,
+            (true, true) => DAY_ROWS_MAX,
+            (true, false) => UNCONVERTED_ROWS_MAX,
         };
-        Ok(tile)
+        let (layout, newest) = (&self.plan.layout, &mut self.newest);
+        let (mut day, mut rows) = (Timestamp::MAX, 0);
+        let has_all_rows = self.history.visit(read_time.newest(), read_time, &mut |row| {
+            newest.get_or_insert_with(|| row.clone());
+            let Some(part) = Segment::part_at(&mut segments, row.event_time) else {
+                return ControlFlow::Break(());
+            };
+            if is_columnar && row.event_time < day {
+                (day, rows) = (row.event_time.floor_to(DAY), 0);
+            }
+            rows += 1;
+            if rows > rows_max {
+                return ControlFlow::Break(());
+            }
+            parts[part].observe(row, layout);
+            ControlFlow::Continue(())
+        })?;
+        Ok((rows <= rows_max).then_some(has_all_rows))
+    }
+
+    /// Adds the tiles that are valid at `read_time`. Returns the ranges that remain, and whether all tiles were valid.
+    pub(super) fn add_tiles(
+        &self,
+        read_time: ReadTime,
+        segments: &[Segment],
+        parts: &mut [Tile],
+    ) -> Result<(Vec<Segment>, bool), Fault> {
+        let (scope, mut all_valid) = ((self.entity, self.plan.installed.id), true);
+        let untiled = self
+            .plan
+            .tiling
+            .cover(self.view, scope, segments, &mut |range, tile| {
+                let is_valid = self.is_tile_valid(read_time, tile)?;
+                if is_valid {
+                    tile.add_to(&mut parts[range.part])?;
+                }
+                all_valid &= is_valid;
+                Ok(is_valid)
+            })?;
+        Ok((untiled, all_valid))
     }
 
     /// Whether a tile is unchanged since the read time and has everything the view needs.
@@ -333,12 +266,5 @@ impl<'a> Windows<'a> {
         let known = upgraded.map_or(Timestamp::MAX, |clock| clock.raised_at);
         self.legacy_known_at.set(Some(known));
         Ok(known)
-    }
-}
-
-/// Merges `others` into `parts` element-wise.
-fn merge_parts(parts: &mut [Tile], others: &[Tile]) {
-    for (part, other) in parts.iter_mut().zip(others) {
-        part.merge(other);
     }
 }

@@ -4,7 +4,7 @@
 
 use crate::catalog::FeatureView;
 use crate::row::Row;
-use crate::tile::Tile;
+use crate::tile::{Frequent, Recent, Tile};
 use crate::value::Value;
 use crate::value::list::{Element, List};
 use crate::window::condition::{Condition, to_text};
@@ -160,19 +160,38 @@ impl<'a> Layout<'a> {
             .map(|(name, previous, _)| (name, previous.iter().map(Source::describe).collect()))
     }
 
+    /// The index of an aggregate's part among the parts of its kind.
+    pub(crate) fn index_of(&self, aggregate: &Aggregate) -> Option<usize> {
+        let parts = match aggregate.function {
+            Function::Count
+            | Function::Sum
+            | Function::Mean
+            | Function::Min
+            | Function::Max
+            | Function::Last => &self.columns,
+            Function::Variance | Function::Stddev => &self.squares,
+            Function::DistinctCount => &self.distinct,
+            Function::Quantile => &self.ranked,
+            Function::TopK => &self.frequent,
+            Function::LastN => &self.recent,
+        };
+        part_index(parts, aggregate)
+    }
+
     /// The value of an aggregate from the merged tile of its window.
     pub fn value(&self, aggregate: &Aggregate, merged: &Tile) -> Value {
+        self.value_at((aggregate, self.index_of(aggregate)), merged)
+    }
+
+    /// Like [`Self::value`], given [`Self::index_of`] the aggregate. A part that the tile lacks counts as empty.
+    #[inline]
+    pub(crate) fn value_at(&self, (aggregate, index): (&Aggregate, Option<usize>), merged: &Tile) -> Value {
         let number = |number: Option<f64>| number.map_or(Value::Null, Value::Float64);
         let count = |count: u64| Value::Int64(i64::try_from(count).unwrap_or(i64::MAX));
-        let column = || merged.columns.get(part_index(&self.columns, aggregate)?);
-        let squares = || merged.details.squares.get(part_index(&self.squares, aggregate)?);
-        let distinct = || {
-            merged
-                .details
-                .distinct
-                .get(part_index(&self.distinct, aggregate)?)
-        };
-        let ranked = || merged.details.ranked.get(part_index(&self.ranked, aggregate)?);
+        let column = || merged.columns.get(index?);
+        let squares = || merged.details.squares.get(index?);
+        let distinct = || merged.details.distinct.get(index?);
+        let ranked = || merged.details.ranked.get(index?);
         match aggregate.function {
             Function::Count => count(column().map_or(0, |column| column.count)),
             Function::Sum => Value::Float64(column().map_or(0.0, |column| column.sum.value())),
@@ -186,22 +205,25 @@ impl<'a> Layout<'a> {
             Function::Quantile => {
                 number(ranked().and_then(|ranked| ranked.quantile(aggregate.quantile_permille)))
             }
-            Function::TopK | Function::LastN => self.list(aggregate, merged).unwrap_or(Value::Null),
+            Function::TopK | Function::LastN => index
+                .and_then(|index| self.list(aggregate, index, merged))
+                .unwrap_or(Value::Null),
         }
     }
 
     /// The list that an aggregate yields; `None` if the window has more values than are kept.
-    fn list(&self, aggregate: &Aggregate, merged: &Tile) -> Option<Value> {
+    fn list(&self, aggregate: &Aggregate, index: usize, merged: &Tile) -> Option<Value> {
         let (lists, count) = (&merged.details.lists, usize::from(aggregate.count));
+        let (no_frequent, no_recent) = (Frequent::default(), Recent::default());
         let (source, values) = match aggregate.function {
-            Function::TopK => {
-                let place = part_index(&self.frequent, aggregate)?;
-                (&self.frequent[place], lists.frequent.get(place)?.top(count)?)
-            }
-            _ => {
-                let place = part_index(&self.recent, aggregate)?;
-                (&self.recent[place], lists.recent.get(place)?.values())
-            }
+            Function::TopK => (
+                &self.frequent[index],
+                lists.frequent.get(index).unwrap_or(&no_frequent).top(count)?,
+            ),
+            _ => (
+                &self.recent[index],
+                lists.recent.get(index).unwrap_or(&no_recent).values(),
+            ),
         };
         let element = source.element?;
         let values: Vec<Value> = values

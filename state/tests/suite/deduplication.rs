@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use covey_state::output::CommandOutput;
 use covey_state::row::IncomingRow;
-use covey_state::{ClusterVersion, Command, Key, Record, Request, RequestId};
+use covey_state::{ClusterVersion, Command, Request, RequestId};
 
 use crate::suite::samples;
 use crate::suite::world::TestGroup;
@@ -52,9 +52,7 @@ fn send(world: &mut TestGroup, facts: &[Fact], from: usize, per_command: usize) 
 }
 
 fn stored(world: &TestGroup) -> usize {
-    let is_row =
-        |(key, record): &(&Key, &Record)| matches!((key, record), (Key::History(..), Record::Row(_)));
-    world.map.entries().filter(is_row).count()
+    world.history().len()
 }
 
 /// Pushes the same row once for each cluster version and producer. Returns the number of stored rows after each push.

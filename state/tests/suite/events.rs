@@ -259,7 +259,7 @@ proptest! {
         let card = EntityKey::text("c1");
         let wanted: Vec<usize> = (0..installed.definition.aggregates.len()).collect();
         let plan = WindowPlan::new(&world.map, &installed, &wanted, &[]).expect("in-memory reads cannot fail");
-        // Each reader is reused across read times and caches its computed tiles.
+        // Each reader is reused across read times.
         let mut readers: BTreeMap<Option<u64>, Windows<'_>> = BTreeMap::new();
         for (ahead, through) in reads {
             let at = START.plus_micros(ahead - 2 * DAY);
@@ -269,7 +269,7 @@ proptest! {
             let amount = found.map(|row| row.values[1].clone());
             prop_assert_eq!(amount, counting.last().map(|version| Value::Int64(version.amount)));
             let reader = readers.entry(through);
-            let reader = reader.or_insert_with(|| Windows::new(&world.map, &card, &plan, through).with_tile_cache());
+            let reader = reader.or_insert_with(|| Windows::new(&world.map, &card, &plan, through));
             let values = reader.at(&plan.cover(as_of.read_time)).expect("in-memory reads cannot fail");
             for (value, aggregate) in values.iter().zip(&installed.definition.aggregates) {
                 let expected = expected(&counting, aggregate.function, aggregate.span(at).tail);

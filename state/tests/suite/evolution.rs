@@ -233,13 +233,22 @@ fn a_backfill_over_many_rows_and_entities_is_exact_at_every_step() {
             .collect(),
         &[],
     );
-    declared.aggregates = vec![Aggregate::new("x", Function::Count, 90 * DAY)];
+    declared.aggregates = vec![
+        Aggregate::new("x", Function::Count, 90 * DAY),
+        Aggregate::new("x", Function::Variance, 90 * DAY),
+    ];
     store.declare(&declared);
-    assert_eq!(store.head().backfill().unwrap().features, ["x_count_90d"]);
+    assert_eq!(
+        store.head().backfill().unwrap().features,
+        ["x_count_90d", "x_variance_90d"]
+    );
     let mut steps = Vec::new();
     while let Ok(CommandOutput::Number(rows)) = store.0.execute(STEP) {
         steps.push(rows);
-        assert_eq!(store.windows(&store.head(), NOW), [Value::Int64(2_100)]);
+        assert_eq!(
+            store.windows(&store.head(), NOW),
+            [Value::Int64(2_100), Value::Float64(0.0)]
+        );
     }
     assert!(
         steps.iter().sum::<u64>() == 2_700 && steps.iter().all(|rows| *rows < 550),

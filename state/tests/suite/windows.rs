@@ -3,6 +3,7 @@
 mod cached_sums;
 mod extended;
 mod row_scan;
+mod sealing;
 mod sweep;
 
 use proptest::prelude::*;
@@ -14,7 +15,7 @@ use covey_state::read::{AsOf, ReadTime, RowStatus, aggregates, latest_row, row_s
 use covey_state::row::IncomingRow;
 use covey_state::row::RowVersion;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
-use covey_state::{ClusterVersion, Command, DataType, Key, Record, Request, Row, Timestamp, Value};
+use covey_state::{ClusterVersion, Command, DataType, Request, Row, Timestamp, Value};
 
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
@@ -162,15 +163,10 @@ fn as_of() -> impl Strategy<Value = AsOf> {
 }
 
 fn rows_of(world: &TestGroup, card: &EntityKey) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for (key, record) in world.map.entries() {
-        if let (Key::History(entity, ..), Record::Row(row)) = (key, record)
-            && entity == card
-        {
-            rows.push(row.clone());
-        }
-    }
-    rows
+    let history = world.history().into_iter();
+    history
+        .filter_map(|(entity, row)| (entity == card).then_some(row))
+        .collect()
 }
 
 /// Computes the aggregate row by row.

@@ -1,10 +1,12 @@
 //! An in-memory group: a map, a log index and a clock that each request advances by a second.
 
+use covey_state::entity::EntityKey;
+use covey_state::history::HistoryEntry;
 use covey_state::output::CommandOutput;
 use covey_state::window::SECOND;
 use covey_state::{
     Change, ClusterVersion, Command, Decision, GroupId, Key, MemoryState, Position, Record, Rejection,
-    Request, RequestId, StateReader, Timestamp, plan,
+    Request, RequestId, Row, StateReader, Timestamp, plan,
 };
 
 /// Start time of every test scenario.
@@ -83,6 +85,18 @@ impl TestGroup {
             assert!(is_envelope(key), "rejected command changed {key:?}");
         }
         decision.outcome.expect_err("command is invalid").to_string()
+    }
+
+    /// All rows of history with their entities.
+    pub(crate) fn history(&self) -> Vec<(&EntityKey, Row)> {
+        let mut all = Vec::new();
+        for (key, record) in self.map.entries() {
+            if let Key::History(entity, ..) = key {
+                let rows = HistoryEntry::of(record).unwrap().rows().unwrap();
+                all.extend(rows.into_iter().rev().map(|row| (entity, row)));
+            }
+        }
+        all
     }
 
     /// The record at `key`.

@@ -91,7 +91,9 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::RETIRED => Key::Retired(view(reader)?),
         tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
-        tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
+        tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT | tag::COLUMNAR) => {
+            ingestion(tag, reader)?
+        }
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
@@ -110,6 +112,7 @@ fn ingestion(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
     Ok(match tag {
         tag::SOURCE => Key::Source(reader.text()?),
         tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
+        tag::COLUMNAR => Key::Columnar(view(reader)?),
         tag::LETTER_COUNTS => Key::LetterCounts(view(reader)?),
         tag::RECEIPT => Key::Receipt(timestamp(reader)?, digest(reader)?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
@@ -281,6 +284,8 @@ fn hop(reader: &mut Reader<'_>) -> Result<Hop, KeyDecodeError> {
         tag::HOP_FIVE_MINUTES => Ok(Hop::FiveMinutes),
         tag::HOP_HOUR => Ok(Hop::Hour),
         tag::HOP_DAY => Ok(Hop::Day),
+        tag::HOP_FIFTEEN_SECONDS => Ok(Hop::FifteenSeconds),
+        tag::HOP_SECOND => Ok(Hop::Second),
         unknown => Err(KeyDecodeError::Tag(unknown)),
     }
 }

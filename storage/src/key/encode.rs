@@ -87,7 +87,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::SourceMark(name, of) => out.u8(tag::SOURCE_MARK).text(name).text(of),
         Key::Retired(view) => out.u8(tag::RETIRED).u32(view.get()), Key::Receipt(at, id) => out.u8(tag::RECEIPT).i64(at.micros()).bytes(id.as_bytes()),
         Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number),
-        Key::DeletedView(view) => out.u8(tag::DELETED_VIEW).u32(view.get()),
+        Key::DeletedView(view) => out.u8(tag::DELETED_VIEW).u32(view.get()), Key::Columnar(view) => out.u8(tag::COLUMNAR).u32(view.get()),
         Key::Backfill(view) => out.u8(tag::BACKFILL).u32(view.get()), Key::LetterCounts(view) => out.u8(tag::LETTER_COUNTS).u32(view.get()),
         Key::PairSet(name) => out.u8(tag::PAIR_SET).text(name),
         Key::ScorePair(name, id) => out.u8(tag::SCORE_PAIR).text(name).text(id),
@@ -242,5 +242,7 @@ const fn hop_number(hop: Hop) -> u8 {
         Hop::FiveMinutes => tag::HOP_FIVE_MINUTES,
         Hop::Hour => tag::HOP_HOUR,
         Hop::Day => tag::HOP_DAY,
+        Hop::FifteenSeconds => tag::HOP_FIFTEEN_SECONDS,
+        Hop::Second => tag::HOP_SECOND,
     }
 }

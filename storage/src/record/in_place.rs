@@ -1,10 +1,13 @@
 //! Reads rows and tiles in place, without building records.
 
-use covey_state::row::Columns;
+use std::ops::ControlFlow;
+
+use covey_state::block::BlockReader;
+use covey_state::row::{Columns, RowVersion};
 use covey_state::tile::{PackedTile, StoredTile};
 use covey_state::{Record, Row, Timestamp};
 
-use super::{FORMAT_ROW, FORMAT_TILE, PackedRow, RecordDecodeError, decode};
+use super::{FORMAT_BLOCK, FORMAT_ROW, FORMAT_TILE, PackedRow, RecordDecodeError, decode};
 use crate::checksum;
 
 /// Decodes the value stored under `key` into `row`. Unselected columns are null.
@@ -24,6 +27,38 @@ pub(crate) fn read_row(
             _ => Err("it is not a row".to_owned().into()),
         },
     }
+}
+
+/// Visits the rows of the history entry under `key`, newest first from version `newest`, decoding each into `row`.
+pub(crate) fn visit_rows(
+    (key, value): (&[u8], &[u8]),
+    newest: RowVersion,
+    (columns, row): (Columns<'_>, &mut Row),
+    visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
+) -> Result<ControlFlow<()>, RecordDecodeError> {
+    if value.first() != Some(&FORMAT_BLOCK) {
+        read_row(key, value, columns, row)?;
+        return Ok(visit(row));
+    }
+    let flow = block(key, value)?.visit(newest, (columns, row), visit);
+    Ok(flow.map_err(|error| error.to_string())?)
+}
+
+/// The newest event time of the history entry under `key`, whose oldest is `oldest`.
+pub(crate) fn newest_time(
+    (key, value): (&[u8], &[u8]),
+    oldest: Timestamp,
+) -> Result<Timestamp, RecordDecodeError> {
+    match value.first() {
+        Some(&FORMAT_BLOCK) => Ok(block(key, value)?.newest_time()),
+        _ => Ok(oldest),
+    }
+}
+
+/// Reads a value whose format byte says that it is a block.
+fn block<'a>(key: &[u8], value: &'a [u8]) -> Result<BlockReader<'a>, RecordDecodeError> {
+    let body = checksum::unseal(key, value)?.get(1..).unwrap_or_default();
+    Ok(BlockReader::new(body).map_err(|error| error.to_string())?)
 }
 
 /// Passes the tile stored under `key` to `visit`.

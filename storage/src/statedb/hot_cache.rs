@@ -34,6 +34,7 @@ pub(super) const fn may_be_hot(key: &Key) -> bool {
             | Key::Replacement(..)
             | Key::Retired(_)
             | Key::Backfill(_)
+            | Key::Columnar(_)
             | Key::SchemaHead(_)
             | Key::Schema(..)
     )

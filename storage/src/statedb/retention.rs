@@ -64,7 +64,15 @@ impl RetentionFilter {
 /// Whether everything under a key is older than the retention of its view.
 pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, (stored_key, value): (&[u8], &[u8])) -> bool {
     let (view, newest) = match key {
-        Key::History(_, view, version) | Key::Replaced(_, view, version) => (view, version.0.event_time),
+        Key::History(_, view, oldest)
+            if cutoffs
+                .get(view)
+                .is_some_and(|since| oldest.0.event_time < *since) =>
+        {
+            let newest = record::newest_time((stored_key, value), oldest.0.event_time);
+            (view, newest.unwrap_or(Timestamp::MAX))
+        }
+        Key::Replaced(_, view, version) => (view, version.0.event_time),
         Key::Event(_, view, _) if cutoffs.contains_key(view) => {
             // Keep corrupt records, so that a reader reports them.
             let Ok(Record::Event(event)) = record::decode(stored_key, value) else {

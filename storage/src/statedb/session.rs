@@ -182,8 +182,13 @@ impl StateReader for Session<'_> {
             if key > end.as_slice() {
                 return Ok(ControlFlow::Break(()));
             }
-            self.view.read_row((table, key), value, columns, &mut row)?;
-            Ok(visit(&row))
+            record::visit_rows(
+                (key, value),
+                RowVersion::newest_at(newest),
+                (columns, &mut row),
+                visit,
+            )
+            .map_err(|reason| self.view.decode_error(table, key, reason))
         })?;
         Ok(())
     }

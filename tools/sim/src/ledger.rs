@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use anyhow::Context as _;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::history::HistoryEntry;
 use covey_state::id::ViewId;
 use covey_state::invariants::violations;
 use covey_state::monitor::WindowCounts;
@@ -133,8 +134,10 @@ impl Ledger {
         };
         for (key, record) in state.entries() {
             match (key, record) {
-                (Key::History(entity, VIEW, _), Record::Row(row)) => {
-                    *ledger.rows.entry(fact(entity, row)?).or_default() += 1;
+                (Key::History(entity, VIEW, _), record) => {
+                    for row in HistoryEntry::of(record)?.rows()? {
+                        *ledger.rows.entry(fact(entity, &row)?).or_default() += 1;
+                    }
                 }
                 (Key::DriftWindow(_, start, version), Record::DriftWindow(window)) => {
                     let name = format!("{version}@{}", start.micros());

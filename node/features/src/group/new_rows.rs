@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use covey_state::row::RowVersion;
-use covey_state::{Fault, Key, Record, StateReader, Timestamp, ViewId};
+use covey_state::history::HistoryEntry;
+use covey_state::row::{Columns, RowVersion};
+use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, ViewId};
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of records scanned per page.
+/// The maximum number of records and rows scanned per page.
 const PAGE_RECORDS_MAX: usize = 100_000;
 
 /// A request for one page of the count.
@@ -30,42 +31,53 @@ pub struct NewRows {
 }
 
 pub(super) fn count(group: &dyn StateReader, query: &NewRowsQuery) -> Result<NewRows, Fault> {
-    let (mut page, mut scanned) = (NewRows::default(), 0);
+    let (mut page, mut scanned, mut outcome) = (NewRows::default(), 0, Ok(()));
     group.glance(&query.from, &mut |key, record| {
-        if scanned == PAGE_RECORDS_MAX {
+        if scanned >= PAGE_RECORDS_MAX {
             page.next = Some(key.clone());
             return ControlFlow::Break(());
         }
         scanned += 1;
-        if let Some((view, row)) = write_of(key, record)
-            && row.log_index > query.index
-            && query
-                .views
-                .get(&view)
-                .is_some_and(|until| row.event_time < *until)
-        {
-            *page.counts.entry(view).or_default() += 1;
+        let (Key::History(_, view, _) | Key::Event(_, view, _)) = key else {
+            return ControlFlow::Continue(());
+        };
+        let Some(until) = query.views.get(view) else {
+            return ControlFlow::Continue(());
+        };
+        outcome = visit_writes(record, &mut |row| {
+            scanned += 1;
+            if row.log_index > query.index && row.event_time < *until {
+                *page.counts.entry(*view).or_default() += 1;
+            }
+        });
+        match outcome {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
         }
-        ControlFlow::Continue(())
     })?;
-    Ok(page)
+    outcome.map(|()| page)
 }
 
-/// The row or deletion that a record holds. A deletion counts at the time of its event.
-fn write_of(key: &Key, record: &Record) -> Option<(ViewId, RowVersion)> {
-    match (key, record) {
-        (Key::History(_, view, row), _) => Some((*view, row.0)),
-        (Key::Event(_, view, _), Record::Event(event)) => {
-            let deletion = event.current().filter(|version| version.deleted)?;
-            let event_time = event.versions().iter().map(|it| it.row.event_time).min()?;
-            Some((
-                *view,
-                RowVersion {
-                    event_time,
-                    ..deletion.row
-                },
-            ))
+/// Visits the rows or the deletion that a record holds. A deletion counts at the time of its event.
+fn visit_writes(record: &Record, visit: &mut dyn FnMut(RowVersion)) -> Result<(), Fault> {
+    if let Record::Event(event) = record {
+        let deletion = event.current().filter(|version| version.deleted);
+        let event_time = event.versions().iter().map(|it| it.row.event_time).min();
+        if let Some((deletion, event_time)) = deletion.zip(event_time) {
+            visit(RowVersion {
+                event_time,
+                ..deletion.row
+            });
         }
-        _ => None,
+        return Ok(());
     }
+    let (newest, selection) = (
+        RowVersion::newest_at(Timestamp::MAX),
+        (Columns::Only(&[]), &mut Row::default()),
+    );
+    let visited = HistoryEntry::of(record)?.visit(newest, selection, &mut |row| {
+        visit(row.version());
+        ControlFlow::Continue(())
+    });
+    visited.map(drop)
 }

@@ -3,12 +3,14 @@
 //! By default, a corrected fact (the same entity and event time again) is one example with the last correction. In a view with an event key,
 //! every event is one example.
 
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use covey_runtime::memory;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::read::{self, AsOf};
+use covey_state::read::{self, AsOf, Scan};
+use covey_state::row::{Columns, RowVersion};
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
@@ -89,20 +91,30 @@ pub(super) fn read_page(
         through,
         ..AsOf::EVERYTHING
     };
-    let start = Key::history_from(EntityKey(Vec::new()), ViewId::new(0), Timestamp::MAX);
-    let from = page.after.as_ref().unwrap_or(&start);
+    let after = match &page.after {
+        Some(Key::History(entity, _, version)) => Some((entity, version.0)),
+        _ => None,
+    };
+    let start = (&EntityKey(Vec::new()), RowVersion::newest_at(Timestamp::MAX));
+    let columns: Vec<usize> = page.columns.iter().copied().chain(page.timestamp).collect();
+    let scan = Scan {
+        installed: &schema,
+        as_of,
+        times: match page.timestamp {
+            None => page.from..page.until,
+            Some(_) => Timestamp::MIN..Timestamp::MAX,
+        },
+        columns: Columns::Only(&columns),
+    };
     let mut result = SpineRows::default();
     let mut bytes = 0;
     // The fact of the previous row. Further rows with the same fact are older versions, which have been corrected.
     let mut fact: Option<(EntityKey, Timestamp)> = None;
-    read::rows(group, &schema, from, as_of, &mut |key, row| {
-        let Key::History(entity, ..) = key else {
-            return ControlFlow::Break(());
-        };
+    read::rows(group, &scan, after.unwrap_or(start), &mut |entity, row| {
         let is_same = |(previous, at): &(EntityKey, Timestamp)| previous == entity && *at == row.event_time;
         let same = !keeps_ties && fact.as_ref().is_some_and(is_same);
         result.skipped_ties += u64::from(same && example(page, entity, row).is_some());
-        if same || page.after.as_ref() == Some(key) {
+        if same || after == Some((entity, row.version())) {
             fact = Some((entity.clone(), row.event_time));
             return ControlFlow::Continue(());
         }
@@ -114,7 +126,7 @@ pub(super) fn read_page(
         if result.rows.len() < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
             return ControlFlow::Continue(());
         }
-        result.next = Some(key.clone());
+        result.next = Some(Key::History(entity.clone(), page.view, Reverse(row.version())));
         ControlFlow::Break(())
     })?;
     Ok(result)
@@ -180,10 +192,7 @@ fn example(page: &SpinePage, entity: &EntityKey, row: &Row) -> Option<SpineRow> 
 
 #[cfg(test)]
 mod tests {
-    use std::cmp::Reverse;
-
     use covey_state::Change;
-    use covey_state::row::RowVersion;
     use covey_testkit::sample;
 
     use super::*;

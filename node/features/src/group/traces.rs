@@ -4,12 +4,14 @@
 
 mod raw_keys;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
 use covey_state::prediction_log::ServedRows;
+use covey_state::row::{Columns, RowVersion};
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
@@ -91,24 +93,22 @@ pub(super) fn find(group: &dyn StateReader, search: &Search) -> Result<TraceMatc
 }
 
 fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Result<u64, Fault> {
-    let history = Key::history_from(entity.clone(), view, Timestamp::MAX);
-    let Key::History(_, _, newest) = history else {
-        return Ok(0);
-    };
     let mut rows = 0;
-    for from in [history, Key::Replaced(entity.clone(), view, newest)] {
-        group.glance(&from, &mut |key, _| match key {
-            Key::History(owner, in_view, _) | Key::Replaced(owner, in_view, _)
-                if owner == entity
-                    && *in_view == view
-                    && std::mem::discriminant(key) == std::mem::discriminant(&from) =>
-            {
+    group.history((entity, view), Timestamp::MAX, Columns::Only(&[]), &mut |_| {
+        rows += 1;
+        ControlFlow::Continue(())
+    })?;
+    let newest = Reverse(RowVersion::newest_at(Timestamp::MAX));
+    group.glance(
+        &Key::Replaced(entity.clone(), view, newest),
+        &mut |key, _| match key {
+            Key::Replaced(owner, in_view, _) if owner == entity && *in_view == view => {
                 rows += 1;
                 ControlFlow::Continue(())
             }
             _ => ControlFlow::Break(()),
-        })?;
-    }
+        },
+    )?;
     Ok(rows)
 }
 

@@ -74,6 +74,7 @@ impl UsageRecorder {
             | Query::LetterDetails(_)
             | Query::NewRows(_)
             | Query::Traces(_)
+            | Query::Rows(..)
             | Query::Current(_) => {
                 return None;
             }

@@ -16,7 +16,6 @@ use covey_state::{Fault, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::group::ReserveMemory;
-use crate::group::scan_cache::ScanCache;
 use builder::ViewValuesBuilder;
 pub use request::ViewRead;
 
@@ -55,10 +54,8 @@ impl ViewValues {
     }
 }
 
-/// Records are cached between reads if an entity is read at this many timestamps or more.
-const CACHE_TIMESTAMPS_MIN: usize = 8;
 /// If an entity is read at this many timestamps or more, a sweep over its rows is tried before its tiles.
-const SWEEP_TIMESTAMPS_MIN: usize = 4;
+const SWEEP_TIMESTAMPS_MIN: usize = 2;
 /// The maximum number of timestamps per sweep.
 const SWEEP_TIMESTAMPS_MAX: usize = 16_384;
 /// The maximum number of runs that an entity's timestamps are split into at gaps.
@@ -219,17 +216,11 @@ impl<'a> Reader<'a> {
     ) -> Result<(), Fault> {
         let (rows, view) = (&self.request.rows, &*self.request.view);
         let moments = indexes.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
-        let (count, cache) = (moments.clone().count(), ScanCache::new(group));
-        let group: &dyn StateReader = match count < CACHE_TIMESTAMPS_MIN {
-            true => group,
-            false => &cache,
-        };
         let entity = self.request.entity(indexes[0]);
         let windows = Windows::new(group, entity, plan, self.through).with_row_scan();
-        let mut windows = match count {
-            1 if self.shares_sums => windows,
-            1 => windows.without_shared_cache(),
-            _ => windows.with_tile_cache(),
+        let mut windows = match self.shares_sums && moments.clone().count() == 1 {
+            true => windows,
+            false => windows.without_shared_cache(),
         };
         for same in moments.rev() {
             let (index, moment) = (same[0], rows[same[0]].1);

@@ -19,14 +19,20 @@ use super::{Batch, ValidRow};
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
 use crate::event::{Event, EventVersion, Replacement};
+use crate::history;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::output::RowWarning;
 use crate::plan::draft::Draft;
 use crate::read::event_of;
-use crate::record::Record;
-use crate::row::{Row, RowVersion};
+use crate::row::{Columns, Row, RowVersion};
 use crate::state_reader::{Fault, StateReader};
+
+/// A search for stored rows seeks again after skipping this many.
+const SKIPPED_ROWS_MAX: usize = 64;
+
+/// An event time and a created time.
+type Times = (Timestamp, Timestamp);
 
 /// The stored and pushed rows of an entity that have the same event time and created time.
 struct Simultaneous {
@@ -59,9 +65,20 @@ pub(super) fn remove_duplicates(
         groups.entry((entity, times(&row))).or_default().push(row);
     }
     let mut replaced = BTreeSet::new();
-    for ((entity, (event_time, _)), pushed) in groups {
+    let mut stored = BTreeMap::new();
+    let wanted: Vec<(usize, Times)> = groups.keys().copied().collect();
+    for wanted in wanted.chunk_by(|one, next| one.0 == next.0) {
+        find_stored(
+            draft.view(),
+            (&batch.entities[wanted[0].0], schema.id),
+            wanted,
+            &mut stored,
+        )?;
+    }
+    for (place @ (entity, (event_time, _)), pushed) in groups {
         let scope = (&batch.entities[entity], schema.id);
-        let stored = stored_rows(draft.view(), scope, &pushed[0])?;
+        let mut stored: Vec<Row> = stored.remove(&place).unwrap_or_default();
+        stored.reverse();
         let mut rows = Simultaneous {
             stored,
             fills: BTreeMap::new(),
@@ -181,34 +198,43 @@ const fn replacement(draft: &Draft<'_>) -> Replacement {
     }
 }
 
-const fn times(row: &Row) -> (Timestamp, Timestamp) {
+const fn times(row: &Row) -> Times {
     (row.event_time, row.created_time)
 }
 
-/// The entity's stored rows with the same timestamps as `row`, oldest first.
-fn stored_rows(
+/// Collects one entity's stored rows with the `wanted` timestamps, which are ascending. Each list is newest first.
+fn find_stored(
     view: &dyn StateReader,
-    (entity, id): (&EntityKey, ViewId),
-    row: &Row,
-) -> Result<Vec<Row>, Fault> {
-    let newest = RowVersion {
-        log_index: u64::MAX,
-        ordinal: u32::MAX,
-        ..row.version()
-    };
-    let mut rows = Vec::new();
-    view.glance(
-        &Key::History(entity.clone(), id, Reverse(newest)),
-        &mut |key, record| match (key, record) {
-            (Key::History(owner, view, _), Record::Row(stored))
-                if owner == entity && *view == id && times(stored) == times(row) =>
-            {
-                rows.push(stored.clone());
-                ControlFlow::Continue(())
+    scope: (&EntityKey, ViewId),
+    mut wanted: &[(usize, Times)],
+    found: &mut BTreeMap<(usize, Times), Vec<Row>>,
+) -> Result<(), Fault> {
+    while let Some(&(_, (event_time, created_time))) = wanted.last() {
+        let newest = RowVersion {
+            created_time,
+            ..RowVersion::newest_at(event_time)
+        };
+        let mut skipped = 0;
+        history::rows(view, scope, newest, Columns::All, &mut |row| {
+            while wanted.last().is_some_and(|(_, next)| *next > times(row)) {
+                wanted.split_off_last();
             }
-            _ => ControlFlow::Break(()),
-        },
-    )?;
-    rows.reverse();
-    Ok(rows)
+            match wanted.last() {
+                None => return ControlFlow::Break(()),
+                Some(place) if place.1 == times(row) => {
+                    found.entry(*place).or_default().push(row.clone());
+                    skipped = 0;
+                }
+                Some(_) => skipped += 1,
+            }
+            match skipped < SKIPPED_ROWS_MAX {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        if skipped < SKIPPED_ROWS_MAX {
+            break;
+        }
+    }
+    Ok(())
 }

@@ -12,14 +12,14 @@ use crate::catalog::InstalledView;
 use crate::dead_letter::LetterPosition;
 use crate::entity::EntityKey;
 use crate::event::{Event, EventVersion, Replacement};
+use crate::history;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::output::RowWarning;
 use crate::plan::draft::{Draft, PlanError};
 use crate::plan::rows::{Batch, ValidRow};
 use crate::read::event_of;
-use crate::record::Record;
-use crate::row::{Row, RowVersion};
+use crate::row::{Columns, Row, RowVersion};
 use crate::state_reader::{Fault, StateReader};
 
 /// A command's changes other than the rows it adds to history.
@@ -53,18 +53,15 @@ pub(super) fn visit_remaining(
     removed: &BTreeSet<RowVersion>,
     visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
-    let from = Key::history_from(entity.clone(), schema.id, newest);
-    view.glance(&from, &mut |key, record| match (key, record) {
-        (Key::History(key_entity, key_view, version), Record::Row(row))
-            if key_entity == entity && *key_view == schema.id =>
-        {
-            match removed.contains(&version.0) {
-                true => ControlFlow::Continue(()),
-                false => visit(row),
-            }
-        }
-        _ => ControlFlow::Break(()),
-    })
+    view.history(
+        (entity, schema.id),
+        newest,
+        Columns::All,
+        &mut |row| match removed.contains(&row.version()) {
+            true => ControlFlow::Continue(()),
+            false => visit(row),
+        },
+    )
 }
 
 /// An event that the command updates.
@@ -168,11 +165,10 @@ fn load_events(
     let mut updates = Events::new();
     for (((entity, event), key), stored) in events.into_iter().zip(keys).zip(stored) {
         let stored = stored.unwrap_or_default();
-        let rows: Vec<Key> = row_keys(&batch.entities[entity], view, &stored);
         let pending = EventUpdate {
             entity,
             key,
-            stored: draft.get_many::<Row>(&rows)?.into_iter().flatten().collect(),
+            stored: stored_rows(draft, (&batch.entities[entity], view), &stored)?,
             previous_current: stored.current().map(|version| version.row),
             event: stored,
             new: Vec::new(),
@@ -184,12 +180,24 @@ fn load_events(
     Ok(updates)
 }
 
-/// The keys of an event's stored rows.
-fn row_keys(entity: &EntityKey, view: ViewId, event: &Event) -> Vec<Key> {
-    let current = event.current().map(|version| version.row);
-    let live = event.versions().iter().filter(|version| !version.deleted);
-    live.map(|version| row_key(entity, view, version.row, Some(version.row) == current))
-        .collect()
+/// An event's stored rows, oldest first.
+fn stored_rows(
+    draft: &Draft<'_>,
+    (entity, view): (&EntityKey, ViewId),
+    event: &Event,
+) -> Result<Vec<Row>, Fault> {
+    let Some((current, replaced)) = event.versions().split_last() else {
+        return Ok(Vec::new());
+    };
+    let live = replaced.iter().filter(|version| !version.deleted);
+    let keys: Vec<Key> = live
+        .map(|version| row_key(entity, view, version.row, false))
+        .collect();
+    let mut rows: Vec<Row> = draft.get_many::<Row>(&keys)?.into_iter().flatten().collect();
+    if !current.deleted {
+        rows.extend(history::find(draft.view(), (entity, view), current.row)?);
+    }
+    Ok(rows)
 }
 
 fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) -> Key {

@@ -1,146 +1,184 @@
-//! Updates the tiles that a command's rows fall into, reading and writing each once.
+//! Updates the tiles that a command's rows fall into, and creates tiles for ranges that have become busy.
+//!
+//! Invariant: every stored tile counts all rows in its range. A range with few rows needs no tile.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{ControlFlow, Range};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
+use super::EntityChanges;
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
-use crate::event::Replacement;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{Draft, PlanError};
-use crate::plan::rows::events::{self, EventChanges};
-use crate::plan::rows::{Batch, ValidRow};
-use crate::read::{AsOf, rebuild_tile};
-use crate::row::RowVersion;
-use crate::tile::{Layout, Tile};
-use crate::version::ClusterVersion;
+use crate::plan::draft::Draft;
+use crate::plan::sealing::is_sampled;
+use crate::plan::tile_builder::{TileBuilder, has_any};
+use crate::read::Tiling;
+use crate::row::Row;
+use crate::state_reader::Fault;
+use crate::tile::{Layout, TILE_ROWS_MIN, Tile};
 use crate::window::Hop;
 
-/// The tiles that a command touches. An entity is identified by its position in the batch, so that no keys are copied.
-#[derive(Default)]
-struct TouchedTiles(BTreeMap<(usize, Hop, Timestamp), usize>);
-
-impl TouchedTiles {
-    /// The number of the tile that covers `at`. A tile that was not touched before gets the next number.
-    fn number(&mut self, entity: usize, hop: Hop, at: Timestamp) -> usize {
-        let next = self.0.len();
-        *self
-            .0
-            .entry((entity, hop, at.floor_to(hop.micros())))
-            .or_insert(next)
-    }
+/// A range of one entity that a command changes.
+struct TouchedRange<'a> {
+    changes: &'a EntityChanges<'a>,
+    hop: Hop,
+    times: Range<Timestamp>,
+    /// The new rows in it.
+    rows: &'a [Row],
+    /// Whether it is known to have no stored row and no tile.
+    is_empty: bool,
 }
 
-/// Adds the batch's rows to the tiles of `head`, the newest schema of the view, and removes superseded rows.
+/// Applies the changes to the tiles of `head`, the view's newest schema. No tile is created before `oldest`.
 pub(super) fn put(
     draft: &mut Draft<'_>,
-    head: &InstalledView,
-    batch: &Batch,
-    changes: &EventChanges,
-) -> Result<(), PlanError> {
-    let layout = Layout::of(head.stored());
-    let hops = head.stored().hops();
-    if layout.is_empty() {
+    (head, oldest): (&InstalledView, Timestamp),
+    changes: &[EntityChanges<'_>],
+) -> Result<(), Fault> {
+    let builder = TileBuilder::new(draft.view(), head.id, Layout::of(head.stored()));
+    if builder.layout.is_empty() {
         return Ok(());
     }
-    let mut touched = TouchedTiles::default();
-    let mut counted: Vec<(usize, usize)> = Vec::with_capacity(batch.rows.len() * hops.len());
-    let mut replaced: Vec<(usize, Replacement)> = Vec::new();
-    for hop in &hops {
-        for (index, ValidRow { entity, row }) in batch.rows.iter().enumerate() {
-            counted.push((touched.number(*entity, *hop, row.event_time), index));
-        }
-        for (entity, at, replacement) in &changes.changed {
-            replaced.push((touched.number(*entity, *hop, *at), *replacement));
-        }
+    let mut touched = Vec::new();
+    for changes in changes {
+        // Deleting an event leaves its tiles behind.
+        touch(changes, head.definition.event_key.is_empty(), &mut touched);
     }
-    let mut keys = vec![Key::Clock; touched.0.len()];
-    for ((entity, hop, start), number) in &touched.0 {
-        keys[*number] = Key::Tile(batch.entities[*entity].clone(), head.id, *hop, *start);
-    }
-    let mut tiles = Vec::with_capacity(keys.len());
-    for (key, stored) in keys.iter().zip(draft.get_many::<Tile>(&keys)?) {
-        let mut tile = complete_tile(draft, (head, key), stored, &layout)?;
-        tile.known = match draft.version {
-            ClusterVersion::V1 => None,
-            // Tiles from cluster version 1 do not record when their rows became known; all are known by now.
-            _ => Some(tile.known.unwrap_or(draft.now)),
+    let key = |range: &TouchedRange<'_>| {
+        Key::Tile(
+            range.changes.entity.clone(),
+            head.id,
+            range.hop,
+            range.times.start,
+        )
+    };
+    let keys: Vec<Key> = touched.iter().filter(|range| !range.is_empty).map(key).collect();
+    let mut stored = draft.get_many::<Tile>(&keys)?.into_iter();
+    let mut updater = Updater {
+        builder,
+        head,
+        tiling: None,
+        quiet: BTreeSet::new(),
+    };
+    for range in &touched {
+        let stored = (!range.is_empty).then(|| stored.next()).flatten().flatten();
+        let tile = match stored {
+            Some(stored) => Some(updater.refresh(draft, range, stored)?),
+            None if range.times.start >= oldest => updater.create(draft, range)?,
+            None => None,
         };
-        tiles.push(tile);
-    }
-    for ((entity, hop, start), number) in &touched.0 {
-        let end = start.plus_micros(hop.micros());
-        let removed = changes.removed.get(entity);
-        if let Some(removed) = removed.filter(|removed| has_any(removed, *start..end)) {
-            let scope = (&batch.entities[*entity], head);
-            let counted = rebuild_without(draft, scope, (*start, end), &layout, removed)?;
-            tiles[*number] = Tile {
-                through: tiles[*number].through,
-                known: tiles[*number].known,
-                ..counted
-            };
+        let Some(mut tile) = tile else { continue };
+        for row in range.rows {
+            tile.observe(row, &updater.builder.layout);
         }
-    }
-    for (tile, index) in counted {
-        tiles[tile].observe(&batch.rows[index].row, &layout);
-    }
-    for (tile, replacement) in replaced {
-        tiles[tile].replace(replacement);
-    }
-    draft.reserve(keys.len() + batch.rows.len());
-    for (key, tile) in keys.into_iter().zip(tiles) {
-        draft.put(key, tile);
+        let replaced = range.changes.replaced.range(range.times.clone());
+        replaced.for_each(|(_, replacement)| tile.replace(*replacement));
+        draft.put(key(range), tile);
     }
     Ok(())
 }
 
-fn has_any(versions: &BTreeSet<RowVersion>, times: Range<Timestamp>) -> bool {
-    versions.iter().any(|version| times.contains(&version.event_time))
-}
-
-/// Computes a tile from history without the `removed` rows. The caller has to add the times of the replacements.
-fn rebuild_without(
-    draft: &Draft<'_>,
-    scope: (&EntityKey, &InstalledView),
-    (start, end): (Timestamp, Timestamp),
-    layout: &Layout<'_>,
-    removed: &BTreeSet<RowVersion>,
-) -> Result<Tile, PlanError> {
-    let mut tile = Tile::empty(layout);
-    events::visit_remaining(draft.view(), scope, end.plus_micros(-1), removed, &mut |row| {
-        if row.event_time < start {
-            return ControlFlow::Break(());
-        }
-        tile.observe(row, layout);
-        ControlFlow::Continue(())
-    })?;
-    Ok(tile)
-}
-
-/// The tile at `key` with everything the newest schema needs. An incomplete tile from an earlier schema version is rebuilt from
-/// history.
-fn complete_tile(
-    draft: &Draft<'_>,
-    (head, key): (&InstalledView, &Key),
-    stored: Option<Tile>,
-    layout: &Layout<'_>,
-) -> Result<Tile, PlanError> {
-    match (stored, key) {
-        (None, _) => Ok(Tile::empty(layout)),
-        (Some(tile), Key::Tile(entity, _, hop, start)) if !layout.is_complete(&tile) => {
-            let mut rebuilt = rebuild_tile(
-                draft.view(),
-                (entity, head),
-                (*hop, *start),
-                layout,
-                AsOf::EVERYTHING,
-            )?;
-            if draft.version >= ClusterVersion::V3 {
-                rebuilt.keep_replacements_of(&tile);
+/// Lists an entity's changed ranges that have a tile or may need one, widest first.
+fn touch<'a>(changes: &'a EntityChanges<'a>, keeps_all_rows: bool, touched: &mut Vec<TouchedRange<'a>>) {
+    for hop in Hop::WIDEST_FIRST {
+        let start = |at: Timestamp| at.floor_to(hop.micros());
+        let mut add = |start: Timestamp, rows: &'a [Row]| {
+            let is_empty = keeps_all_rows && changes.newest.is_none_or(|newest| newest.event_time < start);
+            if !is_empty || rows.len() >= TILE_ROWS_MIN {
+                touched.push(TouchedRange {
+                    changes,
+                    hop,
+                    times: start..start.plus_micros(hop.micros()),
+                    rows,
+                    is_empty,
+                });
             }
-            Ok(rebuilt)
+        };
+        let removed = changes.removed.iter().map(|version| version.event_time);
+        let mut others: BTreeSet<Timestamp> = changes
+            .replaced
+            .keys()
+            .copied()
+            .chain(removed)
+            .map(start)
+            .collect();
+        let mut rest = changes.added.as_slice();
+        while let Some(from) = rest.first().map(|row| start(row.event_time)) {
+            let until = from.plus_micros(hop.micros());
+            let rows;
+            (rows, rest) =
+                rest.split_at(1 + rest[1..].iter().take_while(|row| row.event_time < until).count());
+            others.remove(&from);
+            add(from, rows);
         }
-        (Some(tile), _) => Ok(tile),
+        others.into_iter().for_each(|start| add(start, &[]));
+    }
+}
+
+/// Computes the tiles of touched ranges as they are before the new rows.
+struct Updater<'a> {
+    builder: TileBuilder<'a>,
+    head: &'a InstalledView,
+    /// Loaded when a tile is first computed.
+    tiling: Option<Tiling>,
+    /// The ranges that have too few rows for a tile. Neither do the ranges within them.
+    quiet: BTreeSet<(&'a EntityKey, Hop, Timestamp)>,
+}
+
+impl<'a> Updater<'a> {
+    /// The stored tile, recomputed if it counts a removed row or lacks a part of the newest schema.
+    fn refresh(
+        &mut self,
+        draft: &Draft<'_>,
+        range: &TouchedRange<'_>,
+        mut stored: Tile,
+    ) -> Result<Tile, Fault> {
+        // Tiles from cluster version 1 do not record when their rows became known; all are known by now.
+        stored.known = stored.known.or(Some(draft.now));
+        if self.builder.layout.is_complete(&stored) && !has_any(&range.changes.removed, &range.times) {
+            return Ok(stored);
+        }
+        let mut tile = self.sum(draft, range)?;
+        tile.keep_replacements_of(&stored);
+        Ok(tile)
+    }
+
+    /// A new tile, if the range is busy. Stored rows are counted only when a sampled row or many rows arrive.
+    fn create(&mut self, draft: &Draft<'_>, range: &TouchedRange<'a>) -> Result<Option<Tile>, Fault> {
+        if range.is_empty {
+            return Ok(Some(Tile::empty(&self.builder.layout)));
+        }
+        let (entity, missing) = (
+            range.changes.entity,
+            TILE_ROWS_MIN.saturating_sub(range.rows.len()),
+        );
+        if missing > 0 {
+            let is_quiet = |hop: Hop| {
+                self.quiet
+                    .contains(&(entity, hop, range.times.start.floor_to(hop.micros())))
+            };
+            let mut wider = Hop::WIDEST_FIRST.into_iter().take_while(|hop| *hop != range.hop);
+            if !range.rows.iter().any(is_sampled) || wider.any(is_quiet) {
+                return Ok(None);
+            }
+            if !self.builder.has_rows(entity, &range.times, missing)? {
+                self.quiet.insert((entity, range.hop, range.times.start));
+                return Ok(None);
+            }
+        }
+        let mut tile = self.sum(draft, range)?;
+        self.builder.mark_replacements(entity, &range.times, &mut tile)?;
+        Ok(Some(tile))
+    }
+
+    fn sum(&mut self, draft: &Draft<'_>, range: &TouchedRange<'_>) -> Result<Tile, Fault> {
+        let tiling = match self.tiling {
+            Some(tiling) => tiling,
+            None => *self.tiling.insert(Tiling::of(draft.view(), self.head)?),
+        };
+        let scope = (range.changes.entity, range.times.clone());
+        self.builder
+            .sum(scope, tiling.below(range.hop), &range.changes.removed)
     }
 }

@@ -1,18 +1,17 @@
 //! Reads what the view has: the current versions of some events, or all its rows.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_state::event::Event;
-use covey_state::{GroupId, Key, Record, Row, Timestamp, Value};
+use covey_state::{GroupId, Key, Row, Timestamp, Value};
 use futures::future::try_join_all;
 
 use super::decide::{Intent, StoredVersion};
 use super::entry::{Entry, EventId, RowShape};
-use crate::group::{self, Bounds, Query, READING, SpinePage, SpineRow};
+use crate::group::{self, Bounds, Query, READING, Reply, SpinePage, SpineRow};
 use crate::sources::files::sorter::Sorter;
 use crate::sources::session::IngestSession;
 use crate::sources::{IngestError, READER};
@@ -61,11 +60,7 @@ async fn versions_in_group(
         let current = event.and_then(|event| event.current().copied());
         if let Some(version) = current.filter(|version| !version.deleted) {
             live.push(index);
-            keys.push(Key::History(
-                ids[index].entity.clone(),
-                view.id,
-                Reverse(version.row),
-            ));
+            keys.push((ids[index].entity.clone(), version.row));
         }
         versions.push(current.map(|version| StoredVersion {
             created_time: version.row.created_time,
@@ -75,12 +70,20 @@ async fn versions_in_group(
     if keys.is_empty() {
         return Ok(versions);
     }
-    let rows = groups
-        .get_many(&caller, group, keys, Consistency::Linearizable)
-        .await?;
+    let (bounds, query) = (
+        Bounds::fresh(Consistency::Linearizable),
+        Query::Rows(view.id, keys),
+    );
+    let (Reply::Rows(rows), _) = group::run_query(&session.context, &caller, group, bounds, query).await?
+    else {
+        return Err(Failure::internal(
+            "reading stored rows",
+            "unexpected reply type from a group",
+        ));
+    };
     let positions = positions(session);
-    for (index, record) in live.into_iter().zip(rows) {
-        if let (Some(Record::Row(row)), Some(version)) = (record, &mut versions[index]) {
+    for (index, row) in live.into_iter().zip(rows) {
+        if let (Some(row), Some(version)) = (row, &mut versions[index]) {
             let entry = shape.stored_entry(&ids[index].entity, row.event_time, values_at(&row, &positions));
             version.digest = Some(entry.digest);
         }

@@ -1,0 +1,254 @@
+//! Column blocks: consecutive history rows of one entity, stored column by column.
+//!
+//! ```text
+//! rows, varint | event times | created minus event times | log indexes | ordinals minus row numbers | schema versions
+//! | values per row | producers | columns, varint | one column after another
+//! ```
+//!
+//! Any value can be read without decoding the others. The encodings are Covey's own, because replicas are compared byte for byte
+//! and a general-purpose compressor may change its output between versions.
+//!
+//! Invariant: a block returns its rows bit for bit, and its bytes depend only on them.
+
+pub mod column;
+pub mod packing;
+
+use std::ops::ControlFlow;
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use self::column::Column;
+use self::packing::Integers;
+use crate::id::Timestamp;
+use crate::producer::ProducerId;
+use crate::row::{Columns, Row, RowVersion};
+use crate::state_reader::Fault;
+use crate::value::Value;
+
+/// The maximum number of rows in a block. A late row or a correction rewrites this many.
+pub const BLOCK_ROWS_MAX: usize = 128;
+
+/// An encoded block, with its rows in version order, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Block(#[cbor(n(0), with = "minicbor::bytes")] pub Vec<u8>);
+
+/// Encoded columns are truncated or inconsistent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("column block is malformed")]
+pub struct MalformedBlock;
+
+impl From<MalformedBlock> for Fault {
+    fn from(error: MalformedBlock) -> Self {
+        Self(Box::new(error))
+    }
+}
+
+impl Block {
+    /// Encodes 1 to [`BLOCK_ROWS_MAX`] rows that are in version order.
+    pub fn new(rows: &[Row]) -> Self {
+        assert!(
+            (1..=BLOCK_ROWS_MAX).contains(&rows.len()),
+            "a block of {} rows",
+            rows.len()
+        );
+        assert!(
+            rows.is_sorted_by_key(Row::version),
+            "a block's rows are in version order"
+        );
+        let (mut out, mut numbers) = (
+            Vec::with_capacity(16 * rows.len()),
+            Vec::with_capacity(rows.len()),
+        );
+        packing::write_varint(rows.len() as u64, &mut out);
+        let fields: [fn(i64, &Row) -> i64; 6] = [
+            |_, row| row.event_time.micros(),
+            |_, row| row.created_time.micros().wrapping_sub(row.event_time.micros()),
+            |_, row| row.log_index.cast_signed(),
+            |index, row| i64::from(row.ordinal) - index,
+            |_, row| i64::from(row.schema_version),
+            |_, row| row.values.len() as i64,
+        ];
+        for field in fields {
+            numbers.clear();
+            numbers.extend((0..).zip(rows).map(|(index, row)| field(index, row)));
+            packing::write(&numbers, &mut out);
+        }
+        let producer = |row: &Row| {
+            row.producer
+                .map_or(Value::Null, |id| Value::Int64(i64::from_le_bytes(id.0)))
+        };
+        column::write(rows.iter().map(producer).collect::<Vec<_>>().iter(), &mut out);
+        let columns = rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
+        packing::write_varint(columns as u64, &mut out);
+        for position in 0..columns {
+            let values = rows
+                .iter()
+                .map(|row| row.values.get(position).unwrap_or(&Value::Null));
+            column::write(values, &mut out);
+        }
+        Self(out)
+    }
+}
+
+/// Reads an encoded block in place.
+#[derive(Debug, Clone, Copy)]
+pub struct BlockReader<'a> {
+    rows: usize,
+    event_times: Integers<'a>,
+    /// The bytes after the event times.
+    rest: &'a [u8],
+}
+
+/// The fields of a block's rows.
+struct Fields<'a> {
+    event_times: Integers<'a>,
+    delays: Integers<'a>,
+    log_indexes: Integers<'a>,
+    ordinals: Integers<'a>,
+    schema_versions: Integers<'a>,
+    lengths: Integers<'a>,
+    producers: Column<'a>,
+    width: usize,
+    /// The requested columns with their positions.
+    columns: SmallVec<[(usize, Column<'a>); 4]>,
+}
+
+impl<'a> BlockReader<'a> {
+    /// Reads the event times of the block in `bytes`, in constant time.
+    pub fn new(mut bytes: &'a [u8]) -> Result<Self, MalformedBlock> {
+        let rows = packing::read_count(&mut bytes, BLOCK_ROWS_MAX)?;
+        if rows == 0 {
+            return Err(MalformedBlock);
+        }
+        Ok(Self {
+            rows,
+            event_times: Integers::read(&mut bytes, rows)?,
+            rest: bytes,
+        })
+    }
+
+    /// The number of rows.
+    pub const fn row_count(&self) -> usize {
+        self.rows
+    }
+
+    /// The size of everything but the event times, in bytes.
+    pub(crate) const fn value_bytes(&self) -> usize {
+        self.rest.len()
+    }
+
+    /// The event time of the newest row.
+    pub fn newest_time(&self) -> Timestamp {
+        Timestamp::from_micros(self.event_times.get(self.rows - 1))
+    }
+
+    /// Visits the rows up to version `newest`, newest first, decoding each into `row`. Unrequested columns are null.
+    pub fn visit(
+        &self,
+        newest: RowVersion,
+        (columns, row): (Columns<'_>, &mut Row),
+        visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, MalformedBlock> {
+        let fields = self.fields(columns)?;
+        let (mut end, mut beyond) = (0, self.rows);
+        while end < beyond {
+            let middle = end.midpoint(beyond);
+            match fields.version(middle) <= newest {
+                true => end = middle + 1,
+                false => beyond = middle,
+            }
+        }
+        row.values.clear();
+        for index in (0..end).rev() {
+            fields.fill(index, row)?;
+            if visit(row).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// All rows, oldest first.
+    pub fn rows(&self) -> Result<Vec<Row>, MalformedBlock> {
+        let fields = self.fields(Columns::All)?;
+        let mut rows = vec![Row::default(); self.rows];
+        for (index, row) in rows.iter_mut().enumerate() {
+            fields.fill(index, row)?;
+        }
+        Ok(rows)
+    }
+
+    fn fields(&self, columns: Columns<'_>) -> Result<Fields<'a>, MalformedBlock> {
+        let (input, rows) = (&mut { self.rest }, self.rows);
+        let mut fields = Fields {
+            event_times: self.event_times,
+            delays: Integers::read(input, rows)?,
+            log_indexes: Integers::read(input, rows)?,
+            ordinals: Integers::read(input, rows)?,
+            schema_versions: Integers::read(input, rows)?,
+            lengths: Integers::read(input, rows)?,
+            producers: Column::read(input, rows)?,
+            width: packing::read_count(input, self.rest.len())?,
+            columns: SmallVec::new(),
+        };
+        let end = match columns {
+            Columns::All => fields.width,
+            Columns::Only(positions) => positions
+                .iter()
+                .max()
+                .map_or(0, |last| fields.width.min(last + 1)),
+        };
+        for position in 0..end {
+            let column = Column::read(input, rows)?;
+            if columns.contains(position) {
+                fields.columns.push((position, column));
+            }
+        }
+        Ok(fields)
+    }
+}
+
+impl Fields<'_> {
+    #[inline]
+    fn version(&self, index: usize) -> RowVersion {
+        let event_time = self.event_times.get(index);
+        RowVersion {
+            event_time: Timestamp::from_micros(event_time),
+            created_time: Timestamp::from_micros(event_time.wrapping_add(self.delays.get(index))),
+            log_index: self.log_indexes.get(index).cast_unsigned(),
+            ordinal: self.ordinals.get(index).wrapping_add(index as i64) as u32,
+        }
+    }
+
+    /// Overwrites the fields and the requested columns of `row`.
+    #[inline]
+    fn fill(&self, index: usize, row: &mut Row) -> Result<(), MalformedBlock> {
+        let version = self.version(index);
+        (row.event_time, row.created_time) = (version.event_time, version.created_time);
+        (row.log_index, row.ordinal) = (version.log_index, version.ordinal);
+        row.schema_version = self.schema_versions.get(index) as u32;
+        row.producer = match self.producers.get(index)? {
+            Value::Int64(id) => Some(ProducerId(id.to_le_bytes())),
+            _ => None,
+        };
+        let length = usize::try_from(self.lengths.get(index)).ok();
+        let length = length
+            .filter(|length| *length <= self.width)
+            .ok_or(MalformedBlock)?;
+        if row.values.len() != length {
+            row.values.resize(length, Value::Null);
+        }
+        for (position, column) in &self.columns {
+            if let Some(value) = row.values.get_mut(*position) {
+                *value = column.get(index)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,157 @@
+//! Bit-packed integers with random access.
+//!
+//! ```text
+//! width u8 | base, zigzag varint | if width > 0: step, varint | `width` bits per number, little-endian
+//! ```
+//!
+//! A number is `base + step * bits`. The step is the greatest common divisor of the offsets, so timestamps in whole seconds pay
+//! nothing for their microseconds.
+
+use super::MalformedBlock;
+
+/// Appends `numbers` to `out`. The reader must know how many there are.
+pub fn write(numbers: &[i64], out: &mut Vec<u8>) {
+    let base = numbers.iter().copied().min().unwrap_or(0);
+    let offsets = || numbers.iter().map(|number| number.abs_diff(base));
+    let largest = offsets().max().unwrap_or(0);
+    let mut step = largest;
+    for offset in offsets() {
+        if step <= 1 {
+            break;
+        }
+        step = gcd(offset, step);
+    }
+    let width = u64::BITS - largest.checked_div(step).unwrap_or(0).leading_zeros();
+    out.push(width as u8);
+    write_varint(((base << 1) ^ (base >> 63)).cast_unsigned(), out);
+    if width == 0 {
+        return;
+    }
+    write_varint(step, out);
+    let (mut buffer, mut bits) = (0_u128, 0);
+    for offset in offsets() {
+        buffer |= u128::from(if step == 1 { offset } else { offset / step }) << bits;
+        bits += width;
+        if bits >= u64::BITS {
+            out.extend_from_slice(&(buffer as u64).to_le_bytes());
+            (buffer, bits) = (buffer >> u64::BITS, bits - u64::BITS);
+        }
+    }
+    out.extend_from_slice(&buffer.to_le_bytes()[..bits.div_ceil(8) as usize]);
+}
+
+const fn gcd(mut one: u64, mut other: u64) -> u64 {
+    while other != 0 {
+        (one, other) = (other, one % other);
+    }
+    one
+}
+
+/// Appends an unsigned LEB128 varint.
+pub fn write_varint(mut number: u64, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+/// Reads a varint from the front of `input`.
+#[inline]
+pub fn read_varint(input: &mut &[u8]) -> Result<u64, MalformedBlock> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *input.split_off_first().ok_or(MalformedBlock)?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(number);
+        }
+    }
+    Err(MalformedBlock)
+}
+
+/// Reads a varint that must not exceed `max`.
+#[inline]
+pub fn read_count(input: &mut &[u8], max: usize) -> Result<usize, MalformedBlock> {
+    let count = usize::try_from(read_varint(input)?).ok();
+    count.filter(|count| *count <= max).ok_or(MalformedBlock)
+}
+
+/// Integers that [`write()`] has packed.
+#[derive(Debug, Clone, Copy)]
+pub struct Integers<'a> {
+    base: i64,
+    step: u64,
+    width: usize,
+    mask: u64,
+    /// The packed bits and whatever follows them, so that most reads can load a whole word.
+    bytes: &'a [u8],
+}
+
+impl<'a> Integers<'a> {
+    /// Reads `count` integers from the front of `input`, in constant time.
+    #[inline]
+    pub fn read(input: &mut &'a [u8], count: usize) -> Result<Self, MalformedBlock> {
+        let width = read_count(input, u64::BITS as usize)?;
+        let zigzag = read_varint(input)?;
+        let step = if width == 0 { 0 } else { read_varint(input)? };
+        let bytes = *input;
+        let length = count.checked_mul(width).ok_or(MalformedBlock)?.div_ceil(8);
+        *input = bytes.get(length..).ok_or(MalformedBlock)?;
+        Ok(Self {
+            base: (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed(),
+            step,
+            width,
+            mask: ((1_u128 << width) - 1) as u64,
+            bytes,
+        })
+    }
+
+    /// The integer at `index`, which must be less than their count.
+    #[inline]
+    pub fn get(&self, index: usize) -> i64 {
+        if self.width == 0 {
+            return self.base;
+        }
+        let bit = index * self.width;
+        let bytes = &self.bytes[bit / 8..];
+        let word = bytes.first_chunk().copied().unwrap_or_else(|| {
+            let mut padded = [0; 16];
+            padded[..bytes.len()].copy_from_slice(bytes);
+            padded
+        });
+        let offset = (u128::from_le_bytes(word) >> (bit % 8)) as u64 & self.mask;
+        self.base.wrapping_add_unsigned(offset.wrapping_mul(self.step))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn integers_round_trip(
+            numbers in prop::collection::vec(any::<i64>(), 0..70),
+            shift in 0u32..64,
+            step in prop::sample::select(vec![1, 7, 1_000_000]),
+        ) {
+            let numbers: Vec<i64> = numbers.iter().map(|number| (number >> shift).wrapping_mul(step)).collect();
+            let mut bytes = Vec::new();
+            write(&numbers, &mut bytes);
+            let mut input = bytes.as_slice();
+            let packed = Integers::read(&mut input, numbers.len()).unwrap();
+            prop_assert!(input.is_empty());
+            prop_assert_eq!((0..numbers.len()).map(|index| packed.get(index)).collect::<Vec<_>>(), numbers);
+        }
+    }
+
+    #[test]
+    fn encoding_is_stable() {
+        let mut bytes = Vec::new();
+        write(&[-10, 20, 0], &mut bytes);
+        assert_eq!(bytes, [2, 19, 10, 0b01_11_00]);
+    }
+}
