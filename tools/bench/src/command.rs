@@ -4,13 +4,14 @@ use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
 
-use super::{BenchOptions, run};
+use super::{BenchOptions, HistoryOptions, run};
 
 /// Options of `covey bench`.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  covey bench --all --output-dir results\n  covey bench predict\n  covey bench idle\n  \
                   covey bench serving\n  covey bench features\n  \
+                  covey bench history --events 30000000 --phase ingest,join\n  \
                   covey bench trees\n  covey bench training\n  covey bench tracking\n  \
                   covey bench monitoring --seed 7\n  \
                   covey bench restart --small-entries 100000 --large-entries 1000\n  \
@@ -18,7 +19,7 @@ use super::{BenchOptions, run};
                   covey bench age --binary covey-0.1.0"
 )]
 pub struct Bench {
-    /// Benchmark to run: predict, serving, scaling, features, trees, training, training-job, tracking, monitoring, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
+    /// Benchmark to run: predict, serving, scaling, features, history, trees, training, training-job, tracking, monitoring, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
     #[arg(required_unless_present = "all")]
     name: Option<String>,
     /// Run all benchmarks in sequence
@@ -30,7 +31,7 @@ pub struct Bench {
     /// Directory to write the results to
     #[arg(long, default_value = "bench-results", value_name = "DIR")]
     output_dir: PathBuf,
-    /// Node binary for the `distance` and `age` benchmarks, such as an earlier release [default: this binary]
+    /// Node binary for the `history`, `distance` and `age` benchmarks, such as an earlier release [default: this binary]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Number of 1 KiB entries to write before killing the node in the `restart` benchmark
@@ -51,6 +52,8 @@ pub struct Bench {
     /// Largest window that Evidently and NannyML score in the `monitoring` benchmark, at least 250. With 100000 they take several minutes longer
     #[arg(long, default_value_t = 10_000, value_name = "ROWS")]
     peer_rows: usize,
+    #[command(flatten)]
+    history: HistoryOptions,
 }
 
 impl Bench {
@@ -67,6 +70,7 @@ impl Bench {
             training_rows: self.training_rows,
             seed: self.seed,
             peer_rows: self.peer_rows,
+            history: self.history,
         };
         run(options)
             .await

@@ -10,6 +10,8 @@ mod growth;
 mod join;
 mod load;
 mod redis;
+pub(crate) mod release;
+pub(crate) mod single_reads;
 mod store;
 mod transformations;
 mod values;

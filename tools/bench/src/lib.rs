@@ -7,6 +7,7 @@ mod distance;
 mod entities;
 mod failover;
 mod features;
+mod history;
 mod idle;
 pub mod kv_node;
 mod large_group;
@@ -21,6 +22,7 @@ mod restart;
 mod scaling;
 mod security;
 mod serving;
+mod single_node;
 mod tracking;
 mod training;
 mod trees;
@@ -30,6 +32,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail, ensure};
 use comfy_table::Table;
 
+pub use history::{HistoryOptions, Phase};
+
 /// Options of a benchmark run.
 #[derive(Debug, Clone)]
 pub struct BenchOptions {
@@ -37,7 +41,7 @@ pub struct BenchOptions {
     pub name: Option<String>,
     /// The directory to which each benchmark writes its results, as `<name>.json`.
     pub output_dir: PathBuf,
-    /// The node binary for `distance` and `age`. Defaults to the current executable.
+    /// The node binary for `history`, `distance` and `age`. Defaults to the current executable.
     pub binary: Option<PathBuf>,
     /// For `restart`: the number of log entries of 1 KiB.
     pub small_entries: usize,
@@ -53,14 +57,17 @@ pub struct BenchOptions {
     pub seed: Option<u32>,
     /// For `monitoring`: the number of rows in the largest window that the other libraries score.
     pub peer_rows: usize,
+    /// The options of `history`.
+    pub history: HistoryOptions,
 }
 
 /// The names of the benchmarks.
-const NAMES: [&str; 19] = [
+const NAMES: [&str; 20] = [
     "predict",
     "serving",
     "scaling",
     "features",
+    "history",
     "trees",
     "training",
     "training-job",
@@ -122,6 +129,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "serving" => serving::measure().await?,
         "scaling" => scaling::measure().await?,
         "features" => features::measure().await?,
+        "history" => history::measure(options.binary.clone(), &options.history).await?,
         "trees" => trees::measure().await?,
         "training" => training::measure().await?,
         "training-job" => training::job::measure(options.training_rows).await?,

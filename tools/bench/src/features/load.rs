@@ -10,6 +10,7 @@ use futures::future::try_join_all;
 use super::feast::FeastClient;
 use super::growth::WindowReader;
 use super::redis::RedisClient;
+use super::release::PaymentsClient;
 use super::store::{Predictor, Reader};
 use super::{check, values};
 use crate::{percentile, process};
@@ -24,6 +25,7 @@ pub(super) enum Session {
     Covey(Reader),
     Predict(Predictor),
     Windows(WindowReader),
+    Payments(PaymentsClient),
     Redis(RedisClient),
     RedisPacked(RedisClient),
     Feast(FeastClient),
@@ -36,6 +38,7 @@ impl Session {
         let (system, rows) = match self {
             Self::Predict(predictor) => return predictor.predict(request, count).await,
             Self::Windows(reader) => return reader.read_windows(request, count).await,
+            Self::Payments(client) => return client.send(request, count).await,
             Self::Covey(reader) => ("covey", reader.read_features(&entities).await?),
             Self::Redis(redis) => ("redis", redis.fields(&entities).await?),
             Self::RedisPacked(redis) => ("redis", redis.packed(&entities).await?),

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use covey_client::{TableBuilder, Transport};
+use covey_client::{FeatureStream, TableBuilder, Transport};
 use covey_demo::{FlightsFixture, Vectors, command};
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
@@ -12,6 +12,7 @@ use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::value::Kind;
 
 use super::values::{COLUMNS, ENTITIES, entity_values, name};
+use crate::single_node;
 
 /// The name of the view and of its service.
 const READ_VIEW: &str = "numbers";
@@ -40,10 +41,7 @@ impl Store {
         let definitions = root.join("numbers.yaml");
         std::fs::write(&definitions, definition())?;
         command::apply(&store.endpoint()?, &definitions).await?;
-        for first in (0..ENTITIES).step_by(usize::try_from(PUSH_ROWS)?) {
-            let entities = first..(first + PUSH_ROWS).min(ENTITIES);
-            store.push(READ_VIEW, table(entities), first).await?;
-        }
+        fill(&mut store.features()?).await?;
         Ok(store)
     }
 
@@ -78,7 +76,7 @@ impl Store {
 
     /// A client that reads the benchmark features.
     pub(super) fn reader(&self) -> Result<Reader> {
-        self.features().map(Reader)
+        self.features().map(Reader::Unary)
     }
 
     /// A client that requests flight predictions.
@@ -101,6 +99,15 @@ impl Store {
     }
 }
 
+/// Stores all entities' features.
+pub(super) async fn fill(client: &mut FeaturesClient<Transport>) -> Result<()> {
+    for first in (0..ENTITIES).step_by(usize::try_from(PUSH_ROWS)?) {
+        let entities = first..(first + PUSH_ROWS).min(ENTITIES);
+        single_node::push(client, READ_VIEW, table(entities)).await?;
+    }
+    Ok(())
+}
+
 /// Builds the rows for these entities.
 fn table(entities: std::ops::Range<u64>) -> v1::Table {
     let rows: Vec<[f64; COLUMNS]> = entities.clone().map(entity_values).collect();
@@ -112,7 +119,8 @@ fn table(entities: std::ops::Range<u64>) -> v1::Table {
     table.times("event_time", rows.iter().map(|_| EVENT_TIME)).build()
 }
 
-fn definition() -> String {
+/// The definitions of the entity, both views and the service.
+pub(super) fn definition() -> String {
     let columns: String = (0..COLUMNS)
         .map(|column| format!("  - {{name: {}, type: float64}}\n", name(column)))
         .collect();
@@ -126,7 +134,10 @@ fn definition() -> String {
 }
 
 /// A client that reads the benchmark features.
-pub(super) struct Reader(FeaturesClient<Transport>);
+pub(super) enum Reader {
+    Unary(FeaturesClient<Transport>),
+    Stream(FeatureStream),
+}
 
 impl Reader {
     /// Reads the entities' features in row-major order.
@@ -138,7 +149,10 @@ impl Reader {
             packed: true,
             ..v1::GetOnlineFeaturesRequest::default()
         };
-        let reply = self.0.get_online_features(request).await?.into_inner();
+        let reply = match self {
+            Self::Unary(client) => client.get_online_features(request).await?.into_inner(),
+            Self::Stream(stream) => stream.get(request).await?,
+        };
         let mut numbers = vec![f64::NAN; entities.len() * COLUMNS];
         for (column, feature) in reply.packed.into_iter().enumerate() {
             let Some(Kind::Float64List(list)) = feature.list.and_then(|list| list.kind) else {
