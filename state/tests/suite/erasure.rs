@@ -52,8 +52,8 @@ fn rows_erasure(card: &str) -> Erasure {
 #[test]
 fn erasure_removes_one_entity_and_preserves_the_others() {
     let payments = |card: &str| {
-        (0..40)
-            .map(|hour| samples::payment(card, -3_600 * hour, 5.0))
+        (0..4_000)
+            .map(|second| samples::payment(card, -second / 40, 5.0))
             .collect()
     };
     let mut expected = TestGroup::after(samples::catalog());

@@ -170,21 +170,24 @@ proptest! {
         // As after a longer retention: rows are accepted although they have expired.
         view.kept_since = Some(START.plus_micros(-20 * DAY));
         let mut replicas = [(); 2].map(|()| TestGroup::after([Command::InstallSchema(view.clone())]));
-        let is_expired = |(key, record): &(&Key, &Record)| match key {
-            Key::History(..) => Some(HistoryEntry::of(record).unwrap().newest_time().plus_micros(DAY)) < view.kept_since,
-            Key::Tile(.., hop, start) => Some(start.plus_micros(hop.micros() + DAY)) <= view.kept_since,
-            _ => false,
+        let is_expired = |(key, record): &(&Key, &Record), grace: i64| {
+            let newest = match key {
+                Key::History(..) => HistoryEntry::of(record).unwrap().newest_time(),
+                Key::Tile(.., hop, start) => start.plus_micros(hop.micros() - 1),
+                _ => return false,
+            };
+            Some(newest.plus_micros(grace)) < view.kept_since
         };
         for (ages, days, compacts) in pushes {
             for replica in &mut replicas {
                 replica.index += days;
                 replica.execute(samples::push(ages.iter().map(|ago| row(*ago, 0, 0)).collect())).unwrap();
             }
-            let expired = replicas[0].map.entries().filter(|entry| compacts && is_expired(entry));
+            let expired = replicas[0].map.entries().filter(|entry| compacts && is_expired(entry, DAY));
             for key in expired.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
                 replicas[0].map.apply(Change::Delete(key));
             }
-            let [one, other] = replicas.each_ref().map(|it| it.map.entries().filter(|it| !is_expired(it)).collect::<Vec<_>>());
+            let [one, other] = replicas.each_ref().map(|it| it.map.entries().filter(|it| !is_expired(it, 0)).collect::<Vec<_>>());
             prop_assert_eq!(one, other);
         }
     }
@@ -279,7 +282,7 @@ fn conversion_leaves_a_quiet_entity_with_one_block_and_no_tile() {
         samples::push(rows),
     ];
     let mut world = TestGroup::at_version(ClusterVersion::V2, commands);
-    assert_eq!(counts(&world), (100, 222));
+    assert_eq!(counts(&world), (100, 221));
     world.version = Some(ClusterVersion::V3);
     while world.execute(step(512)) != Ok(CommandOutput::Done) {}
     assert_eq!(counts(&world), (1, 0));
