@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher};
 
 use covey_state::value::Content;
 use covey_state::{DataType, Value};
@@ -17,7 +17,7 @@ use crate::row_filter::{CREATED_TIME, EVENT_TIME};
 #[derive(Debug, Default)]
 pub struct DuplicateCounter {
     hasher: RandomState,
-    counts: HashMap<u64, u32>,
+    counts: HashMap<u64, u32, BuildHasherDefault<Prehashed>>,
 }
 
 /// The copy numbers of a batch's rows within the whole file.
@@ -47,45 +47,57 @@ impl DuplicateCounter {
 
     /// Hashes the content of each row. Rows are equal regardless of the order of columns, and a missing column equals a null.
     fn hashes(&self, batch: &Batch) -> Vec<u64> {
-        let named = batch.names.iter().zip(&batch.columns);
-        let mut columns: Vec<(u64, bool, &[Value])> = named
-            .map(|(name, values)| {
-                (
-                    self.hasher.hash_one(name),
-                    name == CREATED_TIME,
-                    values.as_slice(),
-                )
-            })
-            .collect();
-        columns.sort_unstable_by_key(|(name, ..)| *name);
-        let (event_times, mut bytes) = (batch.column(EVENT_TIME), Vec::new());
-        let hash = |row: usize| {
-            bytes.clear();
-            for (name, is_created, values) in &columns {
-                let is_default_created_time =
-                    *is_created && event_times.is_some_and(|times| times[row] == values[row]);
-                if !is_default_created_time {
-                    encode_for_hash(*name, &values[row], &mut bytes);
+        let mut hashes = vec![0_u64; batch.rows()];
+        for (name, values) in batch.names.iter().zip(&batch.columns) {
+            let seed = self.hasher.hash_one(name);
+            let defaults = batch.column(EVENT_TIME).filter(|_| name == CREATED_TIME);
+            for (row, (hash, value)) in hashes.iter_mut().zip(values).enumerate() {
+                if defaults.is_none_or(|times| times[row] != *value) {
+                    *hash = hash.wrapping_add(self.hash_value(seed, value));
                 }
             }
-            self.hasher.hash_one(&bytes)
+        }
+        hashes
+    }
+
+    /// The hash of a value in the column with this seed; 0 for null.
+    fn hash_value(&self, seed: u64, value: &Value) -> u64 {
+        let bits = match value.content() {
+            Content::Null => return 0,
+            Content::Bits(bits) => bits,
+            Content::Text(text) => self.hasher.hash_one(text),
+            Content::Bytes(bytes) => self.hasher.hash_one(bytes),
         };
-        (0..batch.rows()).map(hash).collect()
+        let tag = value.data_type().map_or(0, DataType::tag);
+        mix(mix(bits ^ seed).wrapping_add(mix(seed.wrapping_add(tag.into()))))
     }
 }
 
-/// Appends an unambiguous encoding of a column's value, or nothing for null.
-fn encode_for_hash(column: u64, value: &Value, buffer: &mut Vec<u8>) {
-    let (bits, rest) = match value.content() {
-        Content::Null => return,
-        Content::Bits(bits) => (bits, [].as_slice()),
-        Content::Text(text) => (text.len() as u64, text.as_bytes()),
-        Content::Bytes(bytes) => (bytes.len() as u64, bytes),
-    };
-    buffer.extend_from_slice(&column.to_le_bytes());
-    buffer.extend(value.data_type().map(DataType::tag));
-    buffer.extend_from_slice(&bits.to_le_bytes());
-    buffer.extend_from_slice(rest);
+/// The SplitMix64 finalizer: a bijection in which every input bit affects every output bit.
+const fn mix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
+}
+
+/// A hasher for keys that are random hashes already.
+#[derive(Debug, Default)]
+struct Prehashed(u64);
+
+impl Hasher for Prehashed {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes
+            .iter()
+            .fold(self.0, |hash, byte| mix(hash ^ u64::from(*byte)));
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 #[cfg(test)]

@@ -86,7 +86,16 @@ impl IngestFilter {
         }
         let mut rejected = std::mem::take(&mut batch.bad_rows);
         let mut keep = vec![true; rows];
-        for (row, keep) in keep.iter_mut().enumerate() {
+        let (event_times, created_times) = (batch.column(EVENT_TIME), batch.column(CREATED_TIME));
+        let has_valid_times = |row: usize| {
+            event_times.is_some_and(|times| matches!(times[row], Value::Timestamp(_)))
+                && created_times.is_none_or(|times| matches!(times[row], Value::Timestamp(_) | Value::Null))
+        };
+        for (row, keep) in keep
+            .iter_mut()
+            .enumerate()
+            .filter(|(row, _)| !has_valid_times(*row))
+        {
             let location = batch.locations[row];
             if has_event_time && self.skips_keyless && self.lacks_key_and_time(&batch, row) {
                 let (count, first) = self.skipped;

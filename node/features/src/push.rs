@@ -19,7 +19,7 @@ use std::pin::pin;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
 use covey_state::output::{CommandOutput, RowWarning};
-use covey_state::{GroupId, RequestId, ViewId};
+use covey_state::{ClusterVersion, GroupId, RequestId, ViewId};
 use futures::stream::{self, Stream, StreamExt};
 
 pub(crate) use columns::{NamedColumns, cell_errors};
@@ -97,6 +97,8 @@ pub struct Push {
     pub load: Option<ViewId>,
     /// The idempotency key.
     pub id: PushId,
+    /// Whether to group the rows by entity and write them in larger commands. All attempts with one id must agree on it.
+    pub bulk: bool,
 }
 
 impl Push {
@@ -117,6 +119,8 @@ pub struct PushSummary {
     pub present: u64,
     /// Whether the rows were compared with existing ones.
     pub compared: bool,
+    /// Whether every node of the cluster honors [`Push::bulk`].
+    pub supports_bulk: bool,
     /// The rows that became dead letters, each with the reason, in the order of the request.
     pub rejected: Vec<(u64, String)>,
     /// Likely mistakes in the rows that were not rejected.
@@ -164,20 +168,17 @@ async fn write(
         Some(load) => load::schema(ctx, caller, &push.view, load).await?,
         None => schema::usable(ctx, caller, &push.view).await?,
     };
-    let (parts, metadata) = split_into_parts(
-        (ctx.control.current().version(), ctx.clock.now()),
-        &view,
-        &push,
-        trace,
-    )?;
+    let version = ctx.control.current().version();
+    let (parts, metadata) = split_into_parts((version, ctx.clock.now()), &view, &push, trace)?;
     limit::admit(ctx, caller, &push.id, &parts).await?;
     let account = ctx.metrics.usage.pushes.get_or_create(&push.view);
     account.record_request();
     account.record_values(push.rows.columns().iter().flatten());
     let (id, view, metadata) = (&push.id, &*view, &metadata);
     // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it. Of
-    // two versions of an event, the later one wins.
-    let is_ordered = metadata.copies.iter().any(|copy| *copy > 1) || !view.definition.event_key.is_empty();
+    // two versions of an event, the later one wins. An entity's rows are cheapest to write in order.
+    let is_ordered =
+        push.bulk || metadata.copies.iter().any(|copy| *copy > 1) || !view.definition.event_key.is_empty();
     let mut results = pin!(
         stream::iter(routing::sequences(parts, is_ordered))
             .map(|parts| propose_in_order(ctx, caller, (view, metadata), (id, parts)))
@@ -185,6 +186,7 @@ async fn write(
     );
     let mut summary = PushSummary {
         compared: !metadata.copies.is_empty(),
+        supports_bulk: version >= ClusterVersion::V3,
         ..PushSummary::default()
     };
     let mut first_error = None;
@@ -290,6 +292,7 @@ async fn propose_part(
         accepted: u64::from(accepted),
         present: u64::from(present),
         compared: !metadata.copies.is_empty(),
+        supports_bulk: metadata.version >= ClusterVersion::V3,
         rejected: refused
             .into_iter()
             .map(|row| (origin(row.ordinal), row.reason))
@@ -327,6 +330,7 @@ impl PushSummary {
         self.accepted += other.accepted;
         self.present += other.present;
         self.compared |= other.compared;
+        self.supports_bulk |= other.supports_bulk;
         self.rejected.extend(
             other
                 .rejected

@@ -84,6 +84,16 @@ def view_columns(name: str, provided: Iterable[str]) -> Plan[dict[str, pa.DataTy
     return types
 
 
+def view_keys(name: str) -> Plan[list[str]]:
+    """Returns the names of a view's join keys; empty if its schema is unavailable."""
+    try:
+        catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
+    except PermissionDeniedError:
+        return []
+    entities = {each.definition.entity for each in catalog.views if each.definition.name == name}
+    return list(_key_types(catalog, entities))
+
+
 def service_inputs(name: str) -> Plan[Inputs]:
     """Returns a feature service's inputs: its views' join keys and its request features."""
     cache = yield from _schemas()

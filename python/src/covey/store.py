@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import uuid
+from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Literal
@@ -11,10 +12,18 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import api, columns, effects
+from . import api, bulk, columns, effects
 from .arguments import listed
 from .columns import TIMESTAMP
-from .declared import CREATED_TIME, EVENT_TIME, Inputs, invalidate_schemas, service_inputs, view_columns
+from .declared import (
+    CREATED_TIME,
+    EVENT_TIME,
+    Inputs,
+    invalidate_schemas,
+    service_inputs,
+    view_columns,
+    view_keys,
+)
 from .display import Card
 from .effects import Plan
 from .errors import InvalidError, warn
@@ -104,12 +113,7 @@ def push(
         table = table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, created_times)
     if replace:
         return (yield from _replace(view, table))
-    ordinals = None if count_again else _ordinals(table)
-    totals = _PushTotals()
-    requests = _push_requests(view, table, ordinals, totals)
-    # A node can distinguish a second identical row from a retry only after it has stored the first.
-    in_flight = effects.IN_FLIGHT if ordinals is None or ordinals.all_unique else 1
-    yield from effects.call_each(api.PUSH, requests, totals.add, in_flight=in_flight)
+    totals = yield from _send(features.PushRequest(view=view), table, deduplicate=not count_again)
     yield from record_writes(totals.positions)
     return totals.result(view, strict=strict)
 
@@ -120,8 +124,7 @@ def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
     if table.num_rows == 0:
         raise InvalidError(f"there are no rows; {unchanged_note}", "pass at least one")
     load = (yield from effects.call(api.BEGIN_LOAD, features.BeginLoadRequest(view=view))).load
-    totals = _PushTotals()
-    yield from effects.call_each(api.PUSH, _push_requests(view, table, None, totals, load), totals.add)
+    totals = yield from _send(features.PushRequest(view=view, load=load), table, deduplicate=False)
     rejection = totals.rejection()
     yield from effects.call(
         api.END_LOAD, features.EndLoadRequest(view=view, load=load, abandon=bool(rejection))
@@ -147,7 +150,7 @@ def _with_event_time(table: pa.Table, event_time: str | Timestamp) -> pa.Table:
 class _Ordinals:
     """Each row's ordinal among identical rows, starting at 1."""
 
-    numbers: pa.Array
+    numbers: bulk.RowNumbers
     all_unique: bool
 
 
@@ -161,14 +164,15 @@ def _ordinals(table: pa.Table) -> _Ordinals:
     keys_are_unique = _is_unique(table, key_columns)
     table = table if keys_are_unique else _comparable(table)
     if keys_are_unique or _is_unique(table, table.column_names):
-        return _Ordinals(pa.repeat(pa.scalar(1), table.num_rows), all_unique=True)
-    indexed = table.append_column(_ROW, pa.array(range(table.num_rows), pa.int64()))
+        return _Ordinals(np.ones(table.num_rows, np.intp), all_unique=True)
+    indexed = table.append_column(_ROW, pa.array(np.arange(table.num_rows)))
     groups = indexed.group_by(table.column_names, use_threads=False).aggregate([(_ROW, "list")])
-    numbers = [1] * table.num_rows
-    for rows in groups.column(f"{_ROW}_list").to_pylist():
-        for number, row in enumerate(rows, 1):
-            numbers[row] = number
-    return _Ordinals(pa.array(numbers), all_unique=False)
+    lists = groups.column(f"{_ROW}_list").combine_chunks()
+    lengths = lists.value_lengths().to_numpy()
+    starts = np.repeat(np.cumsum(lengths) - lengths, lengths)
+    numbers = np.empty(table.num_rows, np.intp)
+    numbers[lists.flatten().to_numpy()] = np.arange(table.num_rows) - starts + 1
+    return _Ordinals(numbers, all_unique=False)
 
 
 def _comparable(table: pa.Table) -> pa.Table:
@@ -187,52 +191,115 @@ def _is_unique(table: pa.Table, names: list[str]) -> bool:
     return bool(names) and table.group_by(names).aggregate([]).num_rows == table.num_rows
 
 
-def _push_requests(
-    view: str, table: pa.Table, ordinals: _Ordinals | None, totals: _PushTotals, load: int = 0
-) -> Iterator[features.PushRequest]:
+@dataclass(frozen=True)
+class _Page:
+    """The rows of one request."""
+
+    table: pa.Table
+    # Each row's number in the caller's table.
+    rows: bulk.RowNumbers
+    ordinals: bulk.RowNumbers | None
+
+
+def _send(template: features.PushRequest, table: pa.Table, *, deduplicate: bool) -> Plan[_PushTotals]:
+    """Sends all rows to the view or load that `template` names."""
+    keys = (yield from view_keys(template.view)) if table.num_rows > bulk.ROWS_MIN else []
+    if keys:
+        table = table.combine_chunks()
+    # Taking rows from a column that is too large for one chunk would copy all of it every time.
+    if keys and all(column.num_chunks == 1 for column in table.columns):
+        return (yield from _send_by_entity(template, table, keys, deduplicate=deduplicate))
+    ordinals, totals = _ordinals(table) if deduplicate else None, _PushTotals()
+    numbered = _numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), ordinals)
+    # A node can distinguish a second identical row from a retry only after it has stored the first.
+    in_flight = effects.IN_FLIGHT if ordinals is None or ordinals.all_unique else 1
+    requests = (totals.request(template, page) for page in numbered)
+    yield from effects.call_each(api.PUSH, requests, totals.add, in_flight=in_flight)
+    return totals
+
+
+def _send_by_entity(
+    template: features.PushRequest, table: pa.Table, keys: list[str], *, deduplicate: bool
+) -> Plan[_PushTotals]:
+    """Sends rows in rounds with at most one page of each lane, so that an entity's rows arrive in order."""
+    # A bulk request is safe to retry only if all nodes split it in the same way.
+    probe = features.PushRequest(view=template.view, load=template.load, rows=columns.encode(table[:0]))
+    template.bulk = (yield from effects.call(api.PUSH, probe)).supports_bulk
+    totals = _PushTotals(is_rearranged=True)
+    rounds: dict[int, list[_Page]] = {}
+
+    def first_round() -> Iterator[_Page]:
+        for rows in bulk.lanes(table, keys):
+            lane = table.take(rows)
+            first, *others = _numbered(bulk.pages(lane), rows, _ordinals(lane) if deduplicate else None)
+            for number, page in enumerate(others):
+                rounds.setdefault(number, []).append(page)
+            yield first
+
+    yield from effects.call_each(api.PUSH, (totals.request(template, it) for it in first_round()), totals.add)
+    for later in rounds.values():
+        yield from effects.call_each(api.PUSH, (totals.request(template, it) for it in later), totals.add)
+    return totals
+
+
+def _numbered(
+    tables: Iterable[pa.Table], rows: bulk.RowNumbers, ordinals: _Ordinals | None
+) -> Iterator[_Page]:
+    """Pairs consecutive slices of a table with their row numbers and ordinals."""
     start = 0
-    for page in pages(table, _ROWS_MAX):
-        numbers = ordinals.numbers.slice(start, page.num_rows).to_pylist() if ordinals else []
-        totals.starts.append(start)
-        start += page.num_rows
-        rows = columns.encode(page)
-        request_id = uuid.uuid4().bytes
-        yield features.PushRequest(view=view, rows=rows, request_id=request_id, copies=numbers, load=load)
+    for table in tables:
+        end = start + table.num_rows
+        yield _Page(table, rows[start:end], ordinals.numbers[start:end] if ordinals else None)
+        start = end
 
 
 class _PushTotals:
     """Accumulates the push responses of all pages."""
 
-    def __init__(self) -> None:
-        self.starts: list[int] = []
+    def __init__(self, *, is_rearranged: bool = False) -> None:
         self.positions: dict[int, int] = {}
-        self._responses = self._accepted = self._present = 0
+        # The row numbers of the requests that await a response.
+        self._pending: deque[bulk.RowNumbers] = deque()
+        self._accepted = self._present = 0
         self._rejected: dict[int, str] = {}
-        # For each warning the number of rows, and the first one.
+        # For each warning the number of rows, and one of them.
         self._warnings: dict[str, tuple[int, int]] = {}
+        self._example = "for example" if is_rearranged else "the first is"
+
+    def request(self, template: features.PushRequest, page: _Page) -> features.PushRequest:
+        """Returns the next page's request."""
+        self._pending.append(page.rows)
+        return features.PushRequest(
+            view=template.view,
+            load=template.load,
+            bulk=template.bulk,
+            rows=columns.encode(page.table),
+            request_id=uuid.uuid4().bytes,
+            copies=[] if page.ordinals is None else page.ordinals.tolist(),
+        )
 
     def add(self, reply: features.PushReply) -> None:
         """Adds the next page's response."""
-        start = self.starts[self._responses]
-        self._responses += 1
+        rows = self._pending.popleft()
         self._accepted += reply.accepted
         self._present += reply.present
-        self._rejected |= {start + rejected.row: rejected.reason for rejected in reply.refused}
+        self._rejected |= {int(rows[rejected.row]): rejected.reason for rejected in reply.refused}
         for warning in reply.warnings:
-            count, first = self._warnings.get(warning.message, (0, start + warning.first_row))
+            count, first = self._warnings.get(warning.message, (0, int(rows[warning.first_row])))
             self._warnings[warning.message] = (count + warning.rows, first)
         self.positions = by_group([*reply.positions, *_positions(self.positions)])
 
     def rejection(self) -> str | None:
         """Describes the rejected rows."""
-        for row, reason in self._rejected.items():
-            return f"{len(self._rejected)} rows were rejected, the first is row {row}: {reason}"
-        return None
+        if not self._rejected:
+            return None
+        row = min(self._rejected)
+        return f"{len(self._rejected)} rows were rejected, the first is row {row}: {self._rejected[row]}"
 
     def result(self, view: str, *, strict: bool = False) -> Pushed:
         """Returns the totals. Warns about rejected rows, or raises if all were rejected or if `strict`."""
         for message, (count, first) in self._warnings.items():
-            warn(f"{message} (rows: {count}, the first is row {first})")
+            warn(f"{message} (rows: {count}, {self._example} row {first})")
         if rejection := self.rejection():
             next_step = f'correct them and push again; client.dead_letters("{view}") lists them'
             if self._accepted + self._present == 0:
@@ -241,7 +308,7 @@ class _PushTotals:
                 stored = self._accepted + self._present
                 raise InvalidError(f"{rejection}; {stored} rows are stored", next_step)
             warn(f"{rejection}\nnext: {next_step}")
-        return Pushed(self._accepted, self._present, self._rejected, self.positions)
+        return Pushed(self._accepted, self._present, dict(sorted(self._rejected.items())), self.positions)
 
 
 def _positions(positions: dict[int, int]) -> list[common.LogPosition]:

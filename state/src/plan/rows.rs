@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::catalog::InstalledView;
+use crate::columnar_push::ColumnarPush;
 use crate::dead_letter::{Provenance, TracedPush};
 use crate::entity::EntityKey;
 use crate::event::Replacement;
@@ -27,7 +28,7 @@ use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::output::{CommandOutput, RefusedRow};
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::{check_limit, ensure};
+use crate::plan::field::{check_limit, ensure, invalid};
 use crate::plan::load;
 use crate::plan::sealing::Sealer;
 use crate::producer::ProducerId;
@@ -89,6 +90,21 @@ struct EntityChanges<'a> {
 /// Stores rows of one view; each is accepted or rejected individually.
 pub(super) fn push(draft: &mut Draft<'_>, schema: (ViewId, u32), incoming: &PushInput<'_>) -> PlanResult {
     store(draft, schema, incoming, None)
+}
+
+/// Like [`push`], for rows that are encoded by column.
+pub(super) fn push_columns(draft: &mut Draft<'_>, request: &RequestId, push: &ColumnarPush) -> PlanResult {
+    let unpacked = push.rows.unpack();
+    let (rows, copies) = unpacked.map_err(|_| invalid("rows", "the columns are malformed or too large"))?;
+    let incoming = PushInput {
+        request,
+        rows: &rows,
+        faults: &push.faults,
+        copies: &copies,
+        deleted: &push.deleted,
+        omitted: &push.omitted,
+    };
+    store(draft, (push.view, push.schema_version), &incoming, None)
 }
 
 /// Like [`push`], for rows of a source or of replayed dead letters.
@@ -242,23 +258,25 @@ fn partition_rows(
     let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
     let mut rejected = Vec::new();
     for (ordinal, row) in (0u32..).zip(incoming.rows) {
-        let checked = match incoming.faults.get(&ordinal) {
-            Some(reason) => Err(reason.clone()),
-            None => checker.check(row, incoming.deleted.contains(&ordinal)),
+        let is_deletion = incoming.deleted.contains(&ordinal);
+        // The rows of a bulk push are sorted by entity, so most need no key check and no lookup.
+        let has_same_key = |valid: &&ValidRow| incoming.rows[valid.row.ordinal as usize].has_same_key(row);
+        let previous = batch.rows.last().filter(has_same_key).map(|valid| valid.entity);
+        let checked = match (incoming.faults.get(&ordinal), previous) {
+            (Some(reason), _) => Err(reason.clone()),
+            (None, Some(entity)) if !is_deletion => {
+                checker.values(row, is_deletion).map(|values| (entity, values))
+            }
+            (None, _) => checker.check(row, is_deletion).map(|(key, values)| {
+                let entity = *indexes.entry(key).or_insert_with_key(|key| {
+                    batch.entities.push(key.clone());
+                    batch.entities.len() - 1
+                });
+                (entity, values)
+            }),
         };
         match checked {
-            Ok((key, values)) => {
-                // The rows of a bulk load are sorted by entity.
-                let previous = batch.rows.last().map(|valid| valid.entity);
-                let previous = previous.filter(|entity| batch.entities[*entity] == key);
-                let entity = match previous.or_else(|| indexes.get(&key).copied()) {
-                    Some(entity) => entity,
-                    None => {
-                        batch.entities.push(key.clone());
-                        indexes.insert(key, batch.entities.len() - 1);
-                        batch.entities.len() - 1
-                    }
-                };
+            Ok((entity, values)) => {
                 let row = Row {
                     schema_version: schema.schema_version,
                     event_time: row.event_time,

@@ -4,18 +4,18 @@
 mod batch_size;
 mod files;
 mod load;
+mod pages;
 mod reader;
 mod tally;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Output, print_notice};
 use covey_cli_core::progress;
 use covey_client::Client;
-use covey_files::{ColumnSelection, CopyNumbers, DuplicateCounter, FilteredBatch, ReadOptions};
+use covey_files::{ColumnSelection, DuplicateCounter, EntityBatcher, FilteredBatch, LANES_MAX, ReadOptions};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::Timestamp;
@@ -28,6 +28,7 @@ use crate::cell;
 use crate::commands::input::FormatFlags;
 use files::Files;
 use load::Load;
+use pages::{Page, PageEvent};
 use reader::{FileBatch, Reader};
 use tally::{InFlightBatch, Tally};
 
@@ -74,7 +75,7 @@ pub struct Push {
     /// Fail if any row is rejected or any file is skipped. The other rows are stored, except with --replace
     #[arg(long)]
     strict: bool,
-    /// Rows per batch [default: 1000, or up to 10000 for a numeric view without --producer]
+    /// Rows per batch, sent in file order [default: 1000 with --producer, otherwise automatic, with large inputs grouped by entity]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
     batch_size: Option<u32>,
     #[command(flatten)]
@@ -148,48 +149,50 @@ impl Push {
         (reader, bar): (Reader, ProgressBar),
         load: u32,
     ) -> Result<Tally, CliError> {
-        let (mut tally, mut copies) = (
-            Tally::new(reader.files.skipped(), self.strict),
-            DuplicateCounter::default(),
-        );
+        let mut tally = Tally::new(reader.files.skipped(), self.strict);
+        let counter = (!self.count_again && !self.replace).then(DuplicateCounter::default);
+        // A producer's sequence numbers must mean the same rows in every release.
+        let may_rearrange = self.producer.is_none() && self.batch_size.is_none();
+        let batcher = may_rearrange.then(|| EntityBatcher::new(reader.keys.clone(), LANES_MAX));
+        let mut events = pages::start(reader, counter, batcher);
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut batches = reader.start();
-        while let Some(read) = batches.recv().await {
-            let Some(read) = tally.record_read(read?) else {
-                continue;
+        // The lane of each in-flight request, and the page that waits for them.
+        let (mut lanes, mut waiting) = (Vec::<Option<usize>>::new(), None::<Page>);
+        let (mut supports_bulk, mut is_read) = (None, false);
+        loop {
+            let is_ready = |page: &mut Page| {
+                lanes.len() < IN_FLIGHT_MAX && !lanes.iter().any(|earlier| page.follows(*earlier))
             };
-            let FileBatch {
-                file,
-                filtered: FilteredBatch { batch, rejected },
-                sequence,
-                notices: new,
-            } = read;
-            notices.extend(new);
-            bar.inc(rejected.len() as u64);
-            tally.reject_all(&file, rejected);
-            let CopyNumbers {
-                copies,
-                repeats_earlier: follows,
-            } = match self.count_again || self.replace {
-                true => CopyNumbers::default(),
-                false => copies.number(&batch),
-            };
-            let in_flight_max = if follows { 1 } else { IN_FLIGHT_MAX };
-            while in_flight.len() >= in_flight_max
-                && let Some(sent) = in_flight.next().await
-            {
-                bar.inc(tally.record_response(sent)?);
-            }
-            let sent = InFlightBatch::new(&batch, Arc::clone(&file));
-            let rows = table::to_wire(batch.names, batch.columns);
-            let mut request = self.request(rows, file.producer.clone(), sequence);
-            (request.copies, request.load) = (copies, load);
-            if sent.rows() > 0 {
+            if let Some(page) = waiting.take_if(is_ready) {
+                if page.sent.lane.is_some() && supports_bulk.is_none() {
+                    supports_bulk = Some(self.supports_bulk(client, &page, load).await?);
+                }
+                lanes.push(page.sent.lane);
+                let bulk = page.sent.lane.is_some() && supports_bulk == Some(true);
+                let (request, sent) = self.request(page, load, bulk);
                 in_flight.push(send(client, request, sent));
             }
-        }
-        while let Some(sent) = in_flight.next().await {
-            bar.inc(tally.record_response(sent)?);
+            tokio::select! {
+                Some(result) = in_flight.next() => {
+                    let lane = result.as_ref().ok().map(|(_, sent)| sent.lane);
+                    if let Some(position) = lanes.iter().position(|known| Some(*known) == lane) {
+                        lanes.swap_remove(position);
+                    }
+                    bar.inc(tally.record_response(result)?);
+                }
+                event = events.recv(), if waiting.is_none() && !is_read => match event.ok_or_else(crash_error)?? {
+                    PageEvent::Rows(rows) => waiting = Some(Page::new(*rows)),
+                    PageEvent::End => is_read = true,
+                    PageEvent::Read(read) => {
+                        if let Some(read) = tally.record_read(read) {
+                            notices.extend(read.notices);
+                            bar.inc(read.filtered.rejected.len() as u64);
+                            tally.reject_all(&read.file, read.filtered.rejected);
+                        }
+                    }
+                },
+                else => break,
+            }
         }
         bar.finish_and_clear();
         notices.iter().for_each(|text| print_notice(text));
@@ -260,32 +263,65 @@ impl Push {
         Ok((columns, keys.into_iter().map(|key| key.name).collect()))
     }
 
-    fn request(&self, rows: v1::Table, producer: Option<String>, sequence: u64) -> v1::PushRequest {
-        let sequence = if producer.is_some() { sequence } else { 0 };
-        v1::PushRequest {
+    /// Whether all nodes split a bulk request in the same way, so that it is safe to retry. A push without rows finds out.
+    async fn supports_bulk(&self, client: &Client, page: &Page, load: u32) -> Result<bool, CliError> {
+        let names = page.batch.names.clone();
+        let columns = vec![Vec::new(); names.len()];
+        let request = v1::PushRequest {
             view: self.view.clone(),
-            rows: Some(rows),
-            producer: producer.unwrap_or_default(),
+            rows: Some(table::to_wire(names, columns)),
+            load,
+            ..v1::PushRequest::default()
+        };
+        Ok(call(client, request).await?.supports_bulk)
+    }
+
+    fn request(&self, page: Page, load: u32, bulk: bool) -> (v1::PushRequest, InFlightBatch) {
+        let (producer, sequence) = page.producer.unwrap_or_default();
+        let request = v1::PushRequest {
+            view: self.view.clone(),
+            rows: Some(match bulk {
+                true => pages::bulk_table(page.batch),
+                false => table::to_wire(page.batch.names, page.batch.columns),
+            }),
+            producer,
             sequence,
             request_id: uuid::Uuid::new_v4().as_bytes().to_vec().into(),
-            ..v1::PushRequest::default()
-        }
+            copies: page.copies,
+            load,
+            bulk,
+        };
+        (request, page.sent)
     }
+}
+
+fn crash_error() -> CliError {
+    CliError::rejected(
+        "the reader crashed before the end of the input",
+        "push the input again",
+    )
 }
 
 /// A node's response paired with the batch's rows, or an error.
 type BatchResult = Result<(v1::PushReply, InFlightBatch), CliError>;
 
-/// Sends a batch until a node replies or the timeout passes. The request id makes retries idempotent.
 async fn send(client: &Client, push: v1::PushRequest, sent: InFlightBatch) -> BatchResult {
+    match call(client, push).await {
+        Ok(reply) => Ok((reply, sent)),
+        Err(error) => Err(error.during(&format!("rows starting at line {}", sent.first_line()))),
+    }
+}
+
+/// Sends a request until a node replies or the timeout passes. The request id makes retries idempotent.
+async fn call(client: &Client, push: v1::PushRequest) -> Result<v1::PushReply, CliError> {
     let deadline = Instant::now() + client.timeout();
     loop {
         let error = match client.features().push(push.clone()).await {
-            Ok(reply) => return Ok((reply.into_inner(), sent)),
+            Ok(reply) => return Ok(reply.into_inner()),
             Err(status) => CliError::from(status),
         };
         if !error.is_unavailable() || Instant::now() >= deadline {
-            return Err(error.during(&format!("rows starting at line {}", sent.first_line())));
+            return Err(error);
         }
         // sleep: the cluster may be electing a leader; an immediate retry would only add load.
         sleep(RETRY_DELAY).await;

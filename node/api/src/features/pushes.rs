@@ -41,6 +41,7 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
         request_id,
         copies,
         load,
+        bulk,
     } = request;
     let rows = TableRows::from_wire_lenient("rows", rows.unwrap_or_default())?;
     let id = match (producer.is_empty(), request_id.is_empty()) {
@@ -72,6 +73,7 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
         copies,
         load: (load > 0).then(|| ViewId::new(load)),
         id,
+        bulk,
     })
 }
 
@@ -93,6 +95,7 @@ pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
         accepted: outcome.accepted,
         present: outcome.present,
         compared: outcome.compared,
+        supports_bulk: outcome.supports_bulk,
         refused: rejected.collect(),
         warnings: warnings.collect(),
         positions: positions

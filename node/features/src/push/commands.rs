@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
+use covey_state::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::dead_letter::TracedPush;
 use covey_state::row::IncomingRow;
 use covey_state::slot::slot_of;
@@ -13,6 +14,9 @@ use super::mapping::{self, MappedRows};
 use super::routing::{self, Part};
 use super::{Push, Trace};
 
+/// Commands with fewer rows are not encoded by column, because that would save little.
+const COLUMNAR_ROWS_MIN: usize = 64;
+
 /// Per-row metadata, by row number.
 pub(super) struct RowMetadata {
     faults: BTreeMap<usize, String>,
@@ -20,6 +24,7 @@ pub(super) struct RowMetadata {
     pub(super) copies: Vec<u32>,
     /// The stored columns that the request does not have.
     omitted: BTreeSet<usize>,
+    pub(super) version: ClusterVersion,
 }
 
 /// Splits the rows into commands. In a cluster at version 1, rows cannot be marked as invalid before they reach their group, so
@@ -50,7 +55,11 @@ pub(super) fn split_into_parts(
     let has_events = trace.is_some() && !view.definition.event_key.is_empty();
     let lacks_key = |row: &usize| has_events && group_of(&rows[*row]).is_none();
     let keyless_rows: Vec<usize> = raw.keys().copied().filter(lacks_key).collect();
-    let mut parts = routing::split(rows, &sizes, group_of, keyless);
+    // The notes about keyless rows refer to the order of the request.
+    let mut parts = match push.bulk && !has_events {
+        true => routing::split_by_entity(rows, &sizes, (key_types.as_slice(), view.span), keyless),
+        false => routing::split(rows, &sizes, group_of, keyless),
+    };
     if let Some(trace) = trace {
         let others = view.span.iter().filter(|group| *group != keyless).collect();
         trace.attach(&mut parts, raw, (&keyless_rows, others));
@@ -72,6 +81,7 @@ pub(super) fn split_into_parts(
         deleted,
         copies,
         omitted,
+        version,
     };
     Ok((parts, metadata))
 }
@@ -83,9 +93,23 @@ pub(super) fn command((view, metadata): (&InstalledView, &RowMetadata), part: &m
     let copy = |origin: &usize| metadata.copies.get(*origin).copied();
     let faults = (0..).zip(&part.origins).filter_map(fault).collect();
     let deleted = (0..).zip(&part.origins).filter_map(is_deleted).collect();
-    let copies = part.origins.iter().filter_map(copy).collect();
+    let copies: Vec<u32> = part.origins.iter().filter_map(copy).collect();
     let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
     let (view, schema_version) = (view.id, view.schema_version);
+    let is_columnar = metadata.version >= ClusterVersion::V3 && rows.len() >= COLUMNAR_ROWS_MIN;
+    if is_columnar
+        && part.provenance.is_none()
+        && let Some(rows) = PackedRows::new(&rows, &copies)
+    {
+        return Command::PushColumns(Box::new(ColumnarPush {
+            view,
+            schema_version,
+            rows,
+            faults,
+            deleted,
+            omitted,
+        }));
+    }
     match part.provenance.take() {
         None => Command::PushRows {
             view,

@@ -1,7 +1,10 @@
-//! Splits the rows of a request into commands of up to 1,000 rows for one group. Pure.
+//! Splits the rows of a request into commands for one group: of up to 1,000 rows, or 10,000 in a bulk push. Pure.
 //!
 //! Invariant: the parts depend only on the request, never on the view's schema or the load. So a retry is split in the same way,
 //! and each group recognizes the parts that it has already applied.
+
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 
 use covey_runtime::rows::TableRows;
 use covey_state::dead_letter::Provenance;
@@ -13,6 +16,8 @@ use covey_state::{DataType, GroupId, Value};
 
 /// The maximum number of rows in a command.
 pub(crate) const COMMAND_ROWS_MAX: usize = 1_000;
+/// The maximum number of rows in a command of a bulk push. Like the other limits, it must never change.
+const BULK_COMMAND_ROWS_MAX: usize = 10_000;
 /// The maximum size of the rows in a command, according to [`row_sizes`]. A larger row is sent alone.
 pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
 
@@ -85,13 +90,71 @@ pub(super) fn split(
         .map(|(origin, row)| (group_of(&row).unwrap_or(keyless), origin, row))
         .collect();
     routed.sort_by_key(|(group, origin, _)| (*group, *origin));
+    cut(routed.into_iter(), sizes, COMMAND_ROWS_MAX)
+}
+
+/// Like [`split`], for a bulk push: a group's rows are sorted by entity, and those of an entity keep their order.
+pub(super) fn split_by_entity(
+    mut rows: Vec<IncomingRow>,
+    sizes: &[usize],
+    (key_types, span): (&[DataType], Span),
+    keyless: GroupId,
+) -> Vec<Part> {
+    if rows.len() <= COMMAND_ROWS_MAX {
+        return split(rows, sizes, |row| group_of_row(row, key_types, span), keyless);
+    }
+    let mut entities: Vec<(GroupId, Option<EntityKey>, Vec<usize>)> = Vec::new();
+    let mut indexes: HashMap<ByKey<'_>, usize> = HashMap::new();
+    for (origin, row) in rows.iter().enumerate() {
+        let index = *indexes.entry(ByKey(row)).or_insert_with(|| {
+            let key = entity_key(row.key.iter(), key_types.iter().copied());
+            let group = key.as_ref().map_or(keyless, |key| span.group_of_entity(key));
+            entities.push((group, key, Vec::new()));
+            entities.len() - 1
+        });
+        entities[index].2.push(origin);
+    }
+    drop(indexes);
+    entities.sort_unstable();
+    let order = entities
+        .iter()
+        .flat_map(|(group, _, origins)| origins.iter().map(move |origin| (*group, *origin)));
+    let routed = order.map(|(group, origin)| {
+        let row = &mut rows[origin];
+        let (key, values) = (std::mem::take(&mut row.key), std::mem::take(&mut row.values));
+        (group, origin, IncomingRow { key, values, ..*row })
+    });
+    cut(routed, sizes, BULK_COMMAND_ROWS_MAX)
+}
+
+/// A row that is hashed and compared by its join keys.
+struct ByKey<'a>(&'a IncomingRow);
+
+impl Hash for ByKey<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.key.iter().for_each(|part| part.content().hash(state));
+    }
+}
+
+impl PartialEq for ByKey<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.has_same_key(other.0)
+    }
+}
+
+impl Eq for ByKey<'_> {}
+
+/// Cuts rows, each with its group and its number in the request, into parts. They must be sorted by group.
+fn cut(
+    routed: impl Iterator<Item = (GroupId, usize, IncomingRow)>,
+    sizes: &[usize],
+    rows_max: usize,
+) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     let mut bytes = 0;
     for (group, origin, row) in routed {
         let fits = |part: &Part| {
-            part.group == group
-                && part.rows.len() < COMMAND_ROWS_MAX
-                && bytes + sizes[origin] <= COMMAND_BYTES_MAX
+            part.group == group && part.rows.len() < rows_max && bytes + sizes[origin] <= COMMAND_BYTES_MAX
         };
         if !parts.last().is_some_and(fits) {
             parts.push(Part::new(group, parts.len()));
@@ -179,6 +242,24 @@ mod tests {
             heavy.iter().map(|part| part.number).collect::<Vec<_>>(),
             [0, 1, 2]
         );
+    }
+
+    #[test]
+    fn bulk_rows_are_sorted_by_entity_and_keep_their_order_within_it() {
+        let numbered = |number: i64| IncomingRow {
+            key: vec![Value::Int64(2 - number % 3)],
+            ..row(number)
+        };
+        let keys: (&[DataType], Span) = (&[DataType::Int64], Span::initial(1));
+        let rows = (0..12_000).map(numbered).collect();
+        let parts = split_by_entity(rows, &vec![1; 12_000], keys, GroupId::new(1));
+        let shape: Vec<_> = parts.iter().map(|part| (part.number, part.rows.len())).collect();
+        assert_eq!(shape, [(0, 10_000), (1, 2_000)]);
+        let expected = [2, 1, 0].into_iter().flat_map(|first| (first..12_000).step_by(3));
+        let found = parts.iter().flat_map(|part| part.origins.iter().zip(&part.rows));
+        for ((origin, row), number) in found.zip(expected) {
+            assert_eq!((*origin as i64, row), (number, &numbered(number)));
+        }
     }
 
     #[test]

@@ -90,13 +90,17 @@ impl<'a> Checker<'a> {
         row: &IncomingRow,
         is_deletion: bool,
     ) -> Result<(EntityKey, Vec<Value>), String> {
-        let event_key = &self.schema.definition.event_key;
-        if is_deletion && event_key.is_empty() {
+        if is_deletion && self.schema.definition.event_key.is_empty() {
             return Err(
                 "`deleted` needs an `event_key` in the view, which says which event is meant".to_owned(),
             );
         }
-        let key = self.key(row)?;
+        Ok((self.key(row)?, self.values(row, is_deletion)?))
+    }
+
+    /// The part of [`Self::check`] that follows the key.
+    pub(super) fn values(&self, row: &IncomingRow, is_deletion: bool) -> Result<Vec<Value>, String> {
+        let event_key = &self.schema.definition.event_key;
         let future_error = |what: &str, at: Timestamp| {
             format!(
                 "{what} time {}us is after the group's clock {}us by more than the tolerance of {}us",
@@ -151,7 +155,7 @@ impl<'a> Checker<'a> {
                 ));
             }
         }
-        Ok((key, values))
+        Ok(values)
     }
 
     fn key(&self, row: &IncomingRow) -> Result<EntityKey, String> {

@@ -21,7 +21,10 @@ const SKIPPED_FILES_MAX: usize = 100;
 
 /// Row metadata retained until the node responds to a batch.
 pub(super) struct InFlightBatch {
-    file: Arc<Source>,
+    /// The files of the rows, each with the position after its last row.
+    files: Vec<(usize, Arc<Source>)>,
+    /// The lane of rows that were rearranged by entity.
+    pub(super) lane: Option<usize>,
     positions: Vec<RowLocation>,
     /// Parse errors by row.
     errors: BTreeMap<u64, String>,
@@ -29,13 +32,14 @@ pub(super) struct InFlightBatch {
 
 impl InFlightBatch {
     /// The positions and the errors of a batch's rows.
-    pub(super) fn new(batch: &Batch, file: Arc<Source>) -> Self {
+    pub(super) fn new(batch: &Batch, files: Vec<(usize, Arc<Source>)>, lane: Option<usize>) -> Self {
         let error = |row: usize| Some((row as u64, batch.row_error(row)?));
         let mut rows: Vec<usize> = batch.bad_cells.iter().map(|cell| cell.row).collect();
         rows.sort_unstable();
         rows.dedup();
         Self {
-            file,
+            files,
+            lane,
             positions: batch.locations.clone(),
             errors: rows.into_iter().filter_map(error).collect(),
         }
@@ -50,6 +54,15 @@ impl InFlightBatch {
     fn position(&self, row: u64) -> RowLocation {
         let position = usize::try_from(row).ok().and_then(|row| self.positions.get(row));
         position.copied().unwrap_or(RowLocation { row, line: 0 })
+    }
+
+    /// Prefixes a message about a row with its file name, if there are several files.
+    fn annotate(&self, row: u64, message: String) -> String {
+        let index = self.files.partition_point(|(end, _)| *end as u64 <= row);
+        match self.files.get(index) {
+            Some((_, file)) => file.annotate(message),
+            None => message,
+        }
     }
 
     /// The line of the first row in the file.
@@ -73,6 +86,8 @@ pub(super) struct Tally {
     reasons: BTreeMap<String, (u64, RowLocation)>,
     /// For each warning the number of rows, and the line of the first one.
     warnings: BTreeMap<String, (u64, u64)>,
+    /// The same for rearranged rows, whose responses span files and need not name the first row: the count and an example.
+    lane_warnings: BTreeMap<String, (u64, String)>,
     /// For each group the highest log position of an accepted row.
     positions: BTreeMap<u64, u64>,
     /// The number of files that were not read, and a message for each of the first ones.
@@ -176,9 +191,17 @@ impl Tally {
         }
         for warning in reply.warnings {
             let line = sent.position(warning.first_row).line;
+            if sent.lane.is_some() {
+                let example = sent.annotate(warning.first_row, format!("line {line}"));
+                self.lane_warnings
+                    .entry(warning.message)
+                    .or_insert((0, example))
+                    .0 += warning.rows;
+                continue;
+            }
             let (count, first) = self
                 .warnings
-                .entry(sent.file.annotate(warning.message))
+                .entry(sent.annotate(warning.first_row, warning.message))
                 .or_insert((0, line));
             *count += warning.rows;
             *first = line.min(*first);
@@ -187,7 +210,7 @@ impl Tally {
             self.dead_letters += 1;
             // Prefer the client's message, which is based on the original text instead of the parsed value.
             let reason = sent.errors.remove(&rejected.row).unwrap_or(rejected.reason);
-            let reason = sent.file.annotate(reason);
+            let reason = sent.annotate(rejected.row, reason);
             self.reject(sent.position(rejected.row), reason);
         }
         sent.rows()
@@ -197,6 +220,9 @@ impl Tally {
     pub(super) fn print_warnings(&self) {
         for (message, (count, line)) in self.warnings.iter().take(REASONS_MAX) {
             warn(&format!("{message} (rows: {count}, the first in line {line})"));
+        }
+        for (message, (count, example)) in self.lane_warnings.iter().take(REASONS_MAX) {
+            warn(&format!("{message} (rows: {count}, for example {example})"));
         }
     }
 

@@ -13,6 +13,7 @@ use covey_state::source::{Counts, IngestPosition, LagUnit, Mark, MarkChange, Mar
 use uuid::Uuid;
 
 use super::cursor::CURSOR;
+use super::gathered::GatheredRows;
 use super::rows::{FileRows, reason_to_skip};
 use crate::push::PushId;
 use crate::sources::session::{Delivery, IngestSession, Origin};
@@ -318,7 +319,7 @@ async fn read_file(
     if let Some(reason) = reason_to_skip(session, file, &fetched).await? {
         return Ok(Outcome::Skipped(reason));
     }
-    let mut rows = FileRows::open(session, file, fetched).await?;
+    let mut rows = GatheredRows::new(session, FileRows::open(session, file, fetched).await?)?;
     let (caller, mut copies) = (Caller::internal(READER), DuplicateCounter::default());
     let (mut counts, mut present) = (Counts::default(), 0);
     while let Some(batch) = rows.next().await? {

@@ -112,6 +112,9 @@ impl IngestSession {
         batch: &mut Batch,
         delivery: Delivery<'_>,
     ) -> Result<Push, Failure> {
+        // Such a batch has a new id in every attempt, so it may be split in any way.
+        let bulk =
+            matches!((origin, &delivery), (Origin::File { .. }, Delivery::Missing(_))) && self.has_details();
         let (id, copies) = match delivery {
             Delivery::Once(id) => (id, Vec::new()),
             Delivery::Missing(counter) => {
@@ -146,6 +149,7 @@ impl IngestSession {
             copies,
             load: None,
             id,
+            bulk,
         })
     }
 

@@ -1,0 +1,87 @@
+//! Rearranges the rows of a large file by entity, within the memory budget.
+
+use std::collections::VecDeque;
+
+use covey_files::{Batch, EntityBatcher, LANE_BYTES, Released, TaggedBatch};
+use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
+use covey_state::Value;
+
+use super::rows::FileRows;
+use crate::sources::session::IngestSession;
+use crate::sources::{IngestError, READER};
+
+/// The collected rows take about the caller's memory divided by this.
+const MEMORY_SHARE: u64 = 4;
+const GATHERING: Purpose = Purpose {
+    what: "grouping this file's rows by entity",
+    hint: "give the nodes more memory",
+};
+
+/// The rows of an open file. Those of an entity keep their order.
+pub(super) struct GatheredRows {
+    rows: FileRows,
+    /// `None` if the rows are passed on as they are read.
+    batcher: Option<EntityBatcher<()>>,
+    ready: VecDeque<Released<()>>,
+    /// How the file ended, which is reported after the rows before it.
+    end: Option<Result<(), IngestError>>,
+    budget: Budget,
+    memory: Lease,
+}
+
+impl GatheredRows {
+    pub(super) fn new(session: &IngestSession, rows: FileRows) -> Result<Self, IngestError> {
+        let (budget, view) = (&session.context.memory.requests, &session.view);
+        let lanes = (budget.caller_limit() / MEMORY_SHARE) as usize / LANE_BYTES;
+        let keys = view.join_keys.iter().map(|key| key.name.clone()).collect();
+        // With an event key, the place of a row without a valid join key among the other rows matters for its replay.
+        let may_rearrange = session.has_details() && view.definition.event_key.is_empty();
+        Ok(Self {
+            rows,
+            batcher: may_rearrange.then(|| EntityBatcher::new(keys, lanes)),
+            ready: VecDeque::new(),
+            end: None,
+            budget: budget.clone(),
+            memory: budget.reserve(LeaseOwner::unique(READER), GATHERING, 0)?,
+        })
+    }
+
+    /// The next batch, or `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Batch>, IngestError> {
+        let Some(batcher) = &mut self.batcher else {
+            return self.rows.next().await;
+        };
+        while self.ready.is_empty() {
+            if let Some(end) = self.end.take() {
+                return end.map(|()| None);
+            }
+            match self.rows.next().await {
+                Ok(Some(batch)) => {
+                    let (copies, tag) = (Vec::new(), ());
+                    self.ready.extend(batcher.add(TaggedBatch { batch, copies, tag }));
+                }
+                end => self.end = Some(end.map(drop)),
+            }
+            let bytes = batcher.bytes() + self.ready.iter().map(released_bytes).sum::<usize>();
+            // All sources share one limit, and must leave enough of it to write their rows.
+            let has_memory = self.memory.resize(GATHERING, bytes as u64).is_ok()
+                && self.budget.used() <= self.budget.caller_limit() / 2;
+            if self.end.is_some() || !has_memory {
+                self.ready.extend(batcher.drain());
+            }
+        }
+        Ok(self.ready.pop_front().map(|released| match released {
+            Released::Unchanged(rows) => rows.batch,
+            Released::Lane(_, lane) => lane.into_parts().0,
+        }))
+    }
+}
+
+fn released_bytes(released: &Released<()>) -> usize {
+    match released {
+        Released::Unchanged(TaggedBatch { batch, .. }) => {
+            batch.rows() * batch.columns.len() * size_of::<Value>() + batch.bytes()
+        }
+        Released::Lane(_, lane) => lane.bytes(),
+    }
+}

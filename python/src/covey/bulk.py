@@ -1,0 +1,59 @@
+"""Divides a large table by entity, so that each push request holds many rows of few entities."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+RowNumbers: TypeAlias = npt.NDArray[np.intp]
+
+# Smaller tables are sent in their own order.
+ROWS_MIN = 50_000
+# The limits of a request. The smallest node has memory for all in-flight requests.
+_VALUES_MAX = 100_000
+_ROWS_MAX = 30_000
+_BYTES_MAX = 1 << 20
+# The average size of a lane relative to a request, so that most lanes fit into one.
+_FILL = 0.8
+_LANES_MAX = 1 << 16
+
+
+def lanes(table: pa.Table, keys: Sequence[str]) -> list[RowNumbers]:
+    """Partitions the row numbers, in ascending order, so that all rows of an entity are in one lane."""
+    requests = max(table.num_rows / _rows_max(table), table.nbytes / _BYTES_MAX)
+    count = min(int(requests / _FILL) + 1, _LANES_MAX)
+    numbers = np.zeros(table.num_rows, np.int64)
+    for name in keys:
+        # The node rejects keys of other types, whatever their lane.
+        if name in table.column_names and table.column(name).type in (pa.string(), pa.int64()):
+            encoded = pc.dictionary_encode(table.column(name).combine_chunks(), null_encoding="encode")
+            numbers = (numbers * 65_537 + encoded.indices.to_numpy()) % count
+    # NumPy sorts 16-bit integers in linear time.
+    order = np.argsort(numbers.astype(np.uint16), kind="stable")
+    ends = np.cumsum(np.bincount(numbers))
+    return [rows for rows in np.split(order, ends[:-1]) if len(rows)]
+
+
+def pages(table: pa.Table) -> Iterator[pa.Table]:
+    """Splits a lane into requests."""
+    rows_max = _rows_max(table)
+    for start in range(0, table.num_rows, rows_max):
+        yield from _split_by_size(table.slice(start, rows_max))
+
+
+def _split_by_size(page: pa.Table) -> Iterator[pa.Table]:
+    if page.num_rows > 1 and page.nbytes > _BYTES_MAX:
+        middle = page.num_rows // 2
+        yield from _split_by_size(page.slice(0, middle))
+        yield from _split_by_size(page.slice(middle))
+    else:
+        yield page
+
+
+def _rows_max(table: pa.Table) -> int:
+    return max(1, min(_ROWS_MAX, _VALUES_MAX // int(table.num_columns)))

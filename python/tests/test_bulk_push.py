@@ -1,0 +1,79 @@
+"""Large pushes, whose rows are grouped by entity."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import uuid
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+import covey
+from covey import bulk, node
+
+ROWS = bulk.ROWS_MIN + 2_000
+REJECTED = [7, 30_002, ROWS - 1]
+
+
+def payments() -> pa.Table:
+    """Three quarters of the rows belong to one entity, and its last two repeat its first."""
+    number = np.arange(ROWS)
+    number[[ROWS - 3, ROWS - 2]] = 1
+    times = pa.array(1_767_225_600_000_000 + number * 1_000_000, pa.timestamp("us", "UTC"))
+    amounts = pa.array(number / 4, mask=np.isin(np.arange(ROWS), REJECTED))
+    return pa.table({"id": np.where(number % 4, 0, number % 400), "event_time": times, "amount": amounts})
+
+
+def run(client: covey.Client, *arguments: str | Path) -> Any:
+    assert client.node
+    options = ["--endpoint", f"http://{client.node.endpoint}", "--output", "json"]
+    command = [node.find_binary(), *map(str, arguments), *options]
+    process = subprocess.run(command, capture_output=True, check=False)
+    assert process.returncode == 0, process.stderr.decode()
+    return json.loads(process.stdout)
+
+
+@pytest.fixture
+def view(client: covey.Client) -> str:
+    name = f"payments_{uuid.uuid4().hex[:8]}"
+    client.apply(
+        covey.Entity(name=name, join_keys={"id": "int64"}),
+        covey.FeatureView(name=name, entity=name, columns=[covey.Column("amount", "float64")]),
+    )
+    return name
+
+
+def test_python_stores_each_row_once_and_the_cli_finds_them(
+    client: covey.Client, view: str, tmp_path: Path
+) -> None:
+    table = payments()
+    with pytest.warns(match="the first is row 7:"):
+        pushed = client.push(view, table)
+    assert (pushed.accepted, pushed.present, list(pushed.refused)) == (ROWS - 3, 0, REJECTED)
+    pq.write_table(table, tmp_path / "payments.parquet")
+    again = run(client, "feature", "push", view, "--file", tmp_path / "payments.parquet")
+    assert (again["accepted"], again["present"], again["refused"]) == (0, ROWS - 3, 3)
+    [reason] = again["reasons"]
+    assert list(reason.values())[:3] == [3, 7, 8]
+
+
+def test_the_cli_groups_rows_across_files(client: covey.Client, view: str, tmp_path: Path) -> None:
+    table = payments()
+    pq.write_table(table[:30_000], tmp_path / "a.parquet")
+    pq.write_table(table[30_000:], tmp_path / "b.parquet")
+    pushed = run(client, "feature", "push", view, "--file", tmp_path)
+    assert (pushed["accepted"], pushed["present"]) == (ROWS - 3, 0)
+    by_file = {
+        name: list(reason.values())[:2]
+        for name in ("a.parquet", "b.parquet")
+        for reason in pushed["reasons"]
+        if name in reason["reason"]
+    }
+    assert by_file == {"a.parquet": [1, 7], "b.parquet": [2, 2]}
+    [stored] = run(client, "sql", f"select count(*) as n, sum(amount) as total from history.{view}")
+    assert stored == {"n": ROWS - 3, "total": np.nansum(table["amount"].to_numpy())}
