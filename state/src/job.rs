@@ -1,5 +1,5 @@
-//! Training, batch prediction and custom jobs. Progress is stored in the log: one entry per step, fenced by the coordinator's
-//! epoch.
+//! Training jobs, dataset builds, batch predictions and custom jobs. Progress is stored in the log: one entry per step, fenced by
+//! the coordinator's epoch.
 //!
 //! Invariants: the epoch only grows; only the current epoch's coordinator advances a job; a finished job never advances.
 
@@ -9,7 +9,9 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::custom_job::Program;
+use crate::dataset::{DatasetManifest, DatasetPart, DatasetSpec, PinnedInputs};
 use crate::id::{NodeId, Timestamp};
+use crate::output_files::Part;
 use crate::registry::Artifact;
 
 /// The as-of time for a row's features.
@@ -60,6 +62,78 @@ impl BatchPrediction {
             rows => self.rows.div_ceil(rows),
         }
     }
+}
+
+/// A training set build. Its inputs are fixed at submission, so any node can compute any part at any later time.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct DatasetBuild {
+    /// The training set's specification.
+    #[n(0)]
+    pub spec: DatasetSpec,
+    /// The log indexes, definitions and PII masks at submission.
+    #[n(1)]
+    pub pinned: PinnedInputs,
+    /// The control group's log index at submission. A node with an older catalog may lack the pinned definitions.
+    #[n(2)]
+    pub catalog_index: u64,
+    /// The number of examples.
+    #[n(3)]
+    pub rows: u64,
+    /// The parts in row order. They may hold entity keys, so they are dropped when the job ends.
+    #[n(4)]
+    pub parts: Vec<DatasetPart>,
+    /// Warnings about the examples.
+    #[n(5)]
+    pub warnings: Vec<String>,
+}
+
+impl DatasetBuild {
+    /// The approximate number of finished rows after this many parts.
+    pub fn rows_after(&self, parts: u64) -> u64 {
+        let share = self
+            .rows
+            .saturating_mul(parts)
+            .checked_div(self.parts.len() as u64);
+        share.unwrap_or(0).min(self.rows)
+    }
+}
+
+/// Registers the result of a build as a new version, at most once. The job must be in the same group as its dataset.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct RegisterBuild {
+    /// The job.
+    #[n(0)]
+    pub id: String,
+    /// The epoch of the coordinator.
+    #[n(1)]
+    pub epoch: u64,
+    /// The new version.
+    #[n(2)]
+    pub manifest: DatasetManifest,
+    /// Replaces the checkpoint, so that it no longer lists the chunks that the version now owns.
+    #[cbor(n(3), with = "minicbor::bytes")]
+    pub checkpoint: Vec<u8>,
+}
+
+/// Ends a batch prediction whose result can also be read as several files.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct FinishPrediction {
+    /// The job.
+    #[n(0)]
+    pub id: String,
+    /// The epoch of the coordinator.
+    #[n(1)]
+    pub epoch: u64,
+    /// Row counts by name.
+    #[n(2)]
+    pub metrics: BTreeMap<String, f64>,
+    /// The result as one Parquet file.
+    #[n(3)]
+    pub output: Artifact,
+    /// The files within it.
+    #[n(4)]
+    #[serde(skip)]
+    pub parts: Vec<Part>,
 }
 
 /// The search strategy.
@@ -140,12 +214,40 @@ pub struct JobSpec {
     #[n(11)]
     #[serde(skip)]
     pub run: Option<Box<Program>>,
+    /// Makes this a build of `dataset`. Of the other fields, it uses only `dataset_version`, which is 0 until the result is registered.
+    #[n(12)]
+    #[serde(skip)]
+    pub build: Option<Box<DatasetBuild>>,
 }
 
 impl JobSpec {
+    /// The job that runs a build.
+    pub fn for_build(build: DatasetBuild) -> Self {
+        Self {
+            dataset: build.spec.name.clone(),
+            dataset_version: 0,
+            algorithm: String::new(),
+            parameters: BTreeMap::new(),
+            seed: 0,
+            exclude: Vec::new(),
+            model: String::new(),
+            alias: None,
+            batch: None,
+            text_parameters: BTreeMap::new(),
+            search: None,
+            run: None,
+            build: Some(Box::new(build)),
+        }
+    }
+
+    /// Whether the job consists of parts that are computed independently and listed in its checkpoint.
+    pub const fn has_parts(&self) -> bool {
+        self.batch.is_some() || self.build.is_some()
+    }
+
     /// Whether this is a built-in training job.
     pub const fn is_training(&self) -> bool {
-        self.batch.is_none() && self.run.is_none()
+        !self.has_parts() && self.run.is_none()
     }
 }
 
@@ -158,7 +260,7 @@ pub enum JobState {
     /// A coordinator is running it.
     #[n(1)]
     Running,
-    /// Finished, with the model version that it produced or used.
+    /// Finished, with the model version that it produced or used, or the dataset version that it built.
     #[n(2)]
     Succeeded {
         /// The version's number; 0 for a custom job.

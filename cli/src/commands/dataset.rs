@@ -13,9 +13,11 @@ use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
 use covey_state::{DataType, Timestamp};
 use serde_json::{Map, Value as Json};
 
+pub(crate) use super::dataset_build::build;
+use super::dataset_build::{self, JobFlags, Started};
 use super::feature::{catalog, request_types};
 use super::input::FormatFlags;
-use super::{artifact, table_upload};
+use super::{artifact, output_files, table_upload};
 use crate::access::Access;
 use crate::cell;
 
@@ -38,6 +40,9 @@ pub enum Dataset {
     Rebuild {
         /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: VersionedName,
+        /// Options of the build's job
+        #[command(flatten)]
+        job: JobFlags,
     },
     /// List dataset versions
     #[command(after_help = "Examples:\n  covey dataset list\n  covey dataset list flight_delay")]
@@ -53,14 +58,31 @@ pub enum Dataset {
         /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: VersionedName,
     },
-    /// Download a dataset version as a Parquet file
-    #[command(after_help = "Examples:\n  covey dataset download flight_delay@3 --to flight_delay.parquet")]
+    /// Download a dataset version as a Parquet file, or as a directory of part files
+    #[command(
+        after_help = "Examples:\n  covey dataset download flight_delay@3 --to flight_delay.parquet\n  \
+        covey dataset download flight_delay@3 --parts flight_delay"
+    )]
     Download {
         /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: VersionedName,
         /// Output file [default: NAME-VERSION.parquet]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
+        /// Write the part files and `_manifest.json` to this directory. Repeat the command to resume
+        #[arg(long, value_name = "DIR", conflicts_with = "to")]
+        parts: Option<PathBuf>,
+    },
+    /// Have a node write a dataset version's part files and `_manifest.json` to a directory or bucket
+    #[command(
+        after_help = "Examples:\n  covey dataset export flight_delay@3 --to s3://lake/sets/flight_delay-3"
+    )]
+    Export {
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
+        dataset: VersionedName,
+        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-source must permit it
+        #[arg(long, value_name = "LOCATION")]
+        to: String,
     },
     /// Rebuild a dataset version from its manifest and check that it is byte-identical
     #[command(after_help = "Examples:\n  covey dataset verify flight_delay@3")]
@@ -146,6 +168,8 @@ pub struct Build {
     /// Keep all rows of the spine view that share an entity and event time, instead of only the last
     #[arg(long, requires = "spine_view")]
     keep_ties: bool,
+    #[command(flatten)]
+    job: JobFlags,
 }
 
 impl Dataset {
@@ -153,19 +177,24 @@ impl Dataset {
         let client = access.connect().await?;
         match self {
             Self::Build(options) => {
+                let job = options.job;
                 let spec = options.spec(&client).await?;
-                card(&build(&client, spec).await?).print(access.output);
+                build_and_print(&client, spec, job, access.output).await?;
             }
-            Self::Rebuild { dataset } => {
+            Self::Rebuild { dataset, job } => {
                 let spec = find(&client, &dataset).await?.spec.unwrap_or_default();
-                card(&build(&client, spec).await?).print(access.output);
+                build_and_print(&client, spec, job, access.output).await?;
             }
             Self::List { name } => {
                 let name = name.unwrap_or_default();
                 listing(&versions(&client, &name).await?).print(access.output);
             }
-            Self::Show { dataset } => card(&find(&client, &dataset).await?).print(access.output),
-            Self::Download { dataset, to } => {
+            Self::Show { dataset } => {
+                let manifest = find(&client, &dataset).await?;
+                let files = (manifest.parts.as_slice(), manifest.exports.as_slice());
+                output_files::describe(card(&manifest), files, access.output).print(access.output);
+            }
+            Self::Download { dataset, to, parts } => {
                 let manifest = find(&client, &dataset).await?;
                 if manifest.erased_at_micros.is_some() {
                     let message = format!(
@@ -178,11 +207,17 @@ impl Dataset {
                     ));
                 }
                 artifact::check_pii_access("the training set", &manifest.personal)?;
+                if let Some(directory) = parts {
+                    return output_files::download(&client, manifest, &directory).await;
+                }
                 let to =
                     to.unwrap_or_else(|| format!("{}-{}.parquet", dataset.name, manifest.version).into());
                 let file = manifest.artifact.unwrap_or_default();
                 artifact::download(&client, &file, &to).await?;
                 print_notice(&format!("{} bytes in {}", file.bytes, to.display()));
+            }
+            Self::Export { dataset, to } => {
+                output_files::export_dataset(&client, &dataset.name, dataset.version, &to).await?;
             }
             Self::Verify { dataset } => return verify(&client, dataset, access.output).await,
         }
@@ -259,28 +294,30 @@ impl Examples<'_> {
     }
 }
 
-/// Builds a version and shows its progress.
-pub(crate) async fn build(client: &Client, spec: v1::DatasetSpec) -> Result<v1::DatasetManifest, CliError> {
-    let bar = progress::bar(0, &format!("building dataset {}", spec.name));
-    let request = v1::BuildDatasetRequest { spec: Some(spec) };
-    let mut messages = client.features().build_dataset(request).await?.into_inner();
-    let mut manifest = None;
-    while let Some(message) = messages.message().await? {
-        bar.set_length(message.rows_total);
-        bar.set_position(message.rows_done);
-        for warning in &message.warnings {
-            bar.suspend(|| warn(warning));
-        }
-        manifest = message.manifest.or(manifest);
+/// Builds a version and prints it, or prints the job's ID with `--no-wait`.
+async fn build_and_print(
+    client: &Client,
+    spec: v1::DatasetSpec,
+    flags: JobFlags,
+    output: Output,
+) -> Result<(), CliError> {
+    match dataset_build::start(client, spec, flags).await? {
+        Started::Built(manifest) => card(&manifest).print(output),
+        Started::Job(id) => super::job::print_submitted(&id, output),
     }
-    bar.finish_and_clear();
-    manifest.ok_or_else(|| CliError::unavailable("the build ended without a manifest", "build it again"))
+    Ok(())
 }
 
 /// The versions of the dataset with this name; of all datasets if the name is empty.
 pub(crate) async fn versions(client: &Client, name: &str) -> Result<Vec<v1::DatasetManifest>, CliError> {
+    list(client, name, 0).await
+}
+
+/// Like [`versions`]. Only version `chunks_of` lists the chunks of its file; 0 is the newest.
+async fn list(client: &Client, name: &str, chunks_of: u64) -> Result<Vec<v1::DatasetManifest>, CliError> {
     let request = v1::ListDatasetsRequest {
         name: name.to_owned(),
+        chunks_of: Some(chunks_of),
     };
     Ok(client
         .features()
@@ -292,7 +329,7 @@ pub(crate) async fn versions(client: &Client, name: &str) -> Result<Vec<v1::Data
 
 /// The manifest of a version.
 pub(crate) async fn find(client: &Client, target: &VersionedName) -> Result<v1::DatasetManifest, CliError> {
-    let versions = versions(client, &target.name).await?.into_iter();
+    let versions = list(client, &target.name, target.version).await?.into_iter();
     let matching = versions
         .filter(|manifest| {
             manifest

@@ -1,4 +1,4 @@
-//! `covey job`: training, batch prediction and custom jobs.
+//! `covey job`: training jobs, dataset builds, batch predictions and custom jobs.
 
 mod program;
 
@@ -25,8 +25,12 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug, clap::Subcommand)]
 pub enum Job {
     /// List jobs
-    #[command(after_help = "Examples:\n  covey job list\n  covey job list --output json")]
-    List,
+    #[command(after_help = "Examples:\n  covey job list\n  covey job list --all --output json")]
+    List {
+        /// Also list dataset builds that have ended
+        #[arg(long)]
+        all: bool,
+    },
     /// Show a job's state, progress or reason for waiting, metrics and losses
     #[command(after_help = "Examples:\n  covey job show 0198c1d2")]
     Show {
@@ -57,13 +61,11 @@ impl Job {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
         match self {
-            Self::List => {
-                let reply = client
-                    .training()
-                    .list_jobs(v1::ListJobsRequest {})
-                    .await?
-                    .into_inner();
-                listing(&reply.jobs).print(access.output);
+            Self::List { all } => {
+                let request = v1::ListJobsRequest { include_builds: true };
+                let mut jobs = client.training().list_jobs(request).await?.into_inner().jobs;
+                jobs.retain(|job| all || job.build.is_none() || !is_final(job));
+                listing(&jobs).print(access.output);
             }
             Self::Show { id } => {
                 let job = client
@@ -88,6 +90,11 @@ impl Job {
     }
 }
 
+/// Prints the ID of a job that the command does not wait for.
+pub(crate) fn print_submitted(id: &str, output: Output) {
+    Card::default().with("job", id).print(output);
+}
+
 /// Follows a job to its end and prints it. Returns an error if the job failed or was cancelled.
 pub(crate) async fn watch(client: &Client, id: &str, output: Output) -> Result<(), CliError> {
     let job = wait_until_finished(client, id).await?;
@@ -98,6 +105,7 @@ pub(crate) async fn watch(client: &Client, id: &str, output: Output) -> Result<(
 /// An error if the job has failed or was cancelled.
 pub(crate) fn check_succeeded(job: &v1::Job) -> Result<(), CliError> {
     let (detail, action) = match &job.spec {
+        _ if job.build.is_some() => ("no usable version was created", "build it"),
         Some(spec) if spec.run.is_some() => ("see `covey job logs`", "run it"),
         Some(spec) if spec.batch.is_some() => ("nothing was written", "predict"),
         Some(_) | None => ("no version was created", "train"),
@@ -198,7 +206,7 @@ fn stage_text(progress: &v1::JobProgress) -> String {
     match (stage.as_str(), total) {
         ("waiting", _) if waits_for.is_empty() => format!("waits for its turn on {node}"),
         ("waiting", _) => format!("waits for job {waits_for} on {node}"),
-        ("predicting", total) => format!("predicting: {done} of {total} rows"),
+        ("predicting" | "joining", total) => format!("{stage}: {done} of {total} rows"),
         (_, 0) => format!("{stage}, {rows} rows"),
         (_, total) => format!("{stage}: {done} of {total}, {rows} rows"),
     }
@@ -216,7 +224,7 @@ fn state_text(job: &v1::Job) -> &'static str {
 }
 
 fn listing(jobs: &[v1::Job]) -> Listing {
-    let mut listing = Listing::new(&[
+    let mut headers = vec![
         "job",
         "state",
         "model",
@@ -226,20 +234,33 @@ fn listing(jobs: &[v1::Job]) -> Listing {
         "step",
         "submitted",
         "by",
-    ]);
+    ];
+    let has_progress = jobs.iter().any(|job| job.progress.is_some());
+    headers.extend(has_progress.then_some("progress"));
+    let mut listing = Listing::new(&headers);
     for job in jobs {
         let spec = job.spec.clone().unwrap_or_default();
-        listing.row([
+        let (task, rows) = match &job.build {
+            Some(build) => (format!("build {}", build.service), spec.dataset.clone()),
+            None => (describe_task(&spec), source(&spec)),
+        };
+        let fields: [Json; 9] = [
             job.id.clone().into(),
             state_text(job).into(),
             spec.model.clone().into(),
             version(job.version),
-            describe_task(&spec).into(),
-            source(&spec).into(),
+            task.into(),
+            rows.into(),
             job.step.into(),
             timestamp_json(job.submitted_at_micros),
             job.submitted_by.clone().into(),
-        ]);
+        ];
+        let progress = job.progress.as_ref().map(stage_text).unwrap_or_default();
+        listing.row(
+            fields
+                .into_iter()
+                .chain(has_progress.then(|| Json::from(progress))),
+        );
     }
     listing
 }
@@ -290,9 +311,32 @@ fn batch_card(job: &v1::Job, spec: &v1::JobSpec, batch: &v1::BatchPrediction) ->
         .with("submitted by", job.submitted_by.clone())
 }
 
+/// The attributes of a dataset build.
+fn build_card(job: &v1::Job, spec: &v1::JobSpec, build: &v1::DatasetBuild) -> Card {
+    let progress = job.progress.as_ref().map(stage_text);
+    Card::default()
+        .with("job", job.id.clone())
+        .with("state", state_text(job))
+        .with("progress", progress.unwrap_or_default())
+        .with("reason", job.reason.clone())
+        .with("dataset", spec.dataset.clone())
+        .with("version", version(job.version))
+        .with("service", build.service.clone())
+        .with("rows", build.rows)
+        .with("warnings", build.warnings.clone())
+        .with("coordinator", job.coordinator.clone())
+        .with("epoch", job.epoch)
+        .with("submitted", timestamp_json(job.submitted_at_micros))
+        .with("updated", timestamp_json(job.updated_at_micros))
+        .with("submitted by", job.submitted_by.clone())
+}
+
 /// The attributes of a job.
 pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
     let spec = job.spec.clone().unwrap_or_default();
+    if let Some(build) = &job.build {
+        return build_card(job, &spec, build);
+    }
     if let Some(run) = &spec.run {
         return program::card(job, run, output);
     }

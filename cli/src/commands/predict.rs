@@ -91,6 +91,9 @@ pub struct Predict {
     /// Run batch prediction and write the results to this feature view
     #[arg(long, value_name = "VIEW", group = "batch")]
     to_view: Option<String>,
+    /// Submit a batch prediction and print its job ID. To get the results later, rerun with --id and --to or --to-view
+    #[arg(long, group = "batch", conflicts_with_all = ["to", "to_view"])]
+    no_wait: bool,
     /// ID of the batch prediction job. Resubmitting the same job is idempotent [default: generated]
     #[arg(long, requires = "batch")]
     id: Option<String>,
@@ -99,6 +102,10 @@ pub struct Predict {
 impl Predict {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
+        if self.no_wait {
+            job::print_submitted(&self.batch()?.start(&client).await?, access.output);
+            return Ok(());
+        }
         if self.to.is_some() || self.to_view.is_some() {
             let finished = self.batch()?.run(&client).await?;
             job::card(&finished, access.output).print(access.output);

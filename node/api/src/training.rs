@@ -187,9 +187,18 @@ impl Training for TrainingApi {
         request: Request<v1::ListJobsRequest>,
     ) -> Result<Response<v1::ListJobsReply>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let mut jobs = Vec::new();
-        for job in covey_training::jobs(&self.context, &caller).await? {
-            jobs.push(without_chunks(self.masked_job(&caller, job, &pii_policy).await?));
+        let (mut jobs, include_builds) = (Vec::new(), request.get_ref().include_builds);
+        let all = covey_training::jobs(&self.context, &caller).await?;
+        for job in all
+            .into_iter()
+            .filter(|job| include_builds || job.spec.build.is_none())
+        {
+            let progress = match include_builds && job.spec.has_parts() {
+                true => covey_training::progress(&self.context, &job).await,
+                false => None,
+            };
+            let visible = without_chunks(self.masked_job(&caller, job, &pii_policy).await?);
+            jobs.push(v1::Job { progress, ..visible });
         }
         Ok(Response::new(v1::ListJobsReply { jobs }))
     }

@@ -1,18 +1,17 @@
-//! Coordinates batch predictions for the groups that this node leads: assigns, checkpoints and merges partitions.
+//! Coordinates the dataset builds and batch predictions of the groups that this node leads: assigns and checkpoints partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error as _;
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
-use covey_proto::v1;
-use covey_runtime::artifacts::{BatchCheckpoint, FinishedPartition};
+use covey_runtime::artifacts::{BatchCheckpoint, FinishedPartition, check_output_size};
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain, is_limit};
+use covey_runtime::error::{Failure, MissingChunk, chain, is_limit};
 use covey_runtime::group_client::LedGroups;
 use covey_runtime::running_jobs::ProgressGuard;
-use covey_state::job::BatchPrediction;
 use covey_state::registry::Artifact;
-use covey_state::{Command, NodeId, Record};
+use covey_state::{NodeId, Record};
 use covey_training::{Claim, unfinished};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -21,10 +20,10 @@ use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::Code;
 
-use super::merge;
 use super::scheduler::PartitionScheduler;
+use super::task::Task;
 
-/// How often the groups are checked for unfinished jobs.
+/// How often the groups are checked for unfinished jobs, if no submitter wakes the coordinator.
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval for checkpointing finished partitions and assigning work to idle nodes.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +44,10 @@ pub async fn run_coordinators(context: Context) {
     let mut ticks = interval(JOB_POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = context.jobs.woken() => {}
+        }
         while let Some(ended) = coordinators.try_join_next_with_id() {
             let id = match ended {
                 Ok((id, ())) => id,
@@ -79,29 +81,33 @@ async fn coordinate(context: Context, id: String) {
             return;
         }
     };
-    let batch = claim.job.spec.batch.clone();
-    let batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"));
     let checkpoint = BatchCheckpoint::from_bytes(&claim.job.checkpoint);
-    let (batch, checkpoint) = match batch.and_then(|batch| Ok((batch, checkpoint?))) {
+    let (task, checkpoint) = match Task::of(&claim.job).and_then(|task| Ok((task, checkpoint?))) {
         Ok(loaded) => loaded,
         Err(error) => return claim.handle_error(&error).await,
     };
     let mut coordinator = Coordinator {
         claim,
-        batch,
+        task,
         checkpoint,
         is_committed: true,
     };
     if let Err(error) = coordinator.run().await {
         let error = coordinator.record_failed_attempt(error).await;
-        coordinator.claim.handle_error(&error).await;
+        let Coordinator {
+            claim,
+            task,
+            checkpoint,
+            ..
+        } = coordinator;
+        task.handle_error(claim, checkpoint, error).await;
     }
 }
 
 /// A claimed job.
 struct Coordinator {
     claim: Claim,
-    batch: BatchPrediction,
+    task: Task,
     checkpoint: BatchCheckpoint,
     /// Whether all finished partitions are in the job's record.
     is_committed: bool,
@@ -110,81 +116,98 @@ struct Coordinator {
 /// A node's result for a partition.
 type PartitionResult = (NodeId, u64, Result<FinishedPartition, Failure>);
 
+/// The partition failures since the last success.
+#[derive(Default)]
+struct Failures {
+    count: usize,
+    nodes: BTreeSet<NodeId>,
+    /// The last error about a node's memory limit. It ends the job once every node has failed.
+    lasting: Option<Failure>,
+}
+
+impl Failures {
+    /// Records a failure, and returns an error if the attempt should end.
+    fn add(&mut self, node: NodeId, error: Failure, all_nodes: &[NodeId]) -> Result<(), Failure> {
+        self.count += 1;
+        self.nodes.insert(node);
+        if self.count >= FAILURES_MAX {
+            return Err(error);
+        }
+        if error.code().1 == "limit" {
+            self.lasting = Some(error);
+        }
+        let have_all_failed = all_nodes.iter().all(|node| self.nodes.contains(node));
+        self.lasting.take_if(|_| have_all_failed).map_or(Ok(()), Err)
+    }
+}
+
 impl Coordinator {
     async fn run(&mut self) -> Result<(), Failure> {
-        let (job, pieces) = (&self.claim.job, self.batch.chunk_count());
+        let (job, parts) = (&self.claim.job, self.task.parts());
         let (epoch, done) = (job.epoch, self.checkpoint.partitions.len());
         tracing::info!(
             job = job.id,
             epoch,
             done,
-            pieces,
-            "coordinating a batch prediction"
+            parts,
+            "coordinating a {}",
+            self.task.name()
         );
-        let running = self.claim.context.jobs.begin(&job.id, self.progress());
-        tokio::select! {
-            // sleep: backs off after failed attempts.
-            () = sleep(backoff_after(self.checkpoint.failed_attempts)) => {}
-            () = self.claim.revoked() => return Ok(()),
+        let running = self.claim.context.jobs.begin(&job.id, self.task.progress(done));
+        if self.checkpoint.failed_attempts.is_some() {
+            tokio::select! {
+                // sleep: backs off after failed attempts.
+                () = sleep(backoff_after(self.checkpoint.failed_attempts)) => {}
+                () = self.claim.revoked() => return Ok(()),
+            }
         }
-        if !self.predict(&running).await? {
-            tracing::info!(job = self.claim.job.id, "batch prediction stopped here");
+        if let Some(failure) = self.checkpoint.failure.clone() {
+            return Err(failure.into());
+        }
+        if !Task::is_registered(&self.claim.job) && !self.run_partitions(&running).await? {
+            tracing::info!(job = self.claim.job.id, "job stopped here");
             return Ok(());
         }
-        running.report(v1::JobProgress {
-            stage: "writing".to_owned(),
-            rows: self.batch.rows,
-            ..v1::JobProgress::default()
-        });
-        let files = self
-            .checkpoint
-            .partitions
-            .values()
-            .map(|partition| partition.file.clone());
-        let written = tokio::select! {
-            written = merge::write(&self.claim.context, &self.claim.job.id, files.collect()) => written?,
-            () = self.claim.revoked() => return Ok(()),
-        };
-        self.finish(written).await
+        running.report(self.task.writing());
+        let watched = self.claim.clone();
+        tokio::select! {
+            finished = self.task.finish(&mut self.claim, &mut self.checkpoint) => finished,
+            () = watched.revoked() => Ok(()),
+        }
     }
 
     /// Runs all missing partitions. Returns false if the job was cancelled or claimed by another node.
-    async fn predict(&mut self, running: &ProgressGuard) -> Result<bool, Failure> {
+    async fn run_partitions(&mut self, running: &ProgressGuard) -> Result<bool, Failure> {
+        let (watched, parts) = (self.claim.clone(), self.task.parts());
+        let (context, job) = (&watched.context, &watched.job.id);
         let is_missing = |partition: &u64| !self.checkpoint.partitions.contains_key(partition);
-        let mut scheduler = PartitionScheduler::new((0..self.batch.chunk_count()).filter(is_missing));
+        let slots = self.task.slots(context.compute.slots());
+        let mut scheduler = PartitionScheduler::new((0..parts).filter(is_missing), slots);
         let mut in_flight: FuturesUnordered<BoxFuture<'static, PartitionResult>> = FuturesUnordered::new();
-        let (mut ticks, mut failures) = (interval(CHECKPOINT_INTERVAL), 0);
+        let (mut ticks, mut failures) = (interval(CHECKPOINT_INTERVAL), Failures::default());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let watched = self.claim.clone();
         let mut claim_lost = std::pin::pin!(watched.revoked());
-        while (self.checkpoint.partitions.len() as u64) < self.batch.chunk_count() {
-            let nodes = nodes(&self.claim.context);
+        while (self.checkpoint.partitions.len() as u64) < parts {
+            let nodes = nodes(context);
             while let Some((node, partition)) = scheduler.assign(&nodes, Instant::now()) {
-                in_flight.push(
-                    run_partition(
-                        self.claim.context.clone(),
-                        self.claim.job.id.clone(),
-                        node,
-                        partition,
-                    )
-                    .boxed(),
-                );
+                in_flight.push(run_partition(context.clone(), job.clone(), node, partition).boxed());
             }
             tokio::select! {
                 Some((node, partition, result)) = in_flight.next() => match result {
                     Ok(done) => {
-                        (failures, self.checkpoint.failed_attempts) = (0, None);
-                        scheduler.finished(node);
+                        (failures, self.checkpoint.failed_attempts) = (Failures::default(), None);
+                        scheduler.finished(node, partition);
                         self.checkpoint.partitions.entry(partition).or_insert(done);
                         self.is_committed = false;
-                        running.report(self.progress());
+                        let files = self.checkpoint.partitions.values();
+                        check_output_size(job, files.map(|finished| finished.file.bytes).sum())?;
+                        running.report(self.task.progress(self.checkpoint.partitions.len()));
                     }
                     Err(error) if is_permanent(&error) => return Err(error),
                     Err(error) => {
-                        tracing::warn!(%node, job = self.claim.job.id, %error, "reassigning a failed partition");
-                        scheduler.failed(node, Instant::now());
-                        failures += 1;
-                        if failures >= FAILURES_MAX {
+                        tracing::warn!(%node, job, %error, "reassigning a failed partition");
+                        scheduler.failed(node, partition, Instant::now());
+                        if let Err(error) = failures.add(node, error, &nodes) {
                             self.commit().await?;
                             return Err(error);
                         }
@@ -210,11 +233,36 @@ impl Coordinator {
             return Failure::internal(what, error);
         }
         self.checkpoint.failed_attempts = Some(failed_attempts);
+        self.forget_lost_partitions().await;
         if let Err(second) = self.claim.advance(self.checkpoint.to_bytes(), 0.0).await {
             // The cluster itself is failing, so the attempt does not count.
             tracing::debug!(job = self.claim.job.id, %second, "failed to record an attempt");
         }
         error
+    }
+
+    /// Marks partitions whose files no node has as missing again. Backups omit them, so this lets a restored job finish.
+    async fn forget_lost_partitions(&mut self) {
+        if Task::is_registered(&self.claim.job) {
+            return;
+        }
+        let mut lost = BTreeSet::new();
+        for (number, partition) in &self.checkpoint.partitions {
+            // The last chunk has the footer, so no other file shares it.
+            let Some(digest) = partition.file.chunks.last() else {
+                continue;
+            };
+            let failure = self.claim.context.artifacts.chunk(*digest).await.err();
+            let cause = failure
+                .as_ref()
+                .and_then(|failure| failure.source()?.downcast_ref::<MissingChunk>());
+            if matches!(cause, Some(MissingChunk::Lost)) {
+                lost.insert(*number);
+            }
+        }
+        self.checkpoint
+            .partitions
+            .retain(|number, _| !lost.contains(number));
     }
 
     /// Checkpoints any newly finished partitions.
@@ -224,34 +272,6 @@ impl Coordinator {
             self.is_committed = true;
         }
         Ok(())
-    }
-
-    #[allow(clippy::cast_precision_loss, reason = "a file has fewer than 2^53 rows")]
-    async fn finish(&self, output: Vec<Artifact>) -> Result<(), Failure> {
-        let (rows, refused) = (self.batch.rows, self.checkpoint.rejected_rows());
-        let metrics = [("rows", rows), ("without_prediction", refused)];
-        let metrics = metrics.map(|(name, count)| (name.to_owned(), count as f64));
-        let finish = Command::FinishJob {
-            id: self.claim.job.id.clone(),
-            epoch: self.claim.job.epoch,
-            version: self.batch.version,
-            metrics: metrics.into(),
-            output,
-        };
-        self.claim.propose(finish).await?;
-        tracing::info!(job = self.claim.job.id, rows, refused, "batch prediction done");
-        Ok(())
-    }
-
-    fn progress(&self) -> v1::JobProgress {
-        let done = self.checkpoint.partitions.len() as u64 * self.batch.piece_rows;
-        v1::JobProgress {
-            stage: "predicting".to_owned(),
-            done: done.min(self.batch.rows),
-            total: self.batch.rows,
-            rows: self.batch.rows,
-            ..v1::JobProgress::default()
-        }
     }
 }
 
@@ -268,7 +288,7 @@ fn backoff_after(failed_attempts: Option<u32>) -> Duration {
 /// Whether every node would fail the same way, because the rows are invalid or a dependency is gone.
 fn is_permanent(error: &Failure) -> bool {
     let is_job_error = match error {
-        Failure::Invalid { .. } | Failure::NotFound { .. } | Failure::Rejected(_) => true,
+        Failure::Invalid { .. } | Failure::NotFound { .. } | Failure::Rejected(_) | Failure::Job(_) => true,
         Failure::Peer { status, .. } => {
             let codes = [Code::InvalidArgument, Code::NotFound, Code::FailedPrecondition];
             // Another node may have more memory.
@@ -346,6 +366,21 @@ mod tests {
             .map(|failed_attempts| backoff_after(Some(failed_attempts)))
             .sum();
         assert!((6..8).contains(&(all.as_secs() / 3_600)), "{all:?}");
+    }
+
+    #[test]
+    fn memory_limit_ends_the_attempt_once_every_node_has_failed() {
+        let nodes = [NodeId::new(1), NodeId::new(2)];
+        let too_large = Failure::TooLarge {
+            what: "building",
+            needed: ByteCount(2),
+            limit: ByteCount(1),
+            hint: "no",
+        };
+        let mut failures = Failures::default();
+        failures.add(nodes[0], too_large, &nodes).unwrap();
+        let ended = failures.add(nodes[1], Failure::unavailable("n2"), &nodes);
+        assert!(matches!(ended, Err(Failure::TooLarge { .. })), "{ended:?}");
     }
 
     #[test]

@@ -1,20 +1,20 @@
-//! Batch prediction jobs, which use the online prediction code and give bit-identical results.
+//! Jobs that consist of independent partitions: dataset builds, and batch predictions, which use the online prediction code and
+//! give bit-identical results.
 //!
-//! The leader of a job's group coordinates it: it assigns each node one partition of the file at a time, and checkpoints the
-//! finished ones. Each partition's output is a separate file, and the coordinator merges them at the end. A new leader resumes
-//! with the missing partitions.
+//! The leader of a job's group coordinates it: it assigns partitions to nodes and checkpoints the finished ones. Each partition's
+//! output is a separate file, and the coordinator assembles the result from them. A new leader resumes with the missing partitions.
 //!
-//! Invariants: the output has one row per input row, in the same order. The model version and feature timestamps are fixed at
-//! submission, so a partition can be retried on any node. Online requests have priority.
+//! Invariants: a job's inputs are fixed at submission, so a partition can be retried on any node. Predictions have one row per
+//! input row, in the same order. Online requests have priority.
 
 mod coordinator;
 pub mod export;
 mod inputs;
 mod layout;
-mod merge;
 mod partition;
 mod row_file;
 mod scheduler;
+mod task;
 mod throttle;
 mod worker;
 
@@ -26,6 +26,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::LeaseOwner;
+use covey_runtime::running_jobs::wake_coordinator;
 use covey_runtime::service_plan::ServicePlan;
 use covey_runtime::supervisor;
 use covey_serving::{PinnedVersion, PredictQuery};
@@ -98,13 +99,13 @@ pub async fn submit(
         .await
     {
         // Another request has created a job with this id in the meantime, possibly the same one.
-        Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
+        Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => wake_coordinator(context, id),
         Err(failure) => return Err(failure),
     }
     check_same_job(covey_training::job(context, caller, id).await?, &requested)
 }
 
-/// Handles `NodePeer.PredictPiece` from a coordinator on any node. Dropping this future stops the work soon after.
+/// Handles `NodePeer.PredictPiece`, for either kind of job. Dropping this future stops the work soon after.
 pub async fn predict_piece(
     context: &Context,
     request: node_v1::PredictPieceRequest,
@@ -198,6 +199,7 @@ fn only_batch(spec: JobSpec) -> JobSpec {
         text_parameters: [].into(),
         search: None,
         run: None,
+        build: None,
     }
 }
 

@@ -19,7 +19,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::{LeaseOwner, Purpose};
 use covey_serving::{PinnedVersion, PredictQuery, ReplicaTable};
 use covey_state::GroupId;
-use covey_state::job::BatchPrediction;
+use covey_state::job::{BatchPrediction, Job};
 use covey_state::registry::VersionId;
 use futures::future::try_join_all;
 use tokio::time::Instant;
@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use super::inputs::{InputColumns, text_bytes};
 use super::layout::{Layout, RowPredictions};
 use super::row_file::{RowFile, unreadable};
+use super::worker::abandoned;
 use super::{NAME, input_types, throttle};
 
 /// The purpose of the reserved memory, for error messages.
@@ -43,8 +44,8 @@ const PARTITION_FILE: &str = "piece.parquet";
 
 /// A job whose input file and model are loaded on this node.
 pub(super) struct LoadedJob {
-    /// The job's id.
-    pub(super) job: String,
+    /// The group of the job, whose members store its partitions.
+    group: GroupId,
     batch: BatchPrediction,
     file: RowFile,
     inputs: InputColumns,
@@ -55,9 +56,8 @@ pub(super) struct LoadedJob {
 
 impl LoadedJob {
     /// Fetches the file and the model of a job.
-    pub(super) async fn open(context: &Context, id: &str) -> Result<Self, Failure> {
+    pub(super) async fn open(context: &Context, job: Job) -> Result<Self, Failure> {
         let caller = Caller::internal(NAME);
-        let job = covey_training::job(context, &caller, id).await?;
         let batch = job.spec.batch;
         let batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"))?;
         let version = VersionId {
@@ -69,7 +69,7 @@ impl LoadedJob {
         let file = RowFile::open(context, &batch.file).await?;
         let types = input_types(context, pinned.version(), batch.raw)?;
         Ok(Self {
-            job: job.id,
+            group: context.groups.group_of_name(&job.id),
             inputs: InputColumns::new(&types, &batch, job.submitted_at, file.schema())?,
             layout: Layout::new(file.schema(), pinned.outputs()),
             replica_table: covey_serving::replica_table(context).await?,
@@ -100,6 +100,7 @@ impl LoadedJob {
         let memory = budget.reserve_or_wait(holder, READING, read_bytes, until);
         let memory = memory.await?;
         let freshness = self.freshness(context).await?;
+        self.file.fetch(&rows).await?;
         let (compute, file, step) = (&context.compute, self.file.clone(), self.file.step_rows());
         let mut reader = compute.run(move || file.read(rows)).await?;
         let mut writer = ParquetChunkWriter::new(self.layout.schema())?;
@@ -126,7 +127,10 @@ impl LoadedJob {
             }
         }
         let bytes = compute.run(move || writer.finish()).await?;
-        let file = context.artifacts.store(PARTITION_FILE, bytes).await?;
+        let file = context
+            .artifacts
+            .store_in(self.group, PARTITION_FILE, bytes)
+            .await?;
         Ok(FinishedPartition { file, rejected })
     }
 
@@ -147,7 +151,7 @@ impl LoadedJob {
         let mut predictions = RowPredictions::new(parsed.errors.clone(), self.pinned.outputs().len());
         for first in (0..batch.num_rows()).step_by(throttle::SLICE_ROWS) {
             if !is_wanted() {
-                return Err(Failure::unavailable("a coordinator waiting for this partition"));
+                return Err(abandoned());
             }
             let started = Instant::now();
             let (rows, table, at) =

@@ -31,13 +31,14 @@ pub(super) struct RowFile {
 }
 
 impl RowFile {
-    /// Fetches a multipart file to this node.
+    /// Reads the footer of a multipart file. A node fetches only the rows of its own partitions.
     pub(super) async fn open(context: &Context, parts: &[Artifact]) -> Result<Self, Failure> {
         if parts.is_empty() {
             let reason = "name a training set, or upload a file of rows";
             return Err(Failure::invalid("batch.file", reason));
         }
-        let file = context.artifacts.open_multipart(parts).await?;
+        let file = context.artifacts.open_lazy(parts)?;
+        file.fetch_footer().await?;
         let open = move || covey_files::read_parquet_metadata(&file).map(|head| Self { file, head });
         let opened = context.compute.run(open).await;
         opened.map_err(|error| unreadable(&error))
@@ -63,6 +64,21 @@ impl RowFile {
     pub(super) fn step_rows(&self) -> usize {
         let rows = rows_within(STEP_BYTES, self.rows(), self.bytes());
         usize::try_from(rows.min(STEP_ROWS_MAX)).unwrap_or(1)
+    }
+
+    /// Fetches the row groups that hold a range to this node.
+    pub(super) async fn fetch(&self, range: &Range<u64>) -> Result<(), Failure> {
+        for group in overlapping_groups(&self.groups(), range).0 {
+            let (mut first, mut end) = (u64::MAX, 0_u64);
+            for column in self.head.metadata().row_group(group).columns() {
+                let start = column.dictionary_page_offset().filter(|offset| *offset > 0);
+                let start = start.unwrap_or(column.data_page_offset()).unsigned_abs();
+                first = first.min(start);
+                end = end.max(start.saturating_add(column.compressed_size().unsigned_abs()));
+            }
+            self.file.fetch(first..end).await?;
+        }
+        Ok(())
     }
 
     /// The rows of a range, in order.

@@ -1,6 +1,7 @@
-//! A node's batch worker: an actor that runs partitions sequentially for coordinators on any node.
+//! A node's worker: an actor that starts partitions for coordinators on any node.
 //!
-//! Invariant: batch predictions take at most one slot of the compute pool at a time, whatever their number.
+//! Invariant: at most one partition per CPU runs for each kind of task, whatever the number of jobs. Predictions pause for online
+//! requests, so builds do not queue behind them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +9,15 @@ use std::time::Duration;
 use covey_runtime::artifacts::FinishedPartition;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::{OnceCell, Semaphore, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
-use super::partition::LoadedJob;
+use super::task::{BUILD_SLOTS_MAX, LoadedTask};
 
-/// The maximum number of jobs whose file and model stay loaded.
+/// The maximum number of jobs whose inputs stay loaded.
 const LOADED_JOBS_MAX: usize = 3;
 /// They are dropped when there was no work for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +29,7 @@ pub(super) struct Worker;
 pub(super) enum Message {
     /// Runs a partition.
     Work(Work),
-    /// Drops files and models that are no longer needed.
+    /// Drops inputs that are no longer needed.
     EvictIdle,
 }
 
@@ -36,15 +39,26 @@ pub(super) struct Work {
     partition: u64,
     /// The span of the request, for its log lines.
     span: Span,
-    reply: RpcReplyPort<Result<FinishedPartition, Failure>>,
+    reply: oneshot::Sender<Result<FinishedPartition, Failure>>,
 }
+
+/// A job's inputs, which its first partition on this node loads.
+type Inputs = Arc<OnceCell<LoadedTask>>;
 
 /// The state of the actor.
 pub(super) struct WorkerState {
     context: Context,
-    /// The loaded jobs, most recently used last.
-    loaded: Vec<Arc<LoadedJob>>,
+    /// The loaded jobs by id, most recently used last.
+    loaded: Vec<(String, Inputs)>,
+    slots: Arc<Slots>,
+    running: JoinSet<()>,
     worked_at: Instant,
+}
+
+/// The permits to run a partition.
+struct Slots {
+    builds: Semaphore,
+    predictions: Semaphore,
 }
 
 impl Actor for Worker {
@@ -58,9 +72,15 @@ impl Actor for Worker {
         context: Context,
     ) -> Result<WorkerState, ActorProcessingErr> {
         myself.send_interval(IDLE_TIMEOUT, || Message::EvictIdle);
+        let slots = Slots {
+            builds: Semaphore::new(context.compute.slots().min(BUILD_SLOTS_MAX)),
+            predictions: Semaphore::new(context.compute.slots()),
+        };
         Ok(WorkerState {
             context,
             loaded: Vec::new(),
+            slots: Arc::new(slots),
+            running: JoinSet::new(),
             worked_at: Instant::now(),
         })
     }
@@ -71,15 +91,21 @@ impl Actor for Worker {
         message: Message,
         state: &mut WorkerState,
     ) -> Result<(), ActorProcessingErr> {
+        while let Some(ended) = state.running.try_join_next() {
+            if let Err(error) = ended {
+                tracing::error!(%error, "a partition panicked");
+            }
+        }
         match message {
-            Message::EvictIdle if state.worked_at.elapsed() >= IDLE_TIMEOUT => state.loaded.clear(),
+            Message::EvictIdle if state.running.is_empty() && state.worked_at.elapsed() >= IDLE_TIMEOUT => {
+                state.loaded.clear();
+            }
             Message::EvictIdle => {}
-            Message::Work(work) if work.reply.is_closed() => {}
             Message::Work(work) => {
-                let done = state.work(&work).instrument(work.span.clone()).await;
                 state.worked_at = Instant::now();
-                // An error means that the coordinator no longer waits.
-                let _ = work.reply.send(done);
+                let (inputs, span) = (state.inputs(&work.job), work.span.clone());
+                let running = work.run(state.context.clone(), inputs, Arc::clone(&state.slots));
+                state.running.spawn(running.instrument(span));
             }
         }
         Ok(())
@@ -87,27 +113,62 @@ impl Actor for Worker {
 }
 
 impl WorkerState {
-    async fn work(&mut self, work: &Work) -> Result<FinishedPartition, Failure> {
-        let loaded = self.open(&work.job).await?;
-        let context = &self.context;
-        let is_wanted = || !work.reply.is_closed();
-        let predicted = loaded.predict(context, work.partition, &is_wanted);
-        context.jobs.unless_stopped(predicted).await
+    fn inputs(&mut self, job: &str) -> Inputs {
+        let cached = self.loaded.iter().position(|(id, _)| id == job);
+        let inputs = cached
+            .map(|position| self.loaded.remove(position).1)
+            .unwrap_or_default();
+        let surplus = (self.loaded.len() + 1).saturating_sub(LOADED_JOBS_MAX);
+        self.loaded.drain(..surplus);
+        self.loaded.push((job.to_owned(), Arc::clone(&inputs)));
+        inputs
+    }
+}
+
+impl Work {
+    async fn run(mut self, context: Context, inputs: Inputs, slots: Arc<Slots>) {
+        let done = context
+            .jobs
+            .unless_stopped(self.compute(&context, &inputs, &slots))
+            .await;
+        // An error means that the coordinator no longer waits.
+        let _ = self.reply.send(done);
     }
 
-    async fn open(&mut self, job: &str) -> Result<Arc<LoadedJob>, Failure> {
-        let cached = self.loaded.iter().position(|loaded| loaded.job == job);
-        let loaded = match cached {
-            Some(position) => self.loaded.remove(position),
-            None => {
-                let surplus = (self.loaded.len() + 1).saturating_sub(LOADED_JOBS_MAX);
-                self.loaded.drain(..surplus);
-                Arc::new(LoadedJob::open(&self.context, job).await?)
-            }
+    /// Computes and stores the partition, unless the coordinator stops waiting first.
+    async fn compute(
+        &mut self,
+        context: &Context,
+        inputs: &Inputs,
+        slots: &Slots,
+    ) -> Result<FinishedPartition, Failure> {
+        let task = inputs
+            .get_or_try_init(|| LoadedTask::open(context, &self.job))
+            .await?;
+        let number = self.partition;
+        let slots = match task {
+            LoadedTask::Build(_) => &slots.builds,
+            LoadedTask::Prediction(_) => &slots.predictions,
         };
-        self.loaded.push(Arc::clone(&loaded));
-        Ok(loaded)
+        let _permit = tokio::select! {
+            biased;
+            () = self.reply.closed() => return Err(abandoned()),
+            permit = slots.acquire() => permit.expect("the semaphore is never closed"),
+        };
+        match task {
+            LoadedTask::Build(build) => tokio::select! {
+                file = build.part(context, number) => Ok(FinishedPartition { file: file?, rejected: 0 }),
+                () = self.reply.closed() => Err(abandoned()),
+            },
+            // A prediction is not dropped, because it must give up the compute slot of a model call that hangs.
+            LoadedTask::Prediction(job) => job.predict(context, number, &|| !self.reply.is_closed()).await,
+        }
     }
+}
+
+/// The error of a partition whose coordinator has stopped waiting.
+pub(super) fn abandoned() -> Failure {
+    Failure::unavailable("a coordinator waiting for this partition")
 }
 
 /// The name of the worker in the actor registry of the process.
@@ -123,11 +184,13 @@ pub(super) async fn run_partition(
 ) -> Result<FinishedPartition, Failure> {
     let gone = || Failure::unavailable(format!("the batch worker of {}", context.groups.node()));
     let worker: ActorRef<Message> = ActorRef::where_is(name(context)).ok_or_else(gone)?;
-    call!(worker, |reply| Message::Work(Work {
+    let (reply, response) = oneshot::channel();
+    let work = Work {
         job: job.to_owned(),
         partition,
         span: Span::current(),
-        reply
-    }))
-    .map_err(|_| gone())?
+        reply,
+    };
+    worker.send_message(Message::Work(work)).map_err(|_| gone())?;
+    response.await.map_err(|_| gone())?
 }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pyarrow as pa
 import pyarrow.parquet as pq
 
@@ -44,6 +46,23 @@ def predict_all(
         job: A job ID. Resubmitting the same job with this ID waits for the existing job.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
+    spec, raw_inputs = yield from job_spec(deployment, rows, dataset, as_of, raw)
+    finished = yield from run_job(job, spec, progress_callback(progress))
+    data = b""
+    for part in finished.output:
+        data += yield from artifacts.download(part)
+    result = pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None)
+    # Raw inputs were sent as floats.
+    for index, (name, given) in raw_inputs.items():
+        if result.column_names[index] == name:
+            result = result.set_column(index, name, given)
+    return Frame(result)
+
+
+def job_spec(
+    deployment: str, rows: Rows | None, dataset: str | None, as_of: str | Timestamp | None, raw: bool | None
+) -> Plan[tuple[training.JobSpec, dict[int, tuple[str, Any]]]]:
+    """Uploads the rows, and returns the job's specification and the original columns of raw model inputs."""
     if (rows is None) == (dataset is None):
         raise InvalidError("exactly one of `rows` and `dataset` is required", "specify exactly one")
     inputs = yield from deployment_inputs(deployment)
@@ -61,13 +80,5 @@ def predict_all(
         spec.batch.as_of_column = as_of
     elif as_of is not None:
         spec.batch.as_of_micros = timestamp_micros("as_of", as_of)
-    finished = yield from run_job(job, spec, progress_callback(progress))
-    data = b""
-    for part in finished.output:
-        data += yield from artifacts.download(part)
-    result = pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None)
-    # Raw inputs were sent as floats.
-    for index, name in enumerate(result.column_names[: len(names)]):
-        if batch.raw and name in names and name in inputs.types:
-            result = result.set_column(index, name, given[name])
-    return Frame(result)
+    raw_inputs = [(index, name) for index, name in enumerate(names) if batch.raw and name in inputs.types]
+    return spec, {index: (name, given[name]) for index, name in raw_inputs}

@@ -61,12 +61,19 @@ def parse_reference(dataset: str) -> tuple[str, int]:
 
 
 def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
-    """Downloads a training set, by default its newest version.
+    """Downloads a training set into memory, by default its newest version. See also `scan_dataset`.
 
     Args:
         name: The name of a training set built by `Client.apply`.
         version: The version number, starting at 1.
     """
+    manifest = yield from readable(name, version)
+    data = yield from artifacts.download(manifest.artifact)
+    return TrainingSet(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None), manifest)
+
+
+def readable(name: str, version: int | None) -> Plan[features.DatasetManifest]:
+    """Returns the manifest of a version whose rows the caller may read. Warns if the newest is stale."""
     manifest = yield from find(name, version)
     label = f"dataset `{name}@{manifest.version}`"
     if manifest.personal:
@@ -77,8 +84,7 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
     if manifest.stale_features and version is None:
         changed = "`, `".join(manifest.stale_features)
         warn(f"{label} is stale: `{changed}` changed after it was built; call `Client.rebuild_dataset`")
-    data = yield from artifacts.download(manifest.artifact)
-    return TrainingSet(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None), manifest)
+    return manifest
 
 
 def build_dataset(
@@ -101,6 +107,14 @@ def build_dataset(
         timestamp: The column with the time of each example.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
+    spec = yield from upload_examples(name, rows, service, label, timestamp)
+    return (yield from dataset(name, (yield from build(spec, progress_callback(progress)))))
+
+
+def upload_examples(
+    name: str, rows: Rows, service: str, label: str | None, timestamp: str
+) -> Plan[features.DatasetSpec]:
+    """Uploads examples, and returns the specification of a training set with them as its spine."""
     table = to_table(rows)
     times = timestamp_column(table, timestamp)
     table = table.set_column(table.column_names.index(timestamp), timestamp, times)
@@ -111,8 +125,7 @@ def build_dataset(
     examples = cast_table(table.select(required) if types else table, types)
     file = yield from artifacts.upload("spine.parquet", to_parquet(examples))
     spine = features.Spine(file=features.Spine.FileSpine(artifact=file, timestamp=timestamp))
-    spec = features.DatasetSpec(name=name, service=service, spine=spine, label=label or "")
-    return (yield from dataset(name, (yield from build(spec, progress_callback(progress)))))
+    return features.DatasetSpec(name=name, service=service, spine=spine, label=label or "")
 
 
 def rebuild_dataset(name: str, *, progress: bool | ProgressCallback = True) -> Plan[int]:
@@ -128,7 +141,7 @@ def rebuild_dataset(name: str, *, progress: bool | ProgressCallback = True) -> P
 
 def find(name: str, version: int | None) -> Plan[features.DatasetManifest]:
     """Returns the manifest of a version, by default the newest."""
-    manifests = yield from versions(name)
+    manifests = yield from versions(name, chunks_of=version or 0)
     matching = [each for each in manifests if version in (None, each.version)]
     if not matching:
         reason = (
@@ -154,9 +167,10 @@ def up_to_date(spec: features.DatasetSpec, *, definitions_only: bool = False) ->
     return reply.version
 
 
-def versions(name: str) -> Plan[list[features.DatasetManifest]]:
-    """Returns the manifests of a training set's versions."""
-    reply = yield from effects.call(api.LIST_DATASETS, features.ListDatasetsRequest(name=name))
+def versions(name: str, *, chunks_of: int | None = None) -> Plan[list[features.DatasetManifest]]:
+    """Returns the manifests of a training set's versions. With `chunks_of`, only that one lists chunks."""
+    request = features.ListDatasetsRequest(name=name, chunks_of=chunks_of)
+    reply = yield from effects.call(api.LIST_DATASETS, request)
     return [manifest for manifest in reply.datasets if manifest.spec.name == name]
 
 

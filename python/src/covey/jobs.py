@@ -29,7 +29,7 @@ def wait_for_job(job: str, *, progress: bool | ProgressCallback = True) -> Plan[
 
 
 def cancel_job(job: str) -> Plan[Record]:
-    """Cancels a job by ID and returns it. Interrupting `train` or `predict_all` leaves its job running."""
+    """Cancels a job by ID and returns it. Interrupting a call that waits for a job leaves the job running."""
     return _describe((yield from effects.call(api.CANCEL_JOB, training_pb2.GetJobRequest(id=job))))
 
 
@@ -39,5 +39,5 @@ def job_log(job: str) -> Plan[str]:
 
 
 def _describe(job: training_pb2.Job) -> Record:
-    is_training = not (job.spec.HasField("batch") or job.spec.HasField("run"))
+    is_training = not (job.spec.HasField("batch") or job.spec.HasField("run") or job.HasField("build"))
     return label_metrics(to_record(job)) if is_training else to_record(job)

@@ -8,7 +8,7 @@ use crate::dataset::DatasetManifest;
 use crate::graph::Kind;
 use crate::key::Key;
 use crate::output::CommandOutput;
-use crate::plan::draft::{Draft, PlanResult};
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, check_name, check_text, ensure};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
@@ -19,6 +19,11 @@ const PARTS_MAX: usize = 65_536;
 
 /// Registers a built dataset.
 pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> PlanResult {
+    register(draft, manifest).map(CommandOutput::Number)
+}
+
+/// Stores a manifest under the next version number, and returns that number.
+pub(super) fn register(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> Result<u64, PlanError> {
     check(manifest)?;
     let name = &manifest.spec.name;
     let version = last_version(draft, name)? + 1;
@@ -29,7 +34,7 @@ pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> PlanResu
         ..manifest.clone()
     };
     draft.put(Key::Dataset(name.clone(), version), registered);
-    Ok(CommandOutput::Number(version))
+    Ok(version)
 }
 
 /// The last version number that a dataset has used; 0 if none. Versions have no gaps after the last deletion.

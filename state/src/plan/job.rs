@@ -4,17 +4,20 @@
 //! never advances; unfinished jobs are in the open job index.
 
 mod batch;
+mod build;
 mod custom;
 
 use std::collections::BTreeMap;
 
+pub(super) use self::build::register as register_build;
 pub(super) use self::custom::check_program;
 use crate::custom_job::{LOG_BYTES_MAX, is_claimable};
 use crate::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use crate::id::NodeId;
-use crate::job::{Job, JobSpec, JobState};
+use crate::job::{FinishPrediction, Job, JobSpec, JobState};
 use crate::key::Key;
 use crate::output::CommandOutput;
+use crate::output_files::OutputFiles;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
     check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, wrong_state,
@@ -63,10 +66,11 @@ pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> PlanRes
         erased_at: None,
     };
     // Lets schedulers determine a job's kind without reading the job.
-    let open = match (&spec.run, &spec.batch) {
-        (Some(_), _) => Record::Time(draft.now),
-        (None, Some(batch)) => Record::Number(batch.rows),
-        (None, None) => Record::Marker,
+    let open = match (&spec.run, &spec.batch, &spec.build) {
+        (Some(_), ..) => Record::Time(draft.now),
+        (None, Some(batch), _) => Record::Number(batch.rows),
+        (None, None, Some(build)) => Record::Number(build.rows),
+        (None, None, None) => Record::Marker,
     };
     draft.put(key, job);
     draft.put(Key::OpenJob(id.to_owned()), open);
@@ -151,6 +155,12 @@ pub(super) fn finish(
     ensure(version > 0 || job.spec.run.is_some(), "version", || {
         "versions count from 1".to_owned()
     })?;
+    let registered = job.spec.dataset_version;
+    ensure(
+        job.spec.build.is_none() || version == registered,
+        "version",
+        || format!("the build has not registered version {version}"),
+    )?;
     check_numbers("metrics", metrics)?;
     check_limit(output.len(), batch::RESULT_PARTS_MAX, "parts of a result")?;
     for (position, part) in output.iter().enumerate() {
@@ -159,6 +169,23 @@ pub(super) fn finish(
     job.state = JobState::Succeeded { version };
     job.metrics.clone_from(metrics);
     job.output = output.to_vec();
+    put(draft, job);
+    Ok(CommandOutput::Done)
+}
+
+/// Ends a batch prediction, and records the files of its result.
+pub(super) fn finish_prediction(draft: &mut Draft<'_>, command: &FinishPrediction) -> PlanResult {
+    let mut job = require_epoch(draft, &command.id, command.epoch)?;
+    let version = job.spec.batch.as_ref().map_or(0, |batch| batch.version);
+    ensure(version > 0, "id", || {
+        format!("job `{}` is not a batch prediction", command.id)
+    })?;
+    check_numbers("metrics", &command.metrics)?;
+    check_artifact("output", &command.output)?;
+    job.state = JobState::Succeeded { version };
+    job.metrics.clone_from(&command.metrics);
+    job.output = vec![command.output.clone()];
+    job.files = OutputFiles::new(command.parts.clone());
     put(draft, job);
     Ok(CommandOutput::Done)
 }
@@ -174,9 +201,19 @@ pub(super) fn fail(draft: &mut Draft<'_>, (id, epoch): (&str, u64), reason: &str
     Ok(CommandOutput::Done)
 }
 
-/// Cancels a job.
+/// Cancels a job. A build that has registered its version can no longer be cancelled.
 pub(super) fn cancel(draft: &mut Draft<'_>, id: &str) -> PlanResult {
     let mut job = require_unfinished(draft, id)?;
+    if job.spec.build.is_some() && job.spec.dataset_version > 0 {
+        let state = format!("finishing with version {}", job.spec.dataset_version);
+        return Err(wrong_state(
+            "job",
+            id,
+            state,
+            "delete the dataset version if you do not need it",
+        )
+        .into());
+    }
     job.state = JobState::Cancelled;
     put(draft, job);
     Ok(CommandOutput::Done)
@@ -191,6 +228,9 @@ fn put(draft: &mut Draft<'_>, mut job: Job) {
             // A finished training job is never resumed, and its checkpoint can dwarf the rest of the record. Other checkpoints
             // are still needed: a batch prediction's lists the chunks to delete, and a custom job's is its log.
             job.checkpoint = Vec::new();
+        }
+        if let Some(build) = &mut job.spec.build {
+            build.parts = Vec::new();
         }
     }
     draft.put(Key::Job(job.id.clone()), job);
@@ -225,6 +265,9 @@ fn require_epoch(draft: &Draft<'_>, id: &str, epoch: u64) -> Result<Job, PlanErr
 }
 
 fn check_spec(spec: &JobSpec) -> Result<(), Rejection> {
+    if let Some(dataset_build) = &spec.build {
+        return build::check(spec, dataset_build);
+    }
     if let Some(run) = &spec.run {
         return custom::check(spec, run);
     }

@@ -71,6 +71,13 @@ impl BatchPrediction {
             .await
     }
 
+    /// Submits the job, and returns its ID without waiting for it.
+    pub(crate) async fn start(&self, client: &Client) -> Result<String, CliError> {
+        let directory = tempfile::tempdir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+        let id_file = JobIdFile::for_output(&directory.path().join("predictions.parquet"));
+        self.submit(client, &self.rows(client).await?, &id_file).await
+    }
+
     async fn run_to(&self, client: &Client, to: &Path) -> Result<v1::Job, CliError> {
         let rows = self.rows(client).await?;
         let id_file = JobIdFile::for_output(to);

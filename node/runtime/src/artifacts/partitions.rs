@@ -1,17 +1,19 @@
-//! The finished partitions of a batch prediction. Only the job's checkpoint references their files.
+//! The finished partitions of a dataset build or batch prediction. Only the job's checkpoint references their files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use covey_proto::metadata;
 use covey_state::job::Job;
 use covey_state::registry::Artifact;
 use minicbor::{Decode, Encode};
+use tonic::{Code, Status};
 
 use crate::error::Failure;
 
 /// A finished partition.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct FinishedPartition {
-    /// Its rows with their predictions, as a Parquet file.
+    /// Its rows, as a Parquet file.
     #[n(0)]
     pub file: Artifact,
     /// How many of them have no prediction.
@@ -28,6 +30,54 @@ pub struct BatchCheckpoint {
     /// The number of failed attempts since the last partition finished.
     #[n(1)]
     pub failed_attempts: Option<u32>,
+    /// Why a build failed.
+    #[n(2)]
+    pub failure: Option<RecordedFailure>,
+}
+
+/// A job's failure, stored so that a waiting request on any node returns the same status.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct RecordedFailure {
+    /// The gRPC code.
+    #[n(0)]
+    code: i32,
+    /// The stable name that clients match on.
+    #[n(1)]
+    name: String,
+    /// The error and its causes.
+    #[n(2)]
+    pub message: String,
+    /// The encoded status details.
+    #[cbor(n(3), with = "minicbor::bytes")]
+    details: Vec<u8>,
+}
+
+impl From<Failure> for RecordedFailure {
+    fn from(failure: Failure) -> Self {
+        let name = failure.code().1.to_owned();
+        // The error does not depend on which node computed the partition.
+        let status = match failure {
+            Failure::Peer { status, .. } => *status,
+            other => Status::from(other),
+        };
+        Self {
+            code: status.code().into(),
+            name,
+            message: status.message().to_owned(),
+            details: status.details().to_vec(),
+        }
+    }
+}
+
+impl From<RecordedFailure> for Failure {
+    fn from(recorded: RecordedFailure) -> Self {
+        let code = Code::from_i32(recorded.code);
+        let mut status = Status::with_details(code, recorded.message, recorded.details.into());
+        if let Ok(name) = recorded.name.parse() {
+            status.metadata_mut().insert(metadata::CODE, name);
+        }
+        Self::Job(Box::new(status))
+    }
 }
 
 impl BatchCheckpoint {
@@ -39,9 +89,9 @@ impl BatchCheckpoint {
         minicbor::decode(checkpoint).map_err(|error| Failure::internal("reading the job's checkpoint", error))
     }
 
-    /// The partition files in a job's checkpoint. Empty unless it is a batch prediction.
+    /// The partition files in a job's checkpoint. Empty unless it is a dataset build or a batch prediction.
     pub fn partition_files(job: &Job) -> Result<Vec<Artifact>, Failure> {
-        if job.spec.batch.is_none() {
+        if !job.spec.has_parts() {
             return Ok(Vec::new());
         }
         let finished = Self::from_bytes(&job.checkpoint)?;
@@ -50,6 +100,26 @@ impl BatchCheckpoint {
             .into_values()
             .map(|partition| partition.file)
             .collect())
+    }
+
+    /// The partition files in row order.
+    pub fn files(&self) -> Vec<Artifact> {
+        self.partitions
+            .values()
+            .map(|partition| partition.file.clone())
+            .collect()
+    }
+
+    /// Only the chunks that the assembled output does not use, which are garbage once the job has ended.
+    #[must_use]
+    pub fn leftovers(&self, output: &Artifact) -> Self {
+        let used: BTreeSet<_> = output.chunks.iter().collect();
+        let mut rest = self.clone();
+        rest.partitions.retain(|_, partition| {
+            partition.file.chunks.retain(|chunk| !used.contains(chunk));
+            !partition.file.chunks.is_empty()
+        });
+        rest
     }
 
     /// Encodes the checkpoint.
@@ -88,6 +158,7 @@ mod tests {
         let finished = BatchCheckpoint {
             partitions: [(0, partition(1)), (7, partition(0))].into(),
             failed_attempts: Some(2),
+            failure: Some(Failure::invalid("spine", "it is empty").into()),
         };
         assert_eq!(
             BatchCheckpoint::from_bytes(&finished.to_bytes()).unwrap(),
@@ -101,13 +172,39 @@ mod tests {
     }
 
     #[test]
+    fn recorded_failure_has_the_status_of_the_original_from_any_node() {
+        let original = || Failure::invalid("spine.file", "column `at` is missing");
+        let expected = Status::from(original());
+        let remote = Failure::from_peer(covey_state::NodeId::new(2), original().into());
+        for failure in [original(), remote] {
+            let found = Status::from(Failure::from(RecordedFailure::from(failure)));
+            assert_eq!(
+                (found.code(), found.message(), found.details()),
+                (expected.code(), expected.message(), expected.details())
+            );
+            assert_eq!(found.metadata().get(metadata::CODE).unwrap(), "invalid");
+        }
+    }
+
+    #[test]
+    fn chunks_of_the_output_are_not_leftovers() {
+        let (used, mut copied) = (partition(1), partition(1));
+        copied.file.chunks = vec![Digest::of(b"copied")];
+        let finished = BatchCheckpoint {
+            partitions: [(0, used.clone()), (1, copied.clone())].into(),
+            ..BatchCheckpoint::default()
+        };
+        assert_eq!(finished.leftovers(&used.file).files(), [copied.file]);
+    }
+
+    #[test]
     fn largest_job_fits_in_a_checkpoint() {
         // Each partition has one chunk more than its share of 16 GiB.
         let chunks = 16_384 / usize::try_from(BATCH_CHUNKS_MAX).unwrap() + 2;
         let partitions = (0..BATCH_CHUNKS_MAX).map(|number| (number, partition(chunks)));
         let finished = BatchCheckpoint {
             partitions: partitions.collect(),
-            failed_attempts: None,
+            ..BatchCheckpoint::default()
         };
         assert!(finished.to_bytes().len() < CHECKPOINT_BYTES_MAX / 2);
     }

@@ -1,0 +1,152 @@
+//! Registers a built training set, and withdraws it if its inputs were erased or deleted meanwhile.
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::dataset::{DatasetManifest, DatasetSpec, PinnedInputs};
+use covey_state::erasure::Erasure;
+use covey_state::lifecycle::{Deletion, LifecycleCommand};
+use covey_state::output::CommandOutput;
+use covey_state::output_files::OutputFiles;
+use covey_state::registry::Artifact;
+use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, Timestamp};
+use futures::future::try_join_all;
+
+use super::assembly::BuildSummary;
+
+/// The manifest of a file, before the state machine assigns its version.
+pub(super) fn manifest(
+    (spec, pinned): (&DatasetSpec, &PinnedInputs),
+    artifact: Artifact,
+    built: BuildSummary,
+) -> DatasetManifest {
+    let masked = pinned.masked.iter().filter(|name| built.columns.contains(name));
+    DatasetManifest {
+        spec: spec.clone(),
+        version: 0,
+        log_indexes: pinned.log_indexes.clone(),
+        view_versions: pinned.view_versions.clone(),
+        rows: built.rows,
+        masked: masked.cloned().collect(),
+        columns: built.columns,
+        partitions: built.partitions,
+        content: artifact.digest,
+        artifact,
+        created_at: Timestamp::default(),
+        cutoff: pinned.cutoff,
+        erased_at: None,
+        service_revision: pinned.service_revision,
+        labels: pinned.labels.clone(),
+        part_rows: pinned.part_rows,
+        files: OutputFiles::default(),
+    }
+}
+
+/// Proposes a command that registers a version of the named dataset, and returns the version. It must then be confirmed.
+pub(super) async fn propose(
+    ctx: &Context,
+    caller: &Caller,
+    (name, pinned): (&str, &PinnedInputs),
+    command: Command,
+) -> Result<u64, Failure> {
+    check_views_exist(ctx, caller, pinned).await?;
+    let group = ctx.groups.group_of_name(name);
+    match ctx.groups.propose_unique(caller, group, command).await?.response {
+        CommandOutput::Number(version) => Ok(version),
+        other => Err(Failure::internal(
+            "registering a dataset",
+            format!("{other:?} is not a version"),
+        )),
+    }
+}
+
+/// Withdraws a registered version and returns an error, if entities were erased or a view was deleted since it was pinned.
+pub(super) async fn confirm(
+    ctx: &Context,
+    caller: &Caller,
+    version: (&str, u64),
+    pinned: &PinnedInputs,
+) -> Result<(), Failure> {
+    withdraw_if_erased(ctx, caller, version, pinned).await?;
+    withdraw_if_deleted(ctx, caller, version, pinned).await
+}
+
+/// Rejects a build that read a view which has since been deleted, even if another view has taken its name.
+pub(super) async fn check_views_exist(
+    ctx: &Context,
+    caller: &Caller,
+    pinned: &PinnedInputs,
+) -> Result<(), Failure> {
+    if ctx.control.current().version() < ClusterVersion::V3 {
+        return Ok(());
+    }
+    let keys: Vec<Key> = pinned.view_ids.keys().cloned().map(Key::View).collect();
+    let records = ctx
+        .groups
+        .get_many(caller, GroupId::CONTROL, keys, Consistency::Linearizable)
+        .await?;
+    for ((name, read), record) in pinned.view_ids.iter().zip(records) {
+        if !matches!(record, Some(Record::View(view)) if view.ids().any(|id| id == *read)) {
+            return Err(Failure::Rejected(Rejection::WrongState {
+                kind: "feature view".to_owned(),
+                name: name.clone(),
+                state: "gone: it was deleted or its rows were replaced while the dataset was built"
+                    .to_owned(),
+                hint: "apply the view if it was deleted, and build the dataset again".to_owned(),
+            }));
+        }
+    }
+    Ok(())
+}
+
+/// Deletes a new version if one of its views was deleted while it was being registered.
+async fn withdraw_if_deleted(
+    ctx: &Context,
+    caller: &Caller,
+    (name, version): (&str, u64),
+    pinned: &PinnedInputs,
+) -> Result<(), Failure> {
+    let checked = check_views_exist(ctx, caller, pinned).await;
+    if matches!(checked, Err(Failure::Rejected(Rejection::WrongState { .. }))) {
+        let deletion = Deletion::Dataset(name.to_owned(), Some(version));
+        let command = Command::Lifecycle(LifecycleCommand::Delete(deletion));
+        let group = ctx.groups.group_of_name(name);
+        ctx.groups.propose_unique(caller, group, command).await?;
+    }
+    checked
+}
+
+/// Erases a new version if entities were erased after its rows had been read: the search for them may have come before the version was
+/// registered.
+async fn withdraw_if_erased(
+    ctx: &Context,
+    caller: &Caller,
+    (name, version): (&str, u64),
+    pinned: &PinnedInputs,
+) -> Result<(), Failure> {
+    let clocks = pinned.log_indexes.iter().map(async |(group, index)| {
+        let clock = ctx
+            .groups
+            .get(caller, *group, Key::Clock, Consistency::Linearizable);
+        let is_later = |clock| matches!(clock, Some(Record::Clock(clock)) if clock.erased > *index);
+        clock.await.map(is_later)
+    });
+    if !try_join_all(clocks).await?.contains(&true) {
+        return Ok(());
+    }
+    let erasure = Erasure::Dataset {
+        name: name.to_owned(),
+        version,
+    };
+    let group = ctx.groups.group_of_name(name);
+    ctx.groups
+        .propose_unique(caller, group, Command::Erase(erasure))
+        .await?;
+    Err(Failure::Rejected(Rejection::WrongState {
+        kind: "dataset".to_owned(),
+        name: format!("{name} version {version}"),
+        state: "withdrawn, because entities were erased while it was built".to_owned(),
+        hint: "build it again".to_owned(),
+    }))
+}

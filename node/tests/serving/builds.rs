@@ -1,0 +1,155 @@
+//! Dataset builds are jobs: they outlive their request and their coordinator, and register one version.
+
+use covey_proto::metadata::REQUEST_ID;
+use covey_proto::v1;
+use tonic::{Code, Status};
+
+use crate::serving::cluster::{Cluster, EVERY_NODE, until};
+use crate::serving::world::{self, DAY, START, trips};
+
+/// Divides the 800 trips into about 16 parts.
+const PART_ROWS: u64 = 50;
+
+async fn start(nodes: usize, faults: &'static str) -> Cluster {
+    let cluster = Cluster::start_with_faults(nodes, (EVERY_NODE, faults)).await;
+    world::declare(&cluster).await;
+    world::push(&cluster, &trips(0..4, 0.0)).await;
+    cluster
+}
+
+/// Sends a build request with a fixed request id, and returns the last message.
+async fn build(
+    cluster: &Cluster,
+    node: usize,
+    change: fn(&mut v1::BuildDatasetRequest),
+) -> Result<v1::BuildDatasetProgress, Status> {
+    let mut spec = v1::DatasetSpec {
+        name: "history".to_owned(),
+        service: "delay".to_owned(),
+        label: "late".to_owned(),
+        ..Default::default()
+    };
+    let kind = Some(v1::spine::Kind::View(v1::spine::ViewSpine {
+        view: "trips".to_owned(),
+        timestamp: "asked".to_owned(),
+        from_micros: START,
+        until_micros: START + 4 * DAY,
+        keep_ties: false,
+    }));
+    spec.spine = Some(v1::Spine { kind });
+    let mut request = tonic::Request::new(v1::BuildDatasetRequest {
+        spec: Some(spec),
+        no_wait: false,
+        part_rows: PART_ROWS,
+    });
+    change(request.get_mut());
+    request
+        .metadata_mut()
+        .insert(REQUEST_ID, format!("{:032x}", 7).parse().unwrap());
+    let mut messages = cluster.features(node).build_dataset(request).await?.into_inner();
+    let mut last = None;
+    while let Some(message) = messages.message().await? {
+        last = Some(message);
+    }
+    Ok(last.unwrap())
+}
+
+async fn wait_for_job(cluster: &Cluster, node: usize, id: &str, condition: fn(&v1::Job) -> bool) -> v1::Job {
+    until("the job to reach the expected state", async || {
+        let get = v1::GetJobRequest { id: id.to_owned() };
+        let job = cluster.training(node).get_job(get).await.ok()?.into_inner();
+        assert_ne!(job.state(), v1::JobState::Failed, "{}", job.reason);
+        condition(&job).then_some(job)
+    })
+    .await
+}
+
+async fn versions(cluster: &Cluster, node: usize) -> usize {
+    let name = "history".to_owned();
+    let listed = cluster
+        .features(node)
+        .list_datasets(v1::ListDatasetsRequest { name })
+        .await;
+    listed.unwrap().into_inner().datasets.len()
+}
+
+async fn jobs(cluster: &Cluster, include_builds: bool) -> Vec<v1::Job> {
+    let listed = cluster
+        .training(0)
+        .list_jobs(v1::ListJobsRequest { include_builds })
+        .await;
+    listed.unwrap().into_inner().jobs
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_resumes_after_its_coordinator_is_killed_and_a_retry_gets_its_version() {
+    let mut cluster = start(3, "build::part=sleep(700)").await;
+    let id = build(&cluster, 0, |request| request.no_wait = true)
+        .await
+        .unwrap()
+        .job;
+    let running = wait_for_job(&cluster, 0, &id, |job| job.step > 0).await;
+    assert_eq!(running.state(), v1::JobState::Running);
+    let coordinator: usize = running.coordinator.trim_start_matches('n').parse().unwrap();
+    cluster.kill(coordinator - 1).await;
+    let survivor = coordinator % 3;
+    let done = wait_for_job(&cluster, survivor, &id, |job| {
+        job.state() == v1::JobState::Succeeded
+    })
+    .await;
+    assert!(done.epoch > 1, "another node resumed the job");
+
+    let retried = build(&cluster, survivor, |_| ()).await.unwrap();
+    let manifest = retried.manifest.unwrap();
+    assert_eq!((retried.job, manifest.version, manifest.rows), (id, 1, 800));
+    assert!(manifest.partitions.len() > 8, "{:?}", manifest.partitions);
+    assert_eq!(versions(&cluster, survivor).await, 1);
+    let verify = v1::VerifyDatasetRequest {
+        name: "history".to_owned(),
+        version: 1,
+    };
+    let verified = cluster
+        .features(survivor)
+        .verify_dataset(verify)
+        .await
+        .unwrap()
+        .into_inner();
+    assert!(
+        verified.identical,
+        "one node computes the same bytes: {verified:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_shows_its_progress_and_registers_nothing_if_it_is_cancelled() {
+    let cluster = start(1, "build::part=sleep(500)").await;
+    let invalid = build(&cluster, 0, |request| {
+        request.spec.as_mut().unwrap().label = "early".to_owned()
+    })
+    .await;
+    assert_eq!(invalid.unwrap_err().code(), Code::InvalidArgument);
+    assert!(jobs(&cluster, true).await.is_empty(), "bad input submits nothing");
+
+    let id = build(&cluster, 0, |request| request.no_wait = true)
+        .await
+        .unwrap()
+        .job;
+    wait_for_job(&cluster, 0, &id, |job| {
+        job.progress.as_ref().is_some_and(|it| it.done > 0)
+    })
+    .await;
+    assert!(
+        jobs(&cluster, false).await.is_empty(),
+        "released clients do not see builds"
+    );
+    let progress = jobs(&cluster, true).await.remove(0).progress.unwrap();
+    assert_eq!((progress.stage.as_str(), progress.total), ("joining", 800));
+    cluster
+        .training(0)
+        .cancel_job(v1::GetJobRequest { id })
+        .await
+        .unwrap();
+    let cancelled = build(&cluster, 0, |_| ()).await.unwrap_err();
+    assert!(cancelled.message().contains("cancelled"), "{cancelled}");
+    assert_eq!(versions(&cluster, 0).await, 0);
+}
