@@ -1,7 +1,17 @@
-//! Arrow Flight: reads and writes view rows as record batches, using ordinary scans and pushes.
+//! Arrow Flight: bulk reads and writes as record batches, and joins and scoring for distributed clients.
+//!
+//! Invariant: a ticket grants nothing. Every use is authorized, masked and audited like the equivalent RPC.
 
+mod command;
+mod exchange;
+mod files;
+mod join;
 mod messages;
 mod method_filter;
+mod predictions;
+mod score;
+mod ticket;
+mod views;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,26 +19,25 @@ use std::sync::Arc;
 use arrow_flight::flight_service_server::{FlightService, FlightServiceServer};
 use arrow_flight::{self as flight, FlightData, FlightDescriptor, FlightInfo};
 use bytes::Bytes;
+use covey_auth::{FileAccess, PiiPolicy};
 use covey_features::push::{self, PushSummary};
-use covey_features::scan::columns;
 use covey_features::{catalog, schema};
 use covey_http::admission::Guard;
-use covey_http::arrow_table::{self, MessageDecoder};
-use covey_proto::flight::TicketRows;
+use covey_http::arrow_table::MessageDecoder;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::catalog::InstalledView;
-use covey_state::{DataType, Value};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
+use self::command::Command;
 use self::method_filter::MethodFilter;
+use self::ticket::Source;
+use crate::features::REQUEST_BYTES_MAX;
 use crate::features::pushes::{broken_stream, parse_push, push_reply};
-use crate::features::{REQUEST_BYTES_MAX, scan};
 
 const HISTORY: &str = "history";
 /// The maximum number of rejected rows listed in a put result. All rejected rows become dead letters.
@@ -41,13 +50,36 @@ pub struct FlightApi {
     ctx: Context,
 }
 
+/// The node and the caller of one request.
+struct Session {
+    ctx: Context,
+    caller: Caller,
+    pii_policy: PiiPolicy,
+    /// Checks the permissions that the authorization table cannot derive from the request.
+    access: FileAccess,
+}
+
 impl FlightApi {
     /// The gRPC service of a running node.
     pub fn server(ctx: Context) -> MethodFilter<FlightServiceServer<Self>> {
         MethodFilter(FlightServiceServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX))
     }
 
+    fn session<T>(&self, request: &Request<T>) -> Result<Session, Failure> {
+        Ok(Session {
+            ctx: self.ctx.clone(),
+            caller: Caller::of(request),
+            pii_policy: Guard::pii_policy(request.extensions()),
+            access: Guard::files(request.extensions())?,
+        })
+    }
+
     async fn info(&self, request: Request<FlightDescriptor>) -> Result<FlightInfo, Failure> {
+        if request.get_ref().path.is_empty() && !request.get_ref().cmd.is_empty() {
+            let (session, descriptor) = (self.session(&request)?, request.into_inner());
+            let plan = Command::parse(&descriptor.cmd)?.plan(&session).await?;
+            return Ok(plan.into_info(&self.ctx, descriptor));
+        }
         let (view, history) = match request.get_ref().path.as_slice() {
             [view] => (view, false),
             [view, extent] if extent == HISTORY => (view, true),
@@ -56,10 +88,21 @@ impl FlightApi {
                 return Err(Failure::invalid("path", reason));
             }
         };
-        info(
-            &*schema::usable(&self.ctx, &Caller::of(&request), view).await?,
-            history,
-        )
+        let view = schema::usable(&self.ctx, &Caller::of(&request), view).await?;
+        views::info(&view, history)
+    }
+
+    async fn get(&self, request: Request<flight::Ticket>) -> Result<Replies<FlightData>, Status> {
+        let session = self.session(&request)?;
+        let (source, ticket) = ticket::parse(&self.ctx, request.into_inner().ticket)?;
+        Ok(match source {
+            Source::View => views::read(&session, &ticket).await?,
+            Source::Dataset | Source::Job => files::read(session, &ticket).await?,
+            Source::Predictions => predictions::read(session, &ticket).await?,
+            Source::Join | Source::Score => {
+                return Err(Failure::invalid("ticket", "it is for DoExchange, not DoGet").into());
+            }
+        })
     }
 
     /// Writes the batches of a stream, whose first message names the view.
@@ -105,6 +148,8 @@ impl FlightApi {
             let request = rows.map(|rows| v1::PushRequest {
                 view: view.clone(),
                 rows: Some(rows),
+                // A node of an earlier release would split a retry with the same id differently.
+                bulk: message.app_metadata.is_empty(),
                 request_id: message.app_metadata,
                 ..v1::PushRequest::default()
             });
@@ -133,7 +178,7 @@ impl FlightService for FlightApi {
         let views = catalog::read(&self.ctx, &Caller::of(&request)).await?.views;
         let flights = views
             .into_iter()
-            .flat_map(|view| [false, true].map(|history| info(&view, history)));
+            .flat_map(|view| [false, true].map(|history| views::info(&view, history)));
         Ok(Response::new(Box::pin(stream::iter(flights).err_into())))
     }
 
@@ -156,23 +201,15 @@ impl FlightService for FlightApi {
         &self,
         request: Request<flight::Ticket>,
     ) -> Result<Response<Replies<FlightData>>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        // gRPC reports undecodable requests as INTERNAL.
-        let TicketRows { view, history } = TicketRows::decode(request.into_inner().ticket)
-            .map_err(|error| Status::internal(error.to_string()))?;
-        let read = v1::ReadRowsRequest {
-            view,
-            history,
-            ..v1::ReadRowsRequest::default()
-        };
-        let scan = scan(&self.ctx, &caller, read, &pii_policy).await?;
-        let columns = scan.columns();
-        let messages = scan.tables().enumerate().map(move |(number, table)| {
-            // Only the first table comes with its schema.
-            let messages = messages::split(&encode_table(&columns, table?)?)?.into_iter();
-            Ok::<_, Status>(stream::iter(messages.skip(number.min(1)).map(Ok)))
-        });
-        Ok(Response::new(Box::pin(messages.try_flatten())))
+        Ok(Response::new(self.get(request).await?))
+    }
+
+    async fn do_exchange(
+        &self,
+        request: Request<Streaming<FlightData>>,
+    ) -> Result<Response<Self::DoExchangeStream>, Status> {
+        let session = self.session(&request)?;
+        Ok(Response::new(exchange::start(session, request).await?))
     }
 
     async fn do_put(
@@ -201,13 +238,6 @@ impl FlightService for FlightApi {
         Err(Status::unimplemented(""))
     }
 
-    async fn do_exchange(
-        &self,
-        _: Request<Streaming<FlightData>>,
-    ) -> Result<Response<Self::DoExchangeStream>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
     async fn do_action(&self, _: Request<flight::Action>) -> Result<Response<Self::DoActionStream>, Status> {
         Err(Status::unimplemented(""))
     }
@@ -218,35 +248,6 @@ impl FlightService for FlightApi {
     ) -> Result<Response<Self::ListActionsStream>, Status> {
         Err(Status::unimplemented(""))
     }
-}
-
-/// Encodes a table as an Arrow stream.
-fn encode_table(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Bytes, Failure> {
-    let typed = columns.iter().cloned().zip(table);
-    let typed = typed.map(|((name, data_type), values)| (name, Some(data_type), values));
-    Ok(arrow_table::pack(typed)?.arrow)
-}
-
-fn info(view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
-    let (name, columns) = (&view.definition.name, columns(view));
-    let empty = messages::split(&encode_table(&columns, vec![Vec::new(); columns.len()])?)?;
-    let path = [name.clone()]
-        .into_iter()
-        .chain(history.then(|| HISTORY.to_owned()));
-    let ticket = TicketRows {
-        view: name.clone(),
-        history,
-    };
-    Ok(FlightInfo {
-        schema: messages::join(empty.first()),
-        flight_descriptor: Some(FlightDescriptor::new_path(path.collect())),
-        endpoint: vec![
-            flight::FlightEndpoint::new().with_ticket(flight::Ticket::new(ticket.encode_to_vec())),
-        ],
-        total_records: -1,
-        total_bytes: -1,
-        ..FlightInfo::default()
-    })
 }
 
 fn totals(reply: v1::PushReply) -> Bytes {

@@ -1,12 +1,69 @@
-//! Converts between Arrow IPC streams and Flight messages, which carry metadata and body separately.
+//! Converts between tables, Arrow IPC streams and Flight messages, which carry metadata and body separately.
 
-use arrow_flight::FlightData;
+use arrow_array::RecordBatch;
+use arrow_flight::encode::FlightDataEncoderBuilder;
+use arrow_flight::error::FlightError;
+use arrow_flight::{FlightData, FlightInfo};
+use arrow_schema::{Schema, SchemaRef};
 use bytes::{BufMut as _, Bytes};
+use covey_http::arrow_table;
 use covey_http::arrow_table::stream::{CONTINUATION_MARKER, next_message};
 use covey_runtime::error::Failure;
+use covey_state::{DataType, Value};
+use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
+use tonic::Status;
+
+use super::Replies;
 
 /// Metadata is padded to a multiple of this.
 const ALIGNMENT: usize = 8;
+
+/// The names and types of a table's columns.
+pub(super) type Columns = Vec<(String, DataType)>;
+
+/// The schema of a `FlightInfo` for tables with these columns.
+pub(super) fn table_schema(columns: &[(String, DataType)]) -> Result<Bytes, Failure> {
+    Ok(join(encode(columns, vec![Vec::new(); columns.len()])?.first()))
+}
+
+/// The schema of a `FlightInfo` for record batches.
+pub(super) fn batch_schema(schema: &Schema) -> Result<Bytes, Failure> {
+    let info = FlightInfo::new().try_with_schema(schema);
+    let info = info.map_err(|error| Failure::internal("writing a schema as Arrow", error))?;
+    Ok(info.schema)
+}
+
+/// A response with the schema, followed by one record batch for each table.
+pub(super) fn tables(
+    columns: Columns,
+    tables: impl Stream<Item = Result<Vec<Vec<Value>>, Failure>> + Send + 'static,
+) -> Result<Replies<FlightData>, Failure> {
+    let mut schema = encode(&columns, vec![Vec::new(); columns.len()])?;
+    schema.truncate(1);
+    let batches = tables.map(move |table| {
+        let messages = encode(&columns, table?)?.into_iter().skip(1);
+        Ok::<_, Status>(stream::iter(messages.map(Ok::<_, Status>)))
+    });
+    let schema = stream::iter(schema.into_iter().map(Ok::<_, Status>));
+    Ok(Box::pin(schema.chain(batches.try_flatten())))
+}
+
+/// A response with the schema, followed by the rows of the batches.
+pub(super) fn batches(
+    schema: SchemaRef,
+    batches: impl Stream<Item = Result<RecordBatch, Failure>> + Send + 'static,
+) -> Replies<FlightData> {
+    let batches = batches.map_err(|failure| FlightError::from(Status::from(failure)));
+    let encoder = FlightDataEncoderBuilder::new().with_schema(schema);
+    Box::pin(encoder.build(batches).map_err(Status::from))
+}
+
+/// Encodes a table as its schema and one record batch.
+fn encode(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Vec<FlightData>, Failure> {
+    let typed = columns.iter().cloned().zip(table);
+    let typed = typed.map(|((name, data_type), values)| (name, Some(data_type), values));
+    split(&arrow_table::pack(typed)?.arrow)
+}
 
 /// Joins messages into an IPC stream.
 pub(super) fn join<'a>(messages: impl IntoIterator<Item = &'a FlightData>) -> Bytes {
@@ -28,7 +85,7 @@ pub(super) fn join<'a>(messages: impl IntoIterator<Item = &'a FlightData>) -> By
 }
 
 /// The messages of a stream that this node has written.
-pub(super) fn split(stream: &Bytes) -> Result<Vec<FlightData>, Failure> {
+fn split(stream: &Bytes) -> Result<Vec<FlightData>, Failure> {
     let (mut rest, mut messages) = (&stream[..], Vec::new());
     loop {
         let before = rest;
