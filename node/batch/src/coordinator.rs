@@ -46,7 +46,8 @@ pub async fn run_coordinators(context: Context) {
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = context.jobs.woken() => {}
+            // The job may be stored before its group announces the new index, so all groups are checked.
+            () = context.jobs.woken() => groups = LedGroups::new(context.groups.clone()),
         }
         while let Some(ended) = coordinators.try_join_next_with_id() {
             let id = match ended {

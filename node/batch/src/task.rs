@@ -153,7 +153,6 @@ async fn finish_build(
         claim.job.spec.dataset_version =
             builds::register(&claim.context, (&claim.job, build), checkpoint).await?;
     }
-    fail::fail_point!("build::registered");
     let version = claim.job.spec.dataset_version;
     builds::confirm(&claim.context, build, version).await?;
     Ok(Command::FinishJob {

@@ -79,7 +79,7 @@ fn a_new_coordinator_gets_the_version_that_is_already_registered() {
         job.spec.build.unwrap().parts.is_empty(),
         "parts may hold entity keys"
     );
-    assert_eq!(violations(&group.view), Vec::<String>::new());
+    assert!(violations(&group.map).is_empty());
 }
 
 #[test]

@@ -4,10 +4,10 @@ use covey_runtime::artifacts::{BatchCheckpoint, Upload, assemble};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::Command;
 use covey_state::job::{DatasetBuild, Job, RegisterBuild};
 use covey_state::output_files::OutputFiles;
 use covey_state::registry::Artifact;
-use covey_state::{Command, Rejection};
 
 use super::assembly::{self, BuildSummary};
 use super::inputs::BuildInputs;
@@ -70,15 +70,7 @@ pub async fn register(
     let (file_name, group) = (format!("{name}.parquet"), ctx.groups.group_of_name(name));
     let output = assemble(ctx, group, &file_name, checkpoint.files()).await?;
     if output.rows != build.rows {
-        let (found, expected) = (output.rows, build.rows);
-        return Err(Failure::Rejected(Rejection::WrongState {
-            kind: "dataset".to_owned(),
-            name: name.to_owned(),
-            state: format!(
-                "incomplete, with {found} of {expected} examples, because rows expired or were erased while it was built"
-            ),
-            hint: "build it again".to_owned(),
-        }));
+        return Err(assembly::examples_vanished());
     }
     let (built, leftovers) = (
         summary(ctx, &output.artifact).await?,

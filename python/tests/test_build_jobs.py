@@ -1,0 +1,42 @@
+"""Training set builds and batch predictions that are submitted without waiting."""
+
+from __future__ import annotations
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import covey
+
+COUNT = 5_000
+ROWS = pd.DataFrame(
+    {
+        "size": np.arange(COUNT) % 97 / 10,
+        "event_time": pd.date_range("2026-01-01", periods=COUNT, freq="s"),
+    }
+).assign(large=lambda rows: rows["size"] > 5)
+
+
+def test_parts_give_the_rows_of_a_single_file_and_can_be_scored(client: covey.Client) -> None:
+    client.apply(covey.FeatureService(name="parted", views=[], request={"size": "float64"}))
+    whole = client.build_dataset("parted", ROWS, service="parted", label="large").to_pandas()
+
+    job = client.submit_dataset("parted", part_rows=1_000)
+    finished = client.wait_for_job(job)
+    assert (finished["dataset"], finished["version"], finished["build"]["rows"]) == ("parted", 2, COUNT)
+    pd.testing.assert_frame_equal(client.dataset("parted", 2).to_pandas(), whole)
+
+    client.train("parted", algorithm="logistic_regression", model="parted", alias="live")
+    client.apply(covey.Deployment(name="parted", model="parted", alias="live"))
+    scoring = client.submit_predictions("parted", dataset="parted@2")
+    client.wait_for_job(scoring)
+    scores = client.scan_predictions(scoring).to_table().to_pandas()
+    assert scores["size"].tolist() == ROWS["size"].tolist()
+    assert ((scores["prediction"] > 0.5) == ROWS["large"]).mean() > 0.95
+
+
+def test_invalid_options_are_rejected_before_anything_is_submitted(client: covey.Client) -> None:
+    with pytest.raises(covey.InvalidError, match="part_rows is 0"):
+        client.submit_dataset("parted", part_rows=0)
+    with pytest.raises(covey.InvalidError, match="`service`"):
+        client.submit_dataset("parted", ROWS)
