@@ -1,5 +1,8 @@
 //! Point-in-time training sets: their specification, and the manifest from which a set can be rebuilt.
 
+mod parts;
+mod sampling;
+
 use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
@@ -9,6 +12,9 @@ use crate::id::{Digest, GroupId, Timestamp};
 use crate::labels::LabelRule;
 use crate::read::Cutoff;
 use crate::registry::Artifact;
+
+pub use self::parts::{DatasetPart, PARTS_MAX, PinnedInputs, SpinePosition, ViewPosition};
+pub use self::sampling::{ExampleHash, NegativeSampling, WEIGHT_COLUMN};
 
 /// The rows that a training set is built around: one per example, with entity keys, a time and a label.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -73,6 +79,10 @@ pub struct DatasetSpec {
     #[cbor(n(4), skip_if = "std::ops::Not::not")]
     #[serde(skip)]
     pub keep_ties: bool,
+    /// Keeps only a fraction of the negative examples, and adds a weight column.
+    #[n(5)]
+    #[serde(skip)]
+    pub sampling: Option<NegativeSampling>,
 }
 
 /// A built training set. `partitions` are fixed here, for every later job on any number of nodes.
@@ -130,4 +140,15 @@ pub struct DatasetManifest {
     #[n(14)]
     #[serde(skip)]
     pub labels: Option<LabelRule>,
+    /// The rows per part that the user requested, if any.
+    #[n(15)]
+    #[serde(skip)]
+    pub part_rows: Option<u64>,
+}
+
+impl DatasetManifest {
+    /// The column with the row weights, if negative examples were sampled.
+    pub fn weight_column(&self) -> Option<&'static str> {
+        self.spec.sampling.map(|_| WEIGHT_COLUMN)
+    }
 }

@@ -5,17 +5,23 @@
 use std::mem;
 
 use arrow_array::RecordBatch;
-use arrow_schema::SchemaRef;
+use arrow_schema::{DataType as ArrowType, SchemaRef};
 use bytes::Bytes;
 use covey_state::DataType;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
-use parquet::basic::{Compression, ZstdLevel};
+use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::errors::ParquetError;
-use parquet::file::properties::{WriterProperties, WriterPropertiesBuilder, WriterVersion};
+use parquet::file::properties::{
+    EnabledStatistics, WriterProperties, WriterPropertiesBuilder, WriterVersion,
+};
+use parquet::schema::types::ColumnPath;
 
 /// The `created_by` metadata, identical across releases to keep the output stable.
 const CREATED_BY: &str = "covey";
+
+/// In a part of a large training set, a string column is written without a dictionary once that has this size.
+const DICTIONARY_BYTES_MAX: usize = 64 << 10;
 
 /// A Parquet encoding error.
 #[derive(Debug, thiserror::Error)]
@@ -52,13 +58,39 @@ pub struct DatasetWriter(ArrowWriter<Vec<u8>>);
 impl DatasetWriter {
     /// Creates a writer for `schema`.
     pub fn new(schema: SchemaRef) -> Result<Self, EncodeError> {
-        let open = || {
-            let options = ArrowWriterOptions::new()
-                .with_properties(properties()?.build())
-                .with_skip_arrow_metadata(true);
-            ArrowWriter::try_new_with_options(Vec::new(), schema, options)
-        };
-        Ok(Self(open()?))
+        Self::with_properties(schema, properties()?)
+    }
+
+    /// Creates a writer for a part of a large training set. It is faster, because only strings with few distinct values are
+    /// dictionary-encoded, and statistics are kept only for row groups.
+    pub fn for_part(schema: SchemaRef) -> Result<Self, EncodeError> {
+        let mut properties = properties()?
+            .set_compression(Compression::ZSTD(ZstdLevel::try_new(1)?))
+            .set_statistics_enabled(EnabledStatistics::Chunk)
+            .set_dictionary_enabled(false)
+            .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX);
+        for field in schema.fields() {
+            let path = ColumnPath::new(vec![field.name().clone()]);
+            properties = match field.data_type() {
+                ArrowType::Utf8 | ArrowType::Binary => properties.set_column_dictionary_enabled(path, true),
+                ArrowType::Int64 | ArrowType::Timestamp(..) => {
+                    properties.set_column_encoding(path, Encoding::DELTA_BINARY_PACKED)
+                }
+                _ => properties,
+            };
+        }
+        Self::with_properties(schema, properties)
+    }
+
+    fn with_properties(schema: SchemaRef, properties: WriterPropertiesBuilder) -> Result<Self, EncodeError> {
+        let options = ArrowWriterOptions::new()
+            .with_properties(properties.build())
+            .with_skip_arrow_metadata(true);
+        Ok(Self(ArrowWriter::try_new_with_options(
+            Vec::new(),
+            schema,
+            options,
+        )?))
     }
 
     /// Writes a batch. Returns the bytes of the file that have been produced since the last call.

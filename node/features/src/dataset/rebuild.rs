@@ -2,19 +2,23 @@
 
 use std::sync::Arc;
 
-use covey_runtime::artifacts::Upload;
+use covey_runtime::artifacts::{Output, Upload, assemble};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::service_plan::{Schemas, ServicePlan};
-use covey_state::dataset::{DatasetManifest, Spine};
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::dataset::{DatasetManifest, DatasetSpec, PinnedInputs, Spine};
+use covey_state::output_files::OutputFiles;
 use covey_state::registry::VersionSpec;
 use covey_state::revision::ServiceRef;
 use covey_state::{Digest, Rejection};
 
+use super::assembly::{BuildSummary, build_part, examples_vanished};
 use super::destination::HashingSink;
-use super::{BuildInputs, assemble, with_step_deadline};
-use crate::{retention, schema};
+use super::inputs::{BuildInputs, definitions, log_indexes};
+use super::parts::{self, DatasetPlan};
+use super::with_step_deadline;
+use crate::retention;
 
 /// Rebuilds a version from its manifest and returns the digest of the bytes.
 pub async fn rebuild(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<Digest, Failure> {
@@ -48,7 +52,7 @@ pub async fn for_model(
         return Ok(dataset.clone());
     }
     let mut inputs = recorded_inputs(ctx, caller, dataset, dataset.pinned_service()).await?;
-    (inputs.plan, inputs.revision) = (
+    (inputs.plan, inputs.pinned.service_revision) = (
         Arc::new(ServicePlan::from_catalog(&catalog, service)?),
         service.revision,
     );
@@ -57,15 +61,14 @@ pub async fn for_model(
     let others = groups
         .filter(|group| !dataset.log_indexes.contains_key(group))
         .collect();
-    inputs
-        .log_indexes
-        .extend(super::log_indexes(ctx, caller, others).await?);
-    let mut upload = Upload::new(ctx.artifacts.clone(), &dataset.artifact.name);
-    let built = assemble(ctx, caller, (&dataset.spec, &inputs), &mut upload, &|_, _| {}).await?;
-    let artifact = upload.finish().await?;
+    let others = log_indexes(ctx, caller, others).await?;
+    inputs.pinned.log_indexes.extend(others);
+    let plan = parts::plan(ctx, caller, (&dataset.spec, &inputs)).await?;
+    let (output, built) = store(ctx, caller, (&dataset.spec, &inputs), &plan).await?;
     Ok(DatasetManifest {
-        content: artifact.digest,
-        artifact,
+        content: output.artifact.digest,
+        artifact: output.artifact,
+        files: OutputFiles::new(output.parts),
         rows: built.rows,
         columns: built.columns,
         partitions: built.partitions,
@@ -82,8 +85,20 @@ async fn digest_with(
 ) -> Result<Digest, Failure> {
     let caller = &with_step_deadline(caller);
     let inputs = recorded_inputs(ctx, caller, dataset, service).await?;
-    let mut hasher = HashingSink::default();
-    let built = assemble(ctx, caller, (&dataset.spec, &inputs), &mut hasher, &|_, _| {}).await?;
+    let plan = parts::plan(ctx, caller, (&dataset.spec, &inputs)).await?;
+    let (digest, built) = match plan.parts.as_slice() {
+        [whole] => {
+            let mut hasher = HashingSink::default();
+            let built =
+                build_part(ctx, caller, (&dataset.spec, &inputs, whole), &mut hasher, &|_| {}).await?;
+            (hasher.finish(), built)
+        }
+        // Identical chunks are stored once, so this needs little space if the set is unchanged.
+        _ => {
+            let (output, built) = store(ctx, caller, (&dataset.spec, &inputs), &plan).await?;
+            (output.artifact.digest, built)
+        }
+    };
     if built.columns != dataset.columns {
         return Err(service_changed(dataset));
     }
@@ -94,7 +109,41 @@ async fn digest_with(
         let reason = format!("deployment `{deployment}` retains only {retained} of its {rows} predictions");
         return Err(Failure::invalid("spine.served", reason));
     }
-    Ok(hasher.finish())
+    Ok(digest)
+}
+
+/// Builds the parts sequentially and assembles them, as a job does.
+async fn store(
+    ctx: &Context,
+    caller: &Caller,
+    (spec, inputs): (&DatasetSpec, &BuildInputs),
+    plan: &DatasetPlan,
+) -> Result<(Output, BuildSummary), Failure> {
+    let (name, group) = (
+        format!("{}.parquet", spec.name),
+        ctx.groups.group_of_name(&spec.name),
+    );
+    let (mut files, mut columns, mut partitions) = (Vec::new(), Vec::new(), Vec::new());
+    for part in &plan.parts {
+        let mut upload = Upload::for_group(ctx.artifacts.clone(), &name, group);
+        let built = build_part(ctx, caller, (spec, inputs, part), &mut upload, &|_| {}).await?;
+        files.push(upload.finish().await?);
+        columns = built.columns;
+        partitions.extend(built.partitions);
+    }
+    let rows: u64 = partitions.iter().sum();
+    if rows != plan.rows {
+        return Err(examples_vanished());
+    }
+    let output = assemble(ctx, group, &name, files).await?;
+    Ok((
+        output,
+        BuildSummary {
+            rows,
+            columns,
+            partitions,
+        },
+    ))
 }
 
 async fn recorded_inputs(
@@ -103,37 +152,23 @@ async fn recorded_inputs(
     dataset: &DatasetManifest,
     service: ServiceRef<'_>,
 ) -> Result<BuildInputs, Failure> {
-    let (catalog, mut schemas) = (ctx.control.current(), Schemas::new());
-    for (name, version) in &dataset.view_versions {
-        let view = catalog
-            .views
-            .get(name)
-            .ok_or_else(|| ctx.control.missing("view", name))?;
-        let recorded = schema::version(ctx, caller, view, *version).await?;
-        schemas.insert(name.clone(), Arc::new(recorded.on_rows_of(view)));
-    }
-    let definitions = catalog
-        .definitions(service)
-        .map_err(|failure| ctx.control.adjust_not_found(failure))?;
-    let mut service = definitions.service.clone();
-    // The revision is shared by all schema versions that agree on its features, and these may have others too.
-    for selection in service
-        .views
-        .iter_mut()
-        .filter(|it| it.features.is_empty() && dataset.service_revision.is_some())
-    {
-        selection.features = definitions.views[&selection.view].definition.feature_names();
-    }
+    let pinned = PinnedInputs {
+        log_indexes: dataset.log_indexes.clone(),
+        view_versions: dataset.view_versions.clone(),
+        service_revision: dataset.service_revision,
+        cutoff: dataset.cutoff,
+        masked: dataset.masked.clone(),
+        labels: dataset.labels.clone(),
+        part_rows: dataset.part_rows,
+        ..PinnedInputs::default()
+    };
+    let (service, schemas) = definitions(ctx, caller, &pinned, service).await?;
     let plan = ServicePlan::resolve(&service, &schemas).map_err(|_| service_changed(dataset))?;
     retention::check_spine(&dataset.spec.spine, (&plan, &schemas), ctx.clock.now())?;
     Ok(BuildInputs {
         plan: Arc::new(plan),
-        revision: dataset.service_revision,
         schemas,
-        log_indexes: dataset.log_indexes.clone(),
-        cutoff: dataset.cutoff,
-        masked: dataset.masked.clone(),
-        labels: dataset.labels.clone(),
+        pinned,
     })
 }
 

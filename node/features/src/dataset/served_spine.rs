@@ -7,51 +7,49 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use arrow_array::RecordBatch;
 use covey_cluster::Consistency;
+use covey_files::arrow_array;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::dataset::{DatasetSpec, Spine};
+use covey_state::dataset::{DatasetPart, ExampleHash, NegativeSampling, Spine, SpinePosition};
 use covey_state::labels::{ClassIndex, EffectiveLabel, LabelRule};
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
 use covey_state::revision::ServiceRef;
-use covey_state::{DataType, Key, Record, Timestamp, Value};
+use covey_state::{DataType, Key, Record, Value};
 
-use super::examples::{ExampleColumn, Examples};
-use super::{BuildInputs, with_step_deadline};
+use super::examples::{Census, ExampleColumn, ExampleSchema, ends, not_binary};
+use super::inputs::Build;
+use super::with_step_deadline;
 use crate::prediction_log::{LabelledRows, PredictionLogRange, Reader};
 use crate::push::EVENT_TIME;
 
+/// The usual minimum number of examples between marks.
+const MARK_SPACING: u64 = 256;
+
 /// The unread examples.
 pub(super) struct ServedSpine {
-    caller: Caller,
+    pub(super) schema: ExampleSchema,
     plan: Arc<ServicePlan>,
     reader: Reader,
     /// Rows that were read but not returned yet.
     buffered: Option<LabelledRows>,
-    rows: usize,
-    keys: Vec<ExampleColumn>,
-    /// The label column. It has class names if any example's label was given as one.
-    label: Option<ExampleColumn>,
     rule: LabelRule,
     /// The predictions read so far that are not examples because they are not mature.
     immature: usize,
-    warnings: Vec<String>,
     /// For each version in the log, the features that it computed with other definitions. They become null.
     redefined: BTreeMap<VersionId, BTreeSet<String>>,
 }
 
 impl ServedSpine {
-    /// Opens the log and counts the examples at the fixed log index.
-    pub(super) async fn open(
-        ctx: &Context,
-        caller: &Caller,
-        spec: &DatasetSpec,
-        fixed: &BuildInputs,
-    ) -> Result<Self, Failure> {
+    /// Opens a part of the log.
+    pub(super) fn open(build: Build<'_>, part: &DatasetPart) -> Result<Self, Failure> {
+        let Build {
+            ctx, spec, inputs, ..
+        } = build;
         let Spine::Served {
             deployment,
             from,
@@ -64,79 +62,78 @@ impl ServedSpine {
             ));
         };
         let group = ctx.groups.group_of_name(deployment);
-        let rule = fixed.labels.clone().unwrap_or(LabelRule::NONE);
+        let rule = inputs.pinned.labels.clone().unwrap_or(LabelRule::NONE);
         let range = PredictionLogRange {
             deployment: deployment.clone(),
             from: *from,
             until: *until,
-            through: fixed.log_indexes.get(&group).copied().unwrap_or_default(),
+            through: build.log_index(group),
             rule: rule.clone(),
         };
-        let mut keys: Vec<ExampleColumn> = Vec::new();
-        for key in fixed.plan.views.iter().flat_map(|plan| &plan.keys) {
-            if !keys.iter().any(|known| known.name == key.name) {
-                keys.push(ExampleColumn {
+        let mut columns: Vec<ExampleColumn> = Vec::new();
+        for key in inputs.plan.views.iter().flat_map(|plan| &plan.keys) {
+            if !columns.iter().any(|known| known.name == key.name) {
+                columns.push(ExampleColumn {
                     name: key.name.clone(),
                     data_type: key.data_type,
                 });
             }
         }
-        let label = spec.label.as_ref().map(|name| ExampleColumn {
+        let keys = columns.iter().map(|key| key.name.clone()).collect();
+        columns.extend(spec.label.iter().map(|name| ExampleColumn {
             name: name.clone(),
-            data_type: DataType::Float64,
+            data_type: if part.has_class_names {
+                DataType::String
+            } else {
+                DataType::Float64
+            },
+        }));
+        let [start, end] = ends(part).map(|bound| match bound {
+            Some(SpinePosition::Served(day, index, ordinal)) => Some((*day, *index, *ordinal)),
+            _ => None,
         });
-        let mut spine = Self {
-            caller: caller.clone(),
-            plan: Arc::clone(&fixed.plan),
-            reader: Reader::new(range),
+        Ok(Self {
+            schema: ExampleSchema {
+                columns,
+                keys,
+                timestamp: EVENT_TIME.to_owned(),
+                label: spec.label.clone(),
+                has_features: true,
+            },
+            plan: Arc::clone(&inputs.plan),
+            reader: Reader::new(range).between(start, end),
             buffered: None,
-            rows: 0,
-            keys,
-            label,
             rule,
             immature: 0,
-            warnings: Vec::new(),
             redefined: BTreeMap::new(),
-        };
-        let service = ServiceRef::pinned(&spec.service, fixed.revision);
-        spine.count(ctx, fixed.revision.and(Some(service))).await?;
-        Ok(spine)
+        })
     }
 
-    /// Reads the log once to count the examples and to determine the label's type and the redefined features.
-    async fn count(&mut self, ctx: &Context, service: Option<ServiceRef<'_>>) -> Result<(), Failure> {
-        while let Some(batch) = self.read(ctx).await? {
-            self.rows += batch.rows.len();
-            let has_names = batch.labels.iter().flatten().any(|label| label.class.is_some());
-            if let Some(label) = self.label.as_mut().filter(|_| has_names) {
-                label.data_type = DataType::String;
-            }
-            if let Some(service) = service
-                && let Entry::Vacant(entry) = self.redefined.entry(batch.rows.version)
-            {
-                let features =
-                    redefined(ctx, &with_step_deadline(&self.caller), service, entry.key()).await?;
-                entry.insert(features);
-            }
+    /// Reads the whole log to count the examples and to determine the label's type.
+    pub(super) async fn census(&mut self, build: Build<'_>) -> Result<Census, Failure> {
+        let (mut census, spacing) = (Census::default(), build.mark_spacing(MARK_SPACING));
+        while let Some(batch) = self.read(build).await? {
+            let (day, index, ordinal) = self.reader.position();
+            census.add(
+                SpinePosition::Served(day, index, ordinal),
+                batch.rows.len(),
+                spacing,
+            );
+            census.has_class_names |= batch.labels.iter().flatten().any(|label| label.class.is_some());
         }
-        if self.rows == 0 && self.immature > 0 {
+        if census.rows == 0 && self.immature > 0 {
             let reason = format!(
                 "it yields no example, because {} predictions are not mature yet: choose an earlier time range",
                 self.immature
             );
             return Err(Failure::invalid("spine.served", reason));
         }
-        self.warnings = [self.redefinition_warning(), self.maturity_warning()]
-            .into_iter()
-            .flatten()
-            .collect();
-        self.reader.rewind();
-        Ok(())
-    }
-
-    /// A warning if logged values or predictions were discarded.
-    pub(super) fn warning(&self) -> Option<String> {
-        (!self.warnings.is_empty()).then(|| self.warnings.join("; "))
+        let warnings = [self.redefinition_warning(), self.maturity_warning()];
+        let warnings: Vec<String> = warnings.into_iter().flatten().collect();
+        census
+            .warnings
+            .extend((!warnings.is_empty()).then(|| warnings.join("; ")));
+        Ok(census)
     }
 
     fn maturity_warning(&self) -> Option<String> {
@@ -165,40 +162,53 @@ impl ServedSpine {
         })
     }
 
-    /// The total number of examples.
-    pub(super) const fn rows(&self) -> usize {
-        self.rows
-    }
-
-    /// Reads the next part of the log that contains examples.
-    async fn read(&mut self, ctx: &Context) -> Result<Option<LabelledRows>, Failure> {
+    /// Reads the next record of the log that contains examples, and determines the features that its version has redefined.
+    async fn read(&mut self, build: Build<'_>) -> Result<Option<LabelledRows>, Failure> {
+        let Build {
+            ctx, spec, inputs, ..
+        } = build;
         loop {
-            let caller = with_step_deadline(&self.caller);
+            let caller = with_step_deadline(build.caller);
             let Some(mut batch) = self.reader.next_labelled(ctx, &caller).await? else {
                 return Ok(None);
             };
-            if self.label.is_some() {
+            if let Some(name) = &spec.label {
                 for (label, at) in batch.labels.iter_mut().zip(&batch.rows.at) {
                     if !self.rule.is_mature(*at) {
                         *label = None;
                         self.immature += 1;
                     }
                 }
+                if let Some(sampling) = spec.sampling {
+                    sample(&mut batch, sampling, name)?;
+                }
                 let labelled: Vec<bool> = batch.labels.iter().map(Option::is_some).collect();
                 batch.rows.retain_by_mask(&labelled);
                 batch.labels.retain(Option::is_some);
             }
-            if !batch.rows.is_empty() {
-                return Ok(Some(batch));
+            if batch.rows.is_empty() {
+                continue;
             }
+            if let revision @ Some(_) = inputs.pinned.service_revision
+                && let Entry::Vacant(entry) = self.redefined.entry(batch.rows.version.clone())
+            {
+                let service = ServiceRef::pinned(&spec.service, revision);
+                let features = redefined(ctx, &caller, service, entry.key()).await?;
+                entry.insert(features);
+            }
+            return Ok(Some(batch));
         }
     }
 
-    /// The next examples with their features.
-    pub(super) async fn next(&mut self, ctx: &Context, rows: usize) -> Result<Examples, Failure> {
+    /// The next examples with their features; `None` at the end.
+    pub(super) async fn next(
+        &mut self,
+        build: Build<'_>,
+        rows: usize,
+    ) -> Result<Option<RecordBatch>, Failure> {
         let read = match self.buffered.take() {
             Some(read) => Some(read),
-            None => self.read(ctx).await?,
+            None => self.read(build).await?,
         };
         let Some(LabelledRows {
             rows: mut remaining,
@@ -206,8 +216,7 @@ impl ServedSpine {
             expires_at,
         }) = read
         else {
-            let reason = "predictions expired while the log was being read: rebuild the training set";
-            return Err(Failure::invalid("spine.served", reason));
+            return Ok(None);
         };
         let first = remaining.take_first(rows);
         let remaining_labels = labels.split_off(first.len());
@@ -216,46 +225,53 @@ impl ServedSpine {
             labels: remaining_labels,
             expires_at,
         });
-        self.examples(first, labels)
+        self.examples(&first, labels).map(Some)
     }
 
-    fn examples(&self, rows: ServedRows, labels: Vec<Option<EffectiveLabel>>) -> Result<Examples, Failure> {
-        let mut names: Vec<String> = Vec::new();
+    fn examples(
+        &self,
+        rows: &ServedRows,
+        labels: Vec<Option<EffectiveLabel>>,
+    ) -> Result<RecordBatch, Failure> {
+        let (keys, label) = self.schema.columns.split_at(self.schema.keys.len());
         let mut columns: Vec<Vec<Value>> = Vec::new();
-        for key in &self.keys {
-            names.push(key.name.clone());
-            columns.push(column(&rows, &key.name, key.data_type)?);
+        for key in keys {
+            columns.push(column(rows, &key.name, key.data_type)?);
         }
-        if let Some(label) = &self.label {
-            names.push(label.name.clone());
+        if let Some(label) = label.first() {
             let number =
                 |label: Option<EffectiveLabel>| label.map_or(Value::Null, |it| Value::Float64(it.number));
             columns.push(match label.data_type {
-                DataType::String => class_names(&rows, labels, self.reader.classes(&rows.version))?,
+                DataType::String => class_names(rows, labels, self.reader.classes(&rows.version))?,
                 _ => labels.into_iter().map(number).collect(),
             });
         }
-        let features = self.plan.names.iter().zip(&self.plan.data_types);
-        let is_redefined = |name| {
-            self.redefined
-                .get(&rows.version)
-                .is_some_and(|features| features.contains(name))
-        };
-        let features = features.map(|(name, data_type)| match is_redefined(name) {
-            true => Ok(vec![Value::Null; rows.len()]),
-            false => column(&rows, name, *data_type),
-        });
-        let features = features.collect::<Result<_, _>>()?;
-        let at: Vec<Timestamp> = rows.at;
-        Ok(Examples {
-            table: TableRows::new("spine.served", names, columns)?,
-            at,
-            keys: self.keys.clone(),
-            timestamp: EVENT_TIME.to_owned(),
-            label: self.label.clone(),
-            features: Some(features),
-        })
+        let (redefined, mut features) = (self.redefined.get(&rows.version), Vec::new());
+        for (name, data_type) in self.plan.names.iter().zip(&self.plan.data_types) {
+            let values = match redefined.is_some_and(|names| names.contains(name)) {
+                true => vec![Value::Null; rows.len()],
+                false => column(rows, name, *data_type)?,
+            };
+            features.push(arrow_array(name, *data_type, &values)?);
+        }
+        self.schema.batch(&rows.at, &columns, features)
     }
+}
+
+/// Removes the labels of the negative examples that are not kept. An example is identified by its prediction ID.
+fn sample(batch: &mut LabelledRows, sampling: NegativeSampling, name: &str) -> Result<(), Failure> {
+    for (slot, id) in batch.labels.iter_mut().zip(&batch.rows.ids) {
+        let Some(label) = slot.as_ref() else { continue };
+        let value = label
+            .class
+            .clone()
+            .map_or(Value::Float64(label.number), Value::String);
+        let kept = sampling.keeps(ExampleHash::default().with_text(id), &value);
+        if !kept.ok_or_else(|| not_binary(name, &value))? {
+            *slot = None;
+        }
+    }
+    Ok(())
 }
 
 /// The labels as class names. A numeric label is named after the class that it stands for in the version's `classes`.

@@ -1,118 +1,330 @@
 //! Examples from the history of a view, sorted by time and then by entity.
 //!
-//! A row without a time or without a label cannot be used for training, so it is skipped. All examples stay in memory until
-//! the last one is returned, because they must be sorted.
+//! A row without a time or without a label cannot be used for training, so it is skipped. History is stored by entity, so the
+//! examples of a range are collected from all groups and sorted in memory.
 
-use std::{mem, vec};
+use std::cmp::Ordering;
+use std::collections::VecDeque;
 
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
+use arrow_array::cast::AsArray;
+use arrow_array::types::Int64Type;
+use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
+use arrow_select::concat::concat_batches;
+use arrow_select::take::take_record_batch;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::Lease;
-use covey_runtime::rows::{TableRows, quoted};
+use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::catalog::InstalledView;
-use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::{DataType, GroupId, Timestamp, Value};
-use futures::future::try_join_all;
+use covey_state::dataset::{DatasetPart, Spine, SpinePosition, ViewPosition};
+use covey_state::entity::EntityKey;
+use covey_state::{DataType, GroupId, Timestamp};
+use futures::{StreamExt, TryStreamExt, stream};
 
-use super::BuildInputs;
-use super::assembly::BUILDING;
-use super::examples::{ExampleColumn, Examples};
-use crate::group::{self, SpinePage, SpineRow};
+use super::assembly::{BuildMemory, COPIES};
+use super::examples::{Census, ExampleColumn, ExampleSchema, MARKS, not_binary};
+use super::inputs::Build;
+use super::with_step_deadline;
+use crate::arrays;
+use crate::group::bulk::{BulkQuery, BulkReply, ExampleOutput, ExamplePage, ExampleQuery};
+use crate::group::{self, Query, Reply, SpinePage};
 use crate::push::EVENT_TIME;
 
-/// A row is temporarily in memory twice: as it was read, and in the columns.
-const COPIES: u64 = 2;
+/// The average number of examples between the marks of a small view.
+const MARK_SPACING: u64 = 64;
+/// The number of groups that are scanned concurrently.
+const CONCURRENT_GROUPS: usize = 4;
 
-/// The remaining examples.
+/// The remaining examples of a part.
 pub(super) struct ViewSpine {
-    names: Vec<String>,
-    columns: Vec<vec::IntoIter<Value>>,
-    at: vec::IntoIter<Timestamp>,
-    keys: Vec<ExampleColumn>,
-    timestamp: String,
-    label: Option<ExampleColumn>,
-    skipped_ties: u64,
-    _memory: Lease,
+    pub(super) schema: ExampleSchema,
+    /// The query for all examples of the set.
+    query: ExampleQuery,
+    groups: Vec<GroupId>,
+    /// The bounds of the unread ranges.
+    bounds: VecDeque<Option<ViewPosition>>,
+    /// The estimated number of examples in a range.
+    range_rows: usize,
+    /// Sorted examples that were not requested yet.
+    buffered: Option<RecordBatch>,
 }
 
 impl ViewSpine {
-    /// A warning if rows were skipped.
-    pub(super) fn warning(&self) -> Option<String> {
-        (self.skipped_ties > 0).then(|| format!("{} spine rows are not examples, because a later row has the same entity and event time. If they are separate events rather \
-                 than corrections, set `keep_ties` in the spine", self.skipped_ties))
-    }
-
-    /// The number of remaining examples.
-    pub(super) fn rows(&self) -> usize {
-        self.at.len()
-    }
-
-    /// The next examples.
-    pub(super) fn next(&mut self, rows: usize) -> Result<Examples, Failure> {
-        let columns = self.columns.iter_mut();
-        let columns = columns.map(|column| column.by_ref().take(rows).collect::<Vec<Value>>());
-        Ok(Examples {
-            table: TableRows::new("spine", self.names.clone(), columns.collect())?,
-            at: self.at.by_ref().take(rows).collect(),
-            keys: self.keys.clone(),
-            timestamp: self.timestamp.clone(),
-            label: self.label.clone(),
-            features: None,
+    /// Prepares to read a part.
+    pub(super) fn open(build: Build<'_>, part: &DatasetPart) -> Result<Self, Failure> {
+        let Build { spec, inputs, .. } = build;
+        let Spine::View {
+            view: name,
+            timestamp,
+            from,
+            until,
+        } = &spec.spine
+        else {
+            return Err(Failure::internal("reading a spine", "the spine is not a view"));
+        };
+        let view = inputs
+            .schemas
+            .get(name)
+            .ok_or_else(|| Failure::not_found("view", name))?;
+        let columns = required_columns(view, &inputs.plan, spec.label.as_deref())?;
+        let time = timestamp
+            .as_ref()
+            .map(|name| time_column(view, name))
+            .transpose()?;
+        let label = spec
+            .label
+            .as_ref()
+            .map(|name| label_column(view, name))
+            .transpose()?;
+        let schema = ExampleSchema {
+            columns: example_columns(view, &columns),
+            keys: view.join_keys.iter().map(|key| key.name.clone()).collect(),
+            timestamp: timestamp.clone().unwrap_or_else(|| EVENT_TIME.to_owned()),
+            label: spec.label.clone(),
+            has_features: false,
+        };
+        let query = ExampleQuery {
+            keep_ties: spec.keep_ties,
+            key_types: view.join_keys.iter().map(|key| key.data_type).collect(),
+            column_types: columns
+                .iter()
+                .map(|position| view.stored().columns[*position].data_type)
+                .collect(),
+            label: label.filter(|position| columns.contains(position)),
+            page: SpinePage {
+                view: view.id,
+                timestamp: time,
+                from: *from,
+                until: *until,
+                columns,
+                after: None,
+                keep_ties: spec.keep_ties,
+            },
+            sampling: spec.sampling,
+            start: None,
+            end: None,
+            output: ExampleOutput::Rows,
+            cursor: None,
+        };
+        let position = |bound: &Option<SpinePosition>| match bound {
+            Some(SpinePosition::View(position)) => Some(position.clone()),
+            _ => None,
+        };
+        let groups = inputs.pinned.log_indexes.keys().copied();
+        Ok(Self {
+            schema,
+            query,
+            groups: groups.filter(|group| view.span.contains(*group)).collect(),
+            bounds: part.bounds.iter().map(position).collect(),
+            range_rows: (part.rows as usize / part.bounds.len().saturating_sub(1).max(1)).max(1),
+            buffered: None,
         })
+    }
+
+    /// Counts all examples of the view. If there are more than `unmarked_rows_max`, a second scan samples their positions.
+    pub(super) async fn census(&self, build: Build<'_>, unmarked_rows_max: u64) -> Result<Census, Failure> {
+        let query = |output| ExampleQuery {
+            output,
+            ..self.query.clone()
+        };
+        let pages = self.scan(build, query(ExampleOutput::Count), None).await?;
+        if let Some(value) = pages.iter().find_map(|page| page.non_binary_label.as_ref()) {
+            return Err(not_binary(
+                self.schema.label.as_deref().unwrap_or_default(),
+                value,
+            ));
+        }
+        let mut census = Census {
+            rows: pages.iter().map(|page| page.count).sum(),
+            ..Census::default()
+        };
+        let skipped: u64 = pages.iter().map(|page| page.skipped_ties).sum();
+        if skipped > 0 {
+            census.warnings.push(format!(
+                "{skipped} spine rows are not examples, because a later row has the same entity and event time. If they are separate \
+                 events rather than corrections, set `keep_ties` in the spine"
+            ));
+        }
+        if census.rows > unmarked_rows_max {
+            let output =
+                ExampleOutput::Positions((census.rows / MARKS).max(build.mark_spacing(MARK_SPACING)));
+            let pages = self.scan(build, query(output), None).await?;
+            let (sample, rows): (Vec<_>, _) = (
+                pages.into_iter().flat_map(|page| page.positions).collect(),
+                census.rows,
+            );
+            census.marks = build.ctx.compute.run(move || marks(sample, rows)).await;
+        }
+        Ok(census)
+    }
+
+    /// The next examples, at most `rows`; `None` at the end.
+    pub(super) async fn next(
+        &mut self,
+        build: Build<'_>,
+        rows: usize,
+        memory: &BuildMemory,
+    ) -> Result<Option<RecordBatch>, Failure> {
+        while self.buffered.is_none() && self.bounds.len() > 1 {
+            self.buffered = self
+                .read_ranges(build, rows.div_ceil(self.range_rows), memory)
+                .await?;
+        }
+        let Some(buffered) = self.buffered.take() else {
+            return Ok(None);
+        };
+        let rows = rows.min(buffered.num_rows());
+        let rest = buffered.slice(rows, buffered.num_rows() - rows);
+        // The caller accounts for the returned rows.
+        memory.release(arrays::bytes(buffered.columns()));
+        memory.charge(arrays::bytes(rest.columns()))?;
+        self.buffered = (rest.num_rows() > 0).then_some(rest);
+        Ok(Some(buffered.slice(0, rows)))
+    }
+
+    /// Reads and sorts up to `count` ranges, and charges them to `memory`.
+    async fn read_ranges(
+        &mut self,
+        build: Build<'_>,
+        count: usize,
+        memory: &BuildMemory,
+    ) -> Result<Option<RecordBatch>, Failure> {
+        let count = count.clamp(1, self.bounds.len() - 1);
+        let mut query = self.query.clone();
+        (query.start, query.end) = (self.bounds[0].clone(), self.bounds[count].clone());
+        self.bounds.drain(..count);
+        if let Some(start) = &query.start {
+            query.page.from = start.at;
+        }
+        if let Some(end) = &query.end {
+            query.page.until = end.at.plus_micros(1);
+        }
+        let pages = self.scan(build, query, Some(memory)).await?;
+        let batches: Vec<RecordBatch> = pages.into_iter().filter_map(|page| Some(page.rows?.0)).collect();
+        if batches.is_empty() {
+            return Ok(None);
+        }
+        let keys = self.schema.keys.len();
+        let sorted = build.ctx.compute.run(move || sort(batches, keys)).await?;
+        memory.release((COPIES - 1) * arrays::bytes(sorted.columns()));
+        Ok(Some(sorted))
+    }
+
+    /// All pages of all groups.
+    async fn scan(
+        &self,
+        build: Build<'_>,
+        query: ExampleQuery,
+        memory: Option<&BuildMemory>,
+    ) -> Result<Vec<ExamplePage>, Failure> {
+        let scans: Vec<_> = self
+            .groups
+            .iter()
+            .map(|group| scan_group(build, *group, query.clone(), memory))
+            .collect();
+        let pages: Vec<Vec<ExamplePage>> = stream::iter(scans)
+            .buffered(CONCURRENT_GROUPS)
+            .try_collect()
+            .await?;
+        Ok(pages.into_iter().flatten().collect())
     }
 }
 
-/// Reads all examples up to the fixed log indexes.
-pub(super) async fn read(
-    ctx: &Context,
-    caller: &Caller,
-    spec: &DatasetSpec,
-    fixed: &BuildInputs,
-) -> Result<ViewSpine, Failure> {
-    let Spine::View {
-        view: name,
-        timestamp,
-        from,
-        until,
-    } = &spec.spine
-    else {
-        return Err(Failure::internal("reading a spine", "the spine is not a view"));
-    };
-    let view = fixed
-        .schemas
-        .get(name)
-        .ok_or_else(|| Failure::not_found("view", name))?;
-    let columns = required_columns(view, &fixed.plan, spec.label.as_deref())?;
-    let first = SpinePage {
-        view: view.id,
-        timestamp: timestamp
-            .as_ref()
-            .map(|name| time_column(view, name))
-            .transpose()?,
-        from: *from,
-        until: *until,
-        columns: columns.clone(),
-        after: None,
-        keep_ties: spec.keep_ties,
-    };
-    let in_span = |(group, _): &(&GroupId, &u64)| view.span.contains(**group);
-    let groups = fixed.log_indexes.iter().filter(in_span);
-    let memory = ctx.memory.requests.reserve(caller.holder(), BUILDING, 0)?;
-    let read = try_join_all(
-        groups.map(|(group, index)| read_group(ctx, caller, (*group, *index), first.clone(), &memory)),
-    );
-    let (rows, skipped): (Vec<_>, Vec<u64>) = read.await?.into_iter().unzip();
-    let mut rows: Vec<SpineRow> = rows.into_iter().flatten().collect();
-    if let Some(label) = &spec.label {
-        keep_labelled(&mut rows, view, &columns, label);
+/// Reads the pages of one group sequentially. Without `memory`, only their counts and positions are kept.
+async fn scan_group(
+    build: Build<'_>,
+    group: GroupId,
+    mut query: ExampleQuery,
+    memory: Option<&BuildMemory>,
+) -> Result<Vec<ExamplePage>, Failure> {
+    let (mut pages, is_bulk) = (Vec::new(), build.is_bulk());
+    loop {
+        let mut page = if is_bulk {
+            let bulk = Query::Bulk(BulkQuery::Examples(Box::new(query.clone())));
+            let Reply::Bulk(BulkReply::Examples(mut page)) = build.query(group, bulk).await? else {
+                return Err(Failure::internal(
+                    "reading a spine",
+                    "unexpected response type from a group",
+                ));
+            };
+            query.cursor = page.next.take();
+            *page
+        } else {
+            let (step, pinned) = (with_step_deadline(build.caller), (group, build.log_index(group)));
+            let mut found = group::read_history(build.ctx, &step, pinned, query.page.clone()).await?;
+            query.page.after = found.next.take();
+            query.convert(found)?
+        };
+        match (memory, &page.rows) {
+            (Some(memory), Some(rows)) => memory.charge(COPIES * arrays::bytes(rows.0.columns()))?,
+            _ => page.rows = None,
+        }
+        pages.push(page);
+        if query.cursor.is_none() && query.page.after.is_none() {
+            return Ok(pages);
+        }
     }
-    rows.sort_by(|a, b| (a.at, &a.entity, a.event_time).cmp(&(b.at, &b.entity, b.event_time)));
-    Ok(ViewSpine {
-        skipped_ties: skipped.iter().sum(),
-        ..examples((view, spec), &columns, rows, memory)?
+}
+
+/// Turns a uniform sample of `rows` examples into marks. A mark names an entity only where the time does not suffice.
+fn marks(mut sample: Vec<ViewPosition>, rows: u64) -> Vec<(SpinePosition, u64)> {
+    sample.sort_unstable();
+    let mark = |index: usize| {
+        let mut position = sample[index].clone();
+        if sample[index - 1].at < position.at {
+            (position.entity, position.event_time, position.tie) = (EntityKey(Vec::new()), Timestamp::MIN, 0);
+        }
+        (
+            SpinePosition::View(position),
+            rows * index as u64 / sample.len() as u64,
+        )
+    };
+    (1..sample.len()).map(mark).collect()
+}
+
+/// Sorts pages with `keys` join keys by time, entity and event time. Ties keep their order, which is newest first.
+fn sort(batches: Vec<RecordBatch>, keys: usize) -> Result<RecordBatch, Failure> {
+    let all = concat_batches(&batches[0].schema(), &batches).map_err(arrays::failed)?;
+    drop(batches);
+    let event_times = arrays::micros(all.column(all.num_columns() - 1));
+    let mut order: Vec<(i64, u32)> = arrays::micros(all.column(0)).iter().copied().zip(0..).collect();
+    order.sort_unstable_by_key(|(at, _)| *at);
+    for same_time in order.chunk_by_mut(|one, other| one.0 == other.0) {
+        same_time.sort_unstable_by(|one, other| {
+            let (one, other) = (one.1 as usize, other.1 as usize);
+            let mut parts = all.columns()[1..=keys]
+                .iter()
+                .map(|key| compare_keys(key, one, other));
+            let by_entity = parts.find(|order| order.is_ne()).unwrap_or(Ordering::Equal);
+            by_entity.then_with(|| (event_times[one], one).cmp(&(event_times[other], other)))
+        });
+    }
+    let order = UInt32Array::from_iter_values(order.into_iter().map(|(_, row)| row));
+    take_record_batch(&all, &order).map_err(arrays::failed)
+}
+
+/// Compares two rows of a join key column.
+fn compare_keys(key: &ArrayRef, one: usize, other: usize) -> Ordering {
+    if let Some(numbers) = key.as_primitive_opt::<Int64Type>() {
+        return numbers.value(one).cmp(&numbers.value(other));
+    }
+    let strings = key.as_string::<i32>();
+    strings.value(one).cmp(strings.value(other))
+}
+
+/// The join keys, then the columns at these positions, then the event time.
+fn example_columns(view: &InstalledView, positions: &[usize]) -> Vec<ExampleColumn> {
+    let keys = view
+        .join_keys
+        .iter()
+        .map(|key| (key.name.as_str(), key.data_type));
+    let stored = positions.iter().map(|position| &view.stored().columns[*position]);
+    let stored = stored.map(|column| (column.name.as_str(), column.data_type));
+    let all = keys.chain(stored).chain([(EVENT_TIME, DataType::Timestamp)]);
+    all.map(|(name, data_type)| ExampleColumn {
+        name: name.to_owned(),
+        data_type,
     })
+    .collect()
 }
 
 /// The positions of the columns with the service's inputs and the label.
@@ -157,102 +369,43 @@ fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
     })
 }
 
-/// Reads the pages of one group sequentially. Also returns the number of skipped ties.
-async fn read_group(
-    ctx: &Context,
-    caller: &Caller,
-    (group, index): (GroupId, u64),
-    mut page: SpinePage,
-    memory: &Lease,
-) -> Result<(Vec<SpineRow>, u64), Failure> {
-    let (mut rows, mut skipped_ties) = (Vec::new(), 0);
-    loop {
-        // Memory for a page from another node is released after the page has been read.
-        let step = &caller.attempt();
-        let found = group::read_history(ctx, step, (group, index), page.clone()).await?;
-        skipped_ties += found.skipped_ties;
-        let bytes: usize = found.rows.iter().map(SpineRow::bytes).sum();
-        memory.grow(BUILDING, COPIES * bytes as u64)?;
-        rows.extend(found.rows);
-        match found.next {
-            None => return Ok((rows, skipped_ties)),
-            after => page.after = after,
-        }
-    }
-}
-
-fn keep_labelled(rows: &mut Vec<SpineRow>, view: &InstalledView, columns: &[usize], label: &str) {
-    let position = view.stored().column_position(label);
-    if let Some(slot) = columns.iter().position(|column| Some(*column) == position) {
-        rows.retain(|row| !row.values[slot].is_null());
-    }
-}
-
-/// Converts rows to columns: join keys, then the requested columns, then the event time.
-fn examples(
-    (view, spec): (&InstalledView, &DatasetSpec),
-    positions: &[usize],
-    mut rows: Vec<SpineRow>,
-    memory: Lease,
-) -> Result<ViewSpine, Failure> {
-    let keys: Vec<ExampleColumn> = view
-        .join_keys
-        .iter()
-        .map(|key| ExampleColumn {
-            name: key.name.clone(),
-            data_type: key.data_type,
-        })
-        .collect();
-    let mut names: Vec<String> = keys.iter().map(|key| key.name.clone()).collect();
-    let part = |row: &SpineRow, position: usize| row.entity.0.get(position).map_or(Value::Null, Value::from);
-    let mut columns: Vec<Vec<Value>> = (0..keys.len())
-        .map(|position| rows.iter().map(|row| part(row, position)).collect())
-        .collect();
-    for (slot, position) in positions.iter().enumerate() {
-        let column = &view.stored().columns[*position];
-        names.push(column.name.clone());
-        columns.push(
-            rows.iter_mut()
-                .map(|row| mem::replace(&mut row.values[slot], Value::Null).read_as(column.data_type))
-                .collect(),
-        );
-    }
-    if !names.iter().any(|name| name == EVENT_TIME) {
-        names.push(EVENT_TIME.to_owned());
-        columns.push(rows.iter().map(|row| Value::Timestamp(row.event_time)).collect());
-    }
-    let at: Vec<Timestamp> = rows.iter().map(|row| row.at).collect();
-    let Spine::View { timestamp, .. } = &spec.spine else {
-        return Err(Failure::internal("reading a spine", "the spine is not a view"));
-    };
-    let label = spec
-        .label
-        .as_ref()
-        .map(|name| label_column(view, name))
-        .transpose()?;
-    let timestamp = timestamp.clone().unwrap_or_else(|| EVENT_TIME.to_owned());
-    Ok(ViewSpine {
-        names,
-        columns: columns.into_iter().map(Vec::into_iter).collect(),
-        at: at.into_iter(),
-        keys,
-        timestamp,
-        label,
-        skipped_ties: 0,
-        _memory: memory,
-    })
-}
-
-fn label_column(view: &InstalledView, name: &str) -> Result<ExampleColumn, Failure> {
-    let column = view.definition.columns.iter().find(|column| column.name == name);
-    let column = column.ok_or_else(|| {
+/// The position of the label column.
+fn label_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
+    view.stored().column_position(name).ok_or_else(|| {
         Failure::invalid(
             "label",
             format!("view `{}` has no column `{name}`", view.definition.name),
         )
-    })?;
-    Ok(ExampleColumn {
-        name: name.to_owned(),
-        data_type: column.data_type,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{Int64Array, StringArray};
+
+    use super::*;
+
+    #[test]
+    fn examples_are_sorted_by_time_entity_and_event_time_and_ties_keep_their_order() {
+        let page = |rows: &[(i64, &str, i64, i64)]| {
+            let columns = vec![
+                arrays::timestamps(rows.iter().map(|row| row.0).collect()),
+                Arc::new(StringArray::from_iter_values(rows.iter().map(|row| row.1))) as ArrayRef,
+                Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.2))) as ArrayRef,
+                arrays::timestamps(rows.iter().map(|row| row.3).collect()),
+            ];
+            arrays::batch(columns).unwrap()
+        };
+        let pages = vec![
+            page(&[(5, "b", 3, 2), (5, "b", 4, 2), (5, "b", 2, 1)]),
+            page(&[(9, "a", 5, 0), (5, "a", 1, 7), (1, "c", 0, 9)]),
+        ];
+        let sorted = sort(pages, 1).unwrap();
+        assert_eq!(
+            sorted.column(2).as_primitive::<Int64Type>().values().to_vec(),
+            [0, 1, 2, 3, 4, 5]
+        );
+    }
 }

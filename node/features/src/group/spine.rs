@@ -4,7 +4,7 @@
 //! every event is one example.
 
 use std::cmp::Reverse;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use covey_runtime::memory;
 use covey_state::catalog::InstalledView;
@@ -37,6 +37,29 @@ pub struct SpinePage {
     /// Whether to return all rows that share an entity and event time, instead of only the last.
     #[serde(skip)]
     pub keep_ties: bool,
+}
+
+impl SpinePage {
+    /// The event times of the rows that may be examples.
+    pub(super) fn event_times(&self) -> Range<Timestamp> {
+        match self.timestamp {
+            None => self.from..self.until,
+            Some(_) => Timestamp::MIN..Timestamp::MAX,
+        }
+    }
+
+    /// A row's time as an example, if it is within the requested range.
+    pub(super) fn time_of(&self, row: &Row) -> Option<Timestamp> {
+        let at = match self.timestamp {
+            None => row.event_time,
+            Some(position) => match row.values.get(position) {
+                Some(Value::Timestamp(at)) => *at,
+                // A row without this time cannot be an example yet.
+                _ => return None,
+            },
+        };
+        (self.from..self.until).contains(&at).then_some(at)
+    }
 }
 
 /// An example.
@@ -100,10 +123,7 @@ pub(super) fn read_page(
     let scan = Scan {
         installed: &schema,
         as_of,
-        times: match page.timestamp {
-            None => page.from..page.until,
-            Some(_) => Timestamp::MIN..Timestamp::MAX,
-        },
+        times: page.event_times(),
         columns: Columns::Only(&columns),
     };
     let mut result = SpineRows::default();
@@ -113,7 +133,7 @@ pub(super) fn read_page(
     read::rows(group, &scan, after.unwrap_or(start), &mut |entity, row| {
         let is_same = |(previous, at): &(EntityKey, Timestamp)| previous == entity && *at == row.event_time;
         let same = !keeps_ties && fact.as_ref().is_some_and(is_same);
-        result.skipped_ties += u64::from(same && example(page, entity, row).is_some());
+        result.skipped_ties += u64::from(same && page.time_of(row).is_some());
         if same || after == Some((entity, row.version())) {
             fact = Some((entity.clone(), row.event_time));
             return ControlFlow::Continue(());
@@ -157,7 +177,7 @@ pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<S
 }
 
 /// The newest schema of a view that the group has.
-fn newest_schema(group: &dyn StateReader, view: ViewId) -> Result<Option<InstalledView>, Fault> {
+pub(super) fn newest_schema(group: &dyn StateReader, view: ViewId) -> Result<Option<InstalledView>, Fault> {
     let Some(Record::Number(head)) = group.get(&Key::SchemaHead(view))? else {
         return Ok(None);
     };
@@ -170,17 +190,7 @@ fn newest_schema(group: &dyn StateReader, view: ViewId) -> Result<Option<Install
 
 /// The row as an example, if its time is within the requested range.
 fn example(page: &SpinePage, entity: &EntityKey, row: &Row) -> Option<SpineRow> {
-    let at = match page.timestamp {
-        None => row.event_time,
-        Some(position) => match row.values.get(position) {
-            Some(Value::Timestamp(at)) => *at,
-            // A row without this time cannot be an example yet.
-            _ => return None,
-        },
-    };
-    if at < page.from || at >= page.until {
-        return None;
-    }
+    let at = page.time_of(row)?;
     let value = |position: &usize| row.values.get(*position).cloned().unwrap_or(Value::Null);
     Some(SpineRow {
         at,

@@ -1,5 +1,7 @@
 //! Reads the needed columns of a file of examples and converts them to values.
 
+use std::ops::Range;
+
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
 use arrow_cast::cast;
@@ -39,8 +41,7 @@ struct Column {
 /// The needed columns of a Parquet file, read from the first row to the last.
 pub(super) struct Columns {
     columns: Vec<Column>,
-    /// The total number of rows, and the number of rows already read.
-    pub(super) rows: usize,
+    /// The number of the next row in the file.
     done: usize,
     /// The reader's memory bound: the size of the needed columns in the largest row group, because the metadata has no page
     /// sizes.
@@ -49,10 +50,11 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// Opens the columns with these names.
+    /// Opens the columns with these names, for the rows in `range`.
     pub(super) fn open<T: ChunkReader + 'static>(
         file: T,
         required: &[RequiredColumn],
+        range: Range<usize>,
     ) -> Result<Self, Failure> {
         let head = covey_files::read_parquet_metadata(&file).map_err(|error| unreadable(&error))?;
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
@@ -70,23 +72,39 @@ impl Columns {
             bytes.sum::<u64>()
         });
         let pages = groups.max().unwrap_or(0);
-        let reader = builder.with_projection(mask).build();
+        let (mut selected, mut skipped, mut first) = (Vec::new(), 0, 0_usize);
+        for (index, group) in metadata.row_groups().iter().enumerate() {
+            let end = first.saturating_add(usize::try_from(group.num_rows()).unwrap_or(0));
+            if end <= range.start {
+                skipped = end;
+            } else if first < range.end {
+                selected.push(index);
+            }
+            first = end;
+        }
+        let mut builder = builder.with_projection(mask).with_row_groups(selected);
+        if range.start > skipped {
+            builder = builder.with_offset(range.start - skipped);
+        }
+        if range.end < rows {
+            builder = builder.with_limit(range.len());
+        }
+        let reader = builder.build();
         Ok(Self {
             columns,
-            rows,
-            done: 0,
+            done: range.start,
             pages,
             batches: Batches::new(reader.map_err(|error| unreadable(&error))?),
         })
     }
 
-    /// The name and the type of a column.
-    pub(super) fn column(&self, name: &String) -> ExampleColumn {
-        let column = self.columns.iter().find(|column| column.name == *name);
-        ExampleColumn {
-            name: name.clone(),
-            data_type: column.expect("every required column is read").data_type,
-        }
+    /// The names and the types of the columns.
+    pub(super) fn typed(&self) -> Vec<ExampleColumn> {
+        let typed = |column: &Column| ExampleColumn {
+            name: column.name.clone(),
+            data_type: column.data_type,
+        };
+        self.columns.iter().map(typed).collect()
     }
 
     /// The next rows: at most `rows`, and fewer if their strings exceed [`BATCH_STRING_BYTES`]. The strings are charged to `memory`.
@@ -238,7 +256,7 @@ mod tests {
 
     fn open(file: Bytes, required: &[&str]) -> Result<Columns, Failure> {
         let required: Vec<RequiredColumn> = required.iter().map(|&name| (name.to_owned(), None)).collect();
-        Columns::open(file, &required)
+        Columns::open(file, &required, 0..usize::MAX)
     }
 
     #[test]
@@ -288,6 +306,23 @@ mod tests {
     }
 
     #[test]
+    fn range_is_read_across_row_groups() {
+        let group = |first: i32| {
+            let ids = Arc::new(Int32Array::from_iter_values(first..first + 4)) as ArrayRef;
+            RecordBatch::try_from_iter([("id", ids)]).unwrap()
+        };
+        let file = encode::parquet(&[group(0), group(4), group(8)]).unwrap();
+        for range in [0..3, 4..8, 5..11, 7..12] {
+            let mut columns = Columns::open(file.clone(), &[("id".to_owned(), None)], range.clone()).unwrap();
+            let expected: Vec<Value> = range.map(|id| Value::Int64(id as i64)).collect();
+            assert_eq!(
+                columns.next(20, &memory(1_000)).unwrap().column("id").unwrap(),
+                expected
+            );
+        }
+    }
+
+    #[test]
     fn oversized_string_is_rejected() {
         let mut columns = open(repeated(TEXT_BYTES_MAX + 1, 2), &["name"]).unwrap();
         let message = columns.next(2, &memory(1 << 30)).unwrap_err().to_string();
@@ -320,12 +355,12 @@ mod tests {
     #[test]
     fn values_are_cast_to_the_declared_type_and_errors_name_the_row() {
         let required = |data_type| [("X".to_owned(), Some(data_type))];
-        let mut columns = Columns::open(file(), &required(DataType::Float64)).unwrap();
+        let mut columns = Columns::open(file(), &required(DataType::Float64), 0..2).unwrap();
         assert_eq!(
             columns.next(2, &memory(1_000)).unwrap().column("X").unwrap()[0],
             Value::Float64(0.5)
         );
-        let mut columns = Columns::open(file(), &required(DataType::Int64)).unwrap();
+        let mut columns = Columns::open(file(), &required(DataType::Int64), 0..2).unwrap();
         let message = columns.next(2, &memory(1_000)).unwrap_err().to_string();
         assert!(
             message.contains("row 1, column `X`: `0.5` is not an integer"),

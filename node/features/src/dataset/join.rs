@@ -1,0 +1,169 @@
+//! Reads the stored features of many examples, like online features but only up to the pinned log indexes.
+//!
+//! Each view's examples are grouped by entity, so that an entity's history is read once for all its timestamps. They are read in
+//! chunks of bounded size, and the values are then put back into the order of the examples.
+
+mod grouping;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow_array::{Array, ArrayRef, RecordBatch, UInt32Array, new_null_array};
+use arrow_select::concat::concat;
+use arrow_select::take::take;
+use covey_files::arrow_type;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ViewPlan;
+use covey_state::{DataType, GroupId, Timestamp};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::assembly::BuildMemory;
+use super::examples::ExampleSchema;
+use super::inputs::Build;
+use crate::group::bulk::{BulkQuery, BulkReply, FeatureRead};
+use crate::group::{Query, Reply, ViewRead};
+use crate::lookup::{ReadTimes, Times};
+use crate::{arrays, retention};
+use grouping::Grouping;
+
+/// The maximum number of values in one query.
+const CHUNK_VALUES_MAX: usize = 1 << 17;
+/// The number of views that are read concurrently, so that one is grouped while another is read.
+const CONCURRENT_VIEWS: usize = 2;
+/// The maximum number of concurrent queries for one view.
+const CONCURRENT_CHUNKS_MAX: usize = 4;
+
+/// One column for each stored feature of the service, in the order of the examples. The columns stay charged to `memory`.
+pub(super) async fn stored_features(
+    build: Build<'_>,
+    (schema, examples): (&ExampleSchema, &RecordBatch),
+    memory: &BuildMemory,
+) -> Result<Vec<ArrayRef>, Failure> {
+    let plan = &build.inputs.plan;
+    let earliest = arrays::micros(examples.column(0)).iter().copied().min();
+    let earliest = ReadTimes {
+        times: Times::One(earliest.map_or(Timestamp::MAX, Timestamp::from_micros)),
+        cutoff: build.inputs.pinned.cutoff,
+    };
+    retention::check(plan, &earliest, 0..1, build.ctx.clock.now())?;
+    let views = plan.views.iter().filter(|view| !view.sources.is_empty());
+    let reads: Vec<_> = views
+        .map(|view| read_view(build, view, (schema, examples), memory))
+        .collect();
+    let columns: Vec<Vec<ArrayRef>> = stream::iter(reads)
+        .buffered(CONCURRENT_VIEWS)
+        .try_collect()
+        .await?;
+    Ok(columns.concat())
+}
+
+async fn read_view(
+    build: Build<'_>,
+    view: &ViewPlan,
+    (schema, examples): (&ExampleSchema, &RecordBatch),
+    memory: &BuildMemory,
+) -> Result<Vec<ArrayRef>, Failure> {
+    let mut keys = Vec::with_capacity(view.keys.len());
+    for key in &view.keys {
+        let (position, data_type) = schema.find(&key.name)?;
+        keys.push((Arc::clone(examples.column(position)), data_type));
+    }
+    let (plan, at, compute) = (view.clone(), Arc::clone(examples.column(0)), &build.ctx.compute);
+    let grouping = Arc::new(compute.run(move || Grouping::new(plan, &keys, at)).await?);
+    let data_types = &build.inputs.plan.data_types[view.first..view.first + view.sources.len()];
+    let chunks = grouping
+        .chunks(CHUNK_VALUES_MAX.div_ceil(data_types.len()))
+        .into_iter();
+    let reads: Vec<_> = chunks
+        .map(|chunk| read_chunk(build, (&grouping, data_types), chunk, memory))
+        .collect();
+    let concurrency = compute.slots().clamp(2, CONCURRENT_CHUNKS_MAX);
+    let batches: Vec<Vec<RecordBatch>> = stream::iter(reads).buffered(concurrency).try_collect().await?;
+    let batches: Vec<RecordBatch> = batches.into_iter().flatten().collect();
+    let read_bytes: u64 = batches.iter().map(|batch| arrays::bytes(batch.columns())).sum();
+    let (data_types, shared) = (data_types.to_vec(), Arc::clone(&grouping));
+    let columns = compute
+        .run(move || restore_order(batches, &data_types, shared.positions()))
+        .await?;
+    memory.release(read_bytes);
+    memory.charge(arrays::bytes(&columns))?;
+    Ok(columns)
+}
+
+/// Reads consecutive grouped rows. They are halved until their strings fit into a reply.
+async fn read_chunk(
+    build: Build<'_>,
+    (grouping, data_types): (&Arc<Grouping>, &[DataType]),
+    (group, rows): (GroupId, Range<usize>),
+    memory: &BuildMemory,
+) -> Result<Vec<RecordBatch>, Failure> {
+    let (mut batches, mut first, mut length) = (Vec::new(), rows.start, rows.len());
+    while first < rows.end {
+        let end = rows.end.min(first + length);
+        let (grouping, cutoff) = (Arc::clone(grouping), build.inputs.pinned.cutoff);
+        let read = build
+            .ctx
+            .compute
+            .run(move || grouping.read(first..end, cutoff))
+            .await;
+        match query(build, group, read, data_types).await? {
+            Some(batch) => {
+                memory.charge(arrays::bytes(batch.columns()))?;
+                batches.push(batch);
+                first = end;
+            }
+            None => length = (end - first).div_ceil(2),
+        }
+    }
+    Ok(batches)
+}
+
+/// The values of a read; `None` if it has too many rows for its strings.
+async fn query(
+    build: Build<'_>,
+    group: GroupId,
+    read: ViewRead,
+    data_types: &[DataType],
+) -> Result<Option<RecordBatch>, Failure> {
+    let view = Arc::clone(&read.view);
+    let query = match build.is_bulk() {
+        true => Query::Bulk(BulkQuery::Features(FeatureRead {
+            read,
+            data_types: data_types.to_vec(),
+        })),
+        false => Query::Vectors(vec![read]),
+    };
+    match build.query(group, query).await? {
+        Reply::Bulk(BulkReply::Features(batch)) => Ok(batch.map(|batch| batch.0)),
+        Reply::Vectors(values) if values.len() == 1 => {
+            values[0].to_batch(&view.definition.name, data_types).map(Some)
+        }
+        _ => Err(Failure::internal(
+            "building a dataset",
+            "unexpected response type from a group",
+        )),
+    }
+}
+
+/// Reorders the values one column at a time, so that only one column is in memory twice.
+fn restore_order(
+    batches: Vec<RecordBatch>,
+    data_types: &[DataType],
+    positions: &UInt32Array,
+) -> Result<Vec<ArrayRef>, Failure> {
+    let mut columns: Vec<Vec<ArrayRef>> = vec![Vec::new(); data_types.len()];
+    for batch in batches {
+        for (chunks, chunk) in columns.iter_mut().zip(batch.columns()) {
+            chunks.push(Arc::clone(chunk));
+        }
+    }
+    let reorder = |(mut chunks, data_type): (Vec<ArrayRef>, &DataType)| {
+        // The value of the examples without an entity.
+        chunks.push(new_null_array(&arrow_type(*data_type), 1));
+        let grouped = concat(&chunks.iter().map(AsRef::as_ref).collect::<Vec<&dyn Array>>())?;
+        drop(chunks);
+        take(grouped.as_ref(), positions, None)
+    };
+    let columns = columns.into_iter().zip(data_types).map(reorder);
+    columns.collect::<Result<_, _>>().map_err(arrays::failed)
+}

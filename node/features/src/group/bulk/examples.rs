@@ -1,0 +1,339 @@
+//! Scans a view in one group for the examples of a training set: counts them, samples their positions, or returns them as columns.
+
+use std::cmp::Ordering;
+use std::ops::ControlFlow;
+
+use covey_files::arrow_array;
+use covey_runtime::error::Failure;
+use covey_state::dataset::{ExampleHash, NegativeSampling, ViewPosition};
+use covey_state::entity::EntityKey;
+use covey_state::read::{self, AsOf, Scan};
+use covey_state::row::{Columns, RowVersion};
+use covey_state::{DataType, Fault, Row, StateReader, Timestamp, Value};
+use serde::{Deserialize, Serialize};
+
+use crate::arrays::{self, WireBatch};
+use crate::group::spine::{self, PAGE_BYTES_MAX, SpinePage, SpineRows};
+
+/// The maximum number of rows that a page visits, which bounds its time.
+const SCANNED_ROWS_MAX: usize = 1 << 20;
+
+/// A request for a page of examples.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ExampleQuery {
+    /// The view, the time range and the columns. Its cursor and `keep_ties` are not used.
+    pub page: SpinePage,
+    /// Whether all rows that share an entity and event time are examples, instead of only the last.
+    pub keep_ties: bool,
+    /// The types of the view's join keys.
+    pub key_types: Vec<DataType>,
+    /// The types of the requested columns.
+    pub column_types: Vec<DataType>,
+    /// The position of the label column in a row. Rows without a label are not examples.
+    pub label: Option<usize>,
+    /// Which negative examples are kept.
+    pub sampling: Option<NegativeSampling>,
+    /// The first position, if the time range alone does not exclude the earlier examples.
+    pub start: Option<ViewPosition>,
+    /// The exclusive end, likewise.
+    pub end: Option<ViewPosition>,
+    /// What to return.
+    pub output: ExampleOutput,
+    /// The first row to visit; `None` for the first page.
+    pub cursor: Option<ScanCursor>,
+}
+
+/// What a page has besides its counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExampleOutput {
+    /// Nothing.
+    Count,
+    /// The positions of a pseudorandom sample: one of this many examples.
+    Positions(u64),
+    /// The examples.
+    Rows,
+}
+
+/// Where a scan continues.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ScanCursor {
+    entity: EntityKey,
+    version: RowVersion,
+    /// See [`ViewPosition::tie`].
+    tie: u64,
+}
+
+/// A page of examples, by entity and then newest first.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct ExamplePage {
+    /// The number of examples.
+    pub count: u64,
+    /// The number of rows that were skipped in favor of a later one with the same entity and event time.
+    pub skipped_ties: u64,
+    /// A label that prevents negative sampling.
+    pub non_binary_label: Option<Value>,
+    /// See [`ExampleOutput::Positions`].
+    pub positions: Vec<ViewPosition>,
+    /// See [`ExampleOutput::Rows`]: the time, the join keys, the requested columns and the event time. `None` if there are no rows.
+    pub rows: Option<WireBatch>,
+    /// The start of the next page; `None` on the last page.
+    pub next: Option<ScanCursor>,
+}
+
+impl ExampleQuery {
+    /// Reads a page. Rows after the log index `through` are not visible.
+    pub(super) fn scan(&self, group: &dyn StateReader, through: Option<u64>) -> Result<ExamplePage, Fault> {
+        let page = &self.page;
+        let Some(schema) = spine::newest_schema(group, page.view)? else {
+            return Ok(ExamplePage::default());
+        };
+        let keeps_ties = self.keep_ties || !schema.definition.event_key.is_empty();
+        let returned = page.columns.iter().filter(|_| self.output == ExampleOutput::Rows);
+        let columns: Vec<usize> = returned
+            .copied()
+            .chain(page.timestamp)
+            .chain(self.label)
+            .collect();
+        let scan = Scan {
+            installed: &schema,
+            as_of: AsOf {
+                through,
+                ..AsOf::EVERYTHING
+            },
+            times: page.event_times(),
+            columns: Columns::Only(&columns),
+        };
+        let first = self.cursor.clone().unwrap_or_else(|| ScanCursor {
+            entity: EntityKey(Vec::new()),
+            version: RowVersion::newest_at(Timestamp::MAX),
+            tie: 0,
+        });
+        // The previous row's entity and event time, and the tie number of the next row that has the same.
+        let mut previous = (first.entity.clone(), first.version.event_time, first.tie);
+        let mut entity_hash = ExampleHash::of_entity(&first.entity);
+        let (mut builder, mut scanned) = (PageBuilder::new(self), 0);
+        read::rows(
+            group,
+            &scan,
+            (&first.entity, first.version),
+            &mut |entity, row| {
+                if previous.0 != *entity {
+                    (previous.0, previous.2) = (entity.clone(), 0);
+                    entity_hash = ExampleHash::of_entity(entity);
+                }
+                let tie = if previous.1 == row.event_time {
+                    previous.2
+                } else {
+                    0
+                };
+                (previous.1, previous.2) = (row.event_time, tie + 1);
+                scanned += 1;
+                if scanned > SCANNED_ROWS_MAX || builder.bytes >= PAGE_BYTES_MAX {
+                    let (entity, version) = (entity.clone(), row.version());
+                    builder.page.next = Some(ScanCursor { entity, version, tie });
+                    return ControlFlow::Break(());
+                }
+                match page.time_of(row) {
+                    Some(_) if tie > 0 && !keeps_ties => builder.page.skipped_ties += 1,
+                    Some(at) => builder.visit((at, entity, row.event_time, tie), entity_hash, row),
+                    None => {}
+                }
+                ControlFlow::Continue(())
+            },
+        )?;
+        Ok(builder.finish()?)
+    }
+
+    /// Converts a page from a cluster below version 3, which has no sampling and no parts.
+    pub(crate) fn convert(&self, found: SpineRows) -> Result<ExamplePage, Failure> {
+        let mut columns = self.page.columns.iter();
+        let label = columns.position(|position| Some(*position) == self.label);
+        let mut builder = PageBuilder::new(self);
+        for row in found.rows {
+            if label.is_none_or(|slot| !row.values[slot].is_null()) {
+                builder.page.count += 1;
+                builder.push((row.at, &row.entity, row.event_time, 0), row.values.into_iter());
+            }
+        }
+        builder.finish()
+    }
+}
+
+/// The fields of a [`ViewPosition`].
+type PositionRef<'a> = (Timestamp, &'a EntityKey, Timestamp, u64);
+
+fn compare(position: PositionRef<'_>, bound: &ViewPosition) -> Ordering {
+    position.cmp(&(bound.at, &bound.entity, bound.event_time, bound.tie))
+}
+
+/// Accumulates a page.
+struct PageBuilder<'a> {
+    query: &'a ExampleQuery,
+    page: ExamplePage,
+    at: Vec<i64>,
+    event_times: Vec<i64>,
+    /// The join keys, then the requested columns.
+    columns: Vec<Vec<Value>>,
+    /// The approximate memory of the page.
+    bytes: usize,
+}
+
+impl<'a> PageBuilder<'a> {
+    fn new(query: &'a ExampleQuery) -> Self {
+        Self {
+            query,
+            page: ExamplePage::default(),
+            at: Vec::new(),
+            event_times: Vec::new(),
+            columns: vec![Vec::new(); query.key_types.len() + query.column_types.len()],
+            bytes: 0,
+        }
+    }
+
+    /// Adds a row within the time range, if it is an example.
+    fn visit(&mut self, position: PositionRef<'_>, entity_hash: ExampleHash, row: &Row) {
+        let (query, (at, entity, event_time, tie)) = (self.query, position);
+        let label = query.label.and_then(|label| row.values.get(label));
+        if query
+            .start
+            .as_ref()
+            .is_some_and(|start| compare(position, start).is_lt())
+            || query
+                .end
+                .as_ref()
+                .is_some_and(|end| compare(position, end).is_ge())
+            || (query.label.is_some() && label.is_none_or(Value::is_null))
+        {
+            return;
+        }
+        let hash = entity_hash.with(event_time.micros().cast_unsigned()).with(tie);
+        if let (Some(sampling), Some(label)) = (query.sampling, label) {
+            match sampling.keeps(hash, label) {
+                Some(true) => {}
+                Some(false) => return,
+                None => self.page.non_binary_label = Some(label.clone()),
+            }
+        }
+        self.page.count += 1;
+        match query.output {
+            ExampleOutput::Positions(one_of) if hash.get().is_multiple_of(one_of) => {
+                let parts = entity.0.iter().map(|part| Value::from(part).content_bytes());
+                self.bytes += size_of::<ViewPosition>() + parts.sum::<usize>();
+                self.page.positions.push(ViewPosition {
+                    at,
+                    entity: entity.clone(),
+                    event_time,
+                    tie,
+                });
+            }
+            ExampleOutput::Count | ExampleOutput::Positions(_) => {}
+            ExampleOutput::Rows => {
+                let value = |column: &usize| row.values.get(*column).cloned().unwrap_or(Value::Null);
+                self.push(position, query.page.columns.iter().map(value));
+            }
+        }
+    }
+
+    fn push(&mut self, (at, entity, event_time, _): PositionRef<'_>, values: impl Iterator<Item = Value>) {
+        let query = self.query;
+        self.at.push(at.micros());
+        self.event_times.push(event_time.micros());
+        let keys = (0..query.key_types.len()).map(|part| entity.0.get(part).map_or(Value::Null, Value::from));
+        let values = values.zip(&query.column_types);
+        let values = values.map(|(value, data_type)| value.read_as(*data_type));
+        for (column, value) in self.columns.iter_mut().zip(keys.chain(values)) {
+            self.bytes += size_of::<Value>() + value.content_bytes();
+            column.push(value);
+        }
+    }
+
+    fn finish(mut self) -> Result<ExamplePage, Failure> {
+        if self.at.is_empty() {
+            return Ok(self.page);
+        }
+        let mut columns = vec![arrays::timestamps(self.at)];
+        let data_types = self.query.key_types.iter().chain(&self.query.column_types);
+        for (values, data_type) in self.columns.into_iter().zip(data_types) {
+            columns.push(arrow_array("spine", *data_type, &values)?);
+        }
+        columns.push(arrays::timestamps(self.event_times));
+        self.page.rows = Some(WireBatch(arrays::batch(columns)?));
+        Ok(self.page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::ViewId;
+    use covey_testkit::sample;
+
+    use super::*;
+    use crate::group::replay::TestGroup;
+
+    /// Three rows for each of three airports, all at one time, with winds from 0 to 8.
+    fn ties() -> TestGroup {
+        let mut replay = TestGroup::new(sample::weather());
+        for wind in 0..9_u8 {
+            let airport = Value::String(["BOS", "JFK", "LGA"][usize::from(wind / 3)].to_owned());
+            replay.push(airport, 10, vec![Value::Float64(wind.into()), Value::Null]);
+        }
+        replay
+    }
+
+    fn query(output: ExampleOutput) -> ExampleQuery {
+        ExampleQuery {
+            page: SpinePage {
+                view: ViewId::new(1),
+                timestamp: None,
+                from: Timestamp::MIN,
+                until: Timestamp::MAX,
+                columns: vec![0],
+                after: None,
+                keep_ties: false,
+            },
+            keep_ties: true,
+            key_types: vec![DataType::String],
+            column_types: vec![DataType::Float64],
+            label: Some(0),
+            sampling: None,
+            start: None,
+            end: None,
+            output,
+            cursor: None,
+        }
+    }
+
+    fn winds(replay: &TestGroup, query: &ExampleQuery) -> Vec<Value> {
+        let rows = query.scan(&replay.group, None).unwrap().rows;
+        let values = |rows: WireBatch| arrays::values(rows.0.column(2), DataType::Float64).unwrap();
+        rows.map(values).unwrap_or_default()
+    }
+
+    #[test]
+    fn every_position_splits_examples_with_one_timestamp_exactly() {
+        let (replay, rows) = (ties(), query(ExampleOutput::Rows));
+        let all = winds(&replay, &rows);
+        assert_eq!(
+            all,
+            [2.0, 1.0, 0.0, 5.0, 4.0, 3.0, 8.0, 7.0, 6.0].map(Value::Float64)
+        );
+        let sample = query(ExampleOutput::Positions(1))
+            .scan(&replay.group, None)
+            .unwrap();
+        assert_eq!(sample.positions.len(), 9);
+        for (index, position) in sample.positions.into_iter().enumerate() {
+            let (mut before, mut after) = (rows.clone(), rows.clone());
+            (before.end, after.start) = (Some(position.clone()), Some(position));
+            assert_eq!(winds(&replay, &before), all[..index]);
+            assert_eq!(winds(&replay, &after), all[index..]);
+        }
+    }
+
+    #[test]
+    fn corrected_rows_are_skipped_and_counted() {
+        let (replay, mut query) = (ties(), query(ExampleOutput::Rows));
+        query.keep_ties = false;
+        assert_eq!(winds(&replay, &query), [2.0, 5.0, 8.0].map(Value::Float64));
+        assert_eq!(query.scan(&replay.group, None).unwrap().skipped_ties, 6);
+    }
+}
