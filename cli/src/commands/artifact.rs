@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 const PART_BYTES: usize = 256 << 10;
 /// Messages that may be queued between reading the file and sending it.
 const QUEUED_PARTS_MAX: usize = 4;
-/// The largest file that the cluster accepts. Larger files are uploaded in parts of this size.
+/// The largest file that every release accepts. Larger batch inputs are uploaded in parts of this size.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Uploads a local file and returns its manifest.
@@ -68,6 +68,14 @@ pub(crate) fn digests(path: &Path) -> Result<Vec<String>, CliError> {
     }
     bar.finish_and_clear();
     Ok(digests)
+}
+
+/// Whether a local file has this SHA-256.
+pub(crate) fn has_digest(path: &Path, sha256: &str) -> Result<bool, CliError> {
+    let mut hasher = Sha256::new();
+    let hashed = File::open(path).and_then(|mut file| std::io::copy(&mut file, &mut hasher));
+    hashed.map_err(|error| CliError::file(path, &error))?;
+    Ok(Digest::new(hasher.finalize().into()).to_string() == sha256)
 }
 
 fn length(path: &Path) -> Result<u64, CliError> {
@@ -172,7 +180,11 @@ pub(crate) async fn download_parts(
         };
         let mut received = client.registry().download_artifact(request).await?.into_inner();
         let mut hasher = Sha256::new();
-        while let Some(part) = received.message().await? {
+        let mut remaining = usize::try_from(artifact.bytes).unwrap_or(usize::MAX);
+        while let Some(mut part) = received.message().await? {
+            // The last chunk of a dataset's part file ends with padding.
+            part.data.truncate(remaining);
+            remaining -= part.data.len();
             hasher.update(&part.data);
             file.write_all(&part.data).map_err(write_error)?;
             bar.inc(part.data.len() as u64);

@@ -168,6 +168,9 @@ pub struct Build {
     /// Keep all rows of the spine view that share an entity and event time, instead of only the last
     #[arg(long, requires = "spine_view")]
     keep_ties: bool,
+    /// After the build, export the part files to this empty /PATH on the node or s3://BUCKET/PATH, like `covey dataset export`
+    #[arg(long, value_name = "LOCATION", conflicts_with = "no_wait")]
+    export_to: Option<String>,
     #[command(flatten)]
     job: JobFlags,
 }
@@ -177,9 +180,14 @@ impl Dataset {
         let client = access.connect().await?;
         match self {
             Self::Build(options) => {
-                let job = options.job;
+                let (job, export_to) = (options.job, options.export_to.clone());
                 let spec = options.spec(&client).await?;
-                build_and_print(&client, spec, job, access.output).await?;
+                match export_to {
+                    Some(location) => {
+                        build_and_export(&client, (spec, job), &location, access.output).await?
+                    }
+                    None => build_and_print(&client, spec, job, access.output).await?,
+                }
             }
             Self::Rebuild { dataset, job } => {
                 let spec = find(&client, &dataset).await?.spec.unwrap_or_default();
@@ -306,6 +314,24 @@ async fn build_and_print(
         Started::Job(id) => super::job::print_submitted(&id, output),
     }
     Ok(())
+}
+
+/// Builds a version, prints it and exports it.
+async fn build_and_export(
+    client: &Client,
+    (spec, flags): (v1::DatasetSpec, JobFlags),
+    location: &str,
+    output: Output,
+) -> Result<(), CliError> {
+    let name = spec.name.clone();
+    let Started::Built(manifest) = dataset_build::start(client, spec, flags).await? else {
+        return Err(CliError::usage(
+            "--export-to needs the finished build",
+            "remove --no-wait",
+        ));
+    };
+    card(&manifest).print(output);
+    output_files::export_dataset(client, &name, manifest.version, location).await
 }
 
 /// The versions of the dataset with this name; of all datasets if the name is empty.

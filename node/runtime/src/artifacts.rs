@@ -1,5 +1,5 @@
-//! Stores the files of the registry and of datasets as content-addressed chunks. A majority of the nodes must have the chunks
-//! before a manifest may refer to them; a node that lacks a chunk fetches it by its hash.
+//! Stores the files of the registry and of datasets as content-addressed chunks. A new chunk goes to as many nodes as the
+//! replication factor; a node that lacks a chunk fetches it by its hash, and caches it while it is in use.
 //!
 //! Content that is returned always matches its hash. Once a record references a file, the `durability` module keeps it on the
 //! members of that record's group.
@@ -7,23 +7,25 @@
 mod copies;
 mod garbage;
 mod local_file;
+mod output;
 mod partitions;
+mod placement;
 mod prefetch;
 mod scrub;
 mod upload;
 
 use std::collections::BTreeSet;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
 use covey_state::registry::Artifact;
 use covey_state::topology::NodeState;
-use covey_state::{Digest, NodeId};
+use covey_state::{Digest, GroupId, NodeId};
 use covey_storage::ArtifactStore;
 use covey_storage::artifacts::CHUNK_BYTES;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::stream::StreamExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::{Code, Response, Status};
@@ -35,14 +37,15 @@ use crate::peers::Peers;
 
 pub use copies::{Check, WriteKind};
 pub use local_file::{CHUNK_CACHE_BYTES, LocalArtifact};
+pub use output::{Output, assemble, check_output_size};
 pub use partitions::{BatchCheckpoint, FinishedPartition};
 pub use scrub::run_scrubber;
 pub use upload::Upload;
 
-/// The largest file that a node reads itself, in bytes.
+/// The largest file that a node reads into memory, in bytes.
 pub const ARTIFACT_BYTES_MAX: u64 = 1 << 30;
-/// The maximum size of a run's file, which a node only streams. Its manifest of chunk hashes is one 2 MiB entry.
-const RUN_FILE_BYTES_MAX: u64 = 64 << 30;
+/// The maximum size of a file that a node streams or reads in ranges. Its manifest of chunk hashes is one 2 MiB entry.
+pub const FILE_BYTES_MAX: u64 = 64 << 30;
 /// The timeout for transferring one chunk to or from a peer, while others are transferred at the same time.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Chunks of one file that are transferred concurrently: enough to fill a connection of 1 Gbit/s with a latency of 130 ms.
@@ -64,7 +67,10 @@ pub struct Artifacts {
     transfers: Arc<Semaphore>,
     late_transfers: Arc<Semaphore>,
     corrupt: Arc<scrub::CorruptChunks>,
-    unreferenced: Arc<garbage::Unreferenced>,
+    unreferenced: Arc<garbage::IdleChunks>,
+    surplus: Arc<garbage::IdleChunks>,
+    /// The node that returned the last fetched chunk. It is likely to be up, and to have the next one.
+    last_source: Arc<Mutex<NodeId>>,
 }
 
 impl Artifacts {
@@ -86,19 +92,28 @@ impl Artifacts {
             late_transfers: Arc::new(Semaphore::new(LATE_CHUNKS_MAX)),
             corrupt: Arc::default(),
             unreferenced: Arc::default(),
+            surplus: Arc::default(),
+            last_source: Arc::new(Mutex::new(node)),
         }
     }
 
-    /// Stores a file on a majority of the active nodes.
+    /// Stores a file whose owner is not known yet.
     pub async fn store(&self, name: &str, bytes: Bytes) -> Result<Artifact, Failure> {
         let mut upload = Upload::new(self.clone(), name);
         upload.push(bytes).await?;
         upload.finish().await
     }
 
+    /// Stores a file on the members of the group whose record will reference it.
+    pub async fn store_in(&self, group: GroupId, name: &str, bytes: Bytes) -> Result<Artifact, Failure> {
+        let mut upload = Upload::for_group(self.clone(), name, group);
+        upload.push(bytes).await?;
+        upload.finish().await
+    }
+
     /// Reads a whole file and verifies it against its manifest.
     pub async fn load(&self, artifact: &Artifact) -> Result<Bytes, Failure> {
-        check_size(artifact)?;
+        check_size(artifact, ARTIFACT_BYTES_MAX)?;
         let mut content = BytesMut::with_capacity(usize::try_from(artifact.bytes).unwrap_or(0));
         let mut chunks = std::pin::pin!(self.chunks(artifact.chunks.clone()));
         while let Some(chunk) = chunks.next().await {
@@ -128,9 +143,11 @@ impl Artifacts {
             Ok(bytes) => return Ok(bytes),
             Err(failure) => confirms_absence(&failure),
         };
-        for node in self.others() {
+        let first = *self.last_source.lock().unwrap_or_else(PoisonError::into_inner);
+        for node in placement::starting_at(first, &self.others()) {
             match self.fetch(node, digest).await {
                 Ok(bytes) => {
+                    *self.last_source.lock().unwrap_or_else(PoisonError::into_inner) = node;
                     let (store, chunk) = (self.store.clone(), bytes.clone());
                     blocking(move || store.cache(&chunk)).await?;
                     return Ok(bytes);
@@ -166,7 +183,7 @@ impl Artifacts {
     pub async fn local(&self, digest: Digest) -> Result<Bytes, Failure> {
         let this = self.clone();
         let read = move || {
-            this.unreferenced.renew(digest);
+            this.renew(digest);
             this.read_verified(digest)
         };
         match blocking(read).await {
@@ -205,47 +222,6 @@ impl Artifacts {
         let store = self.store.clone();
         let mut chunks = chunks.into_iter();
         blocking(move || chunks.try_for_each(|(digest, stored)| store.remove(digest, stored))).await
-    }
-
-    /// Stores a chunk on a majority of the nodes that store files, and on this one.
-    async fn replicate(&self, chunk: Bytes) -> Result<Digest, Failure> {
-        let digest = self.put_local(chunk.clone(), WriteKind::Upload).await?;
-        let others = self.others();
-        let current = self.control.current();
-        let counts = current.nodes.get(&self.node).is_none_or(|node| !node.serves_only);
-        let own = usize::from(counts);
-        let needed = (others.len() + own) / 2 + 1 - own;
-        let mut pending: FuturesUnordered<_> = others
-            .into_iter()
-            .map(|node| self.clone().send(node, chunk.clone(), digest))
-            .collect();
-        let mut stored = 0;
-        while stored < needed {
-            match pending.next().await {
-                Some(true) => stored += 1,
-                Some(false) => {}
-                None => {
-                    return Err(Failure::unavailable(format!(
-                        "a majority of nodes for artifact chunk {digest}"
-                    )));
-                }
-            }
-        }
-        if let Ok(permit) = Arc::clone(&self.late_transfers).try_acquire_owned() {
-            tokio::spawn(async move {
-                while pending.next().await.is_some() {}
-                drop(permit);
-            });
-        }
-        Ok(digest)
-    }
-
-    async fn send(self, node: NodeId, data: Bytes, digest: Digest) -> bool {
-        let sent = self.write_to(node, (digest, data), WriteKind::Upload).await;
-        if let Err(error) = &sent {
-            tracing::warn!(%node, %digest, %error, "artifact chunk not stored by peer");
-        }
-        sent.is_ok()
     }
 
     /// The nodes that may have a copy of any chunk: this one and all that store files.
@@ -293,13 +269,10 @@ where
 
 /// Checks that a manifest can belong to a stored file: its size is within the limit, and it has exactly as many chunks as its
 /// size needs. Otherwise a small manifest could make the node read one chunk any number of times.
-fn check_size(artifact: &Artifact) -> Result<(), Failure> {
+fn check_size(artifact: &Artifact, bytes_max: u64) -> Result<(), Failure> {
     let (bytes, chunks) = (artifact.bytes, artifact.chunks.len() as u64);
-    if bytes > ARTIFACT_BYTES_MAX {
-        let reason = format!(
-            "`{}` has {bytes} bytes, more than {ARTIFACT_BYTES_MAX}",
-            artifact.name
-        );
+    if bytes > bytes_max {
+        let reason = format!("`{}` has {bytes} bytes, more than {bytes_max}", artifact.name);
         return Err(Failure::invalid("artifact.bytes", reason));
     }
     let expected = bytes.div_ceil(CHUNK_BYTES as u64);
@@ -333,7 +306,7 @@ mod tests {
             artifact(megabyte, 1),
             artifact(megabyte + 1, 2),
         ] {
-            check_size(&valid).unwrap();
+            check_size(&valid, ARTIFACT_BYTES_MAX).unwrap();
         }
         for (bytes, chunks) in [
             (megabyte, 100_000),
@@ -341,7 +314,7 @@ mod tests {
             (megabyte + 1, 1),
             (2 << 30, 2_048),
         ] {
-            let error = check_size(&artifact(bytes, chunks)).unwrap_err();
+            let error = check_size(&artifact(bytes, chunks), ARTIFACT_BYTES_MAX).unwrap_err();
             assert!(matches!(error, Failure::Invalid { .. }), "{error}");
         }
     }

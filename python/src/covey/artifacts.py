@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from . import api, effects
 from .effects import Plan
@@ -12,7 +12,9 @@ from .wire import registry_pb2 as registry
 
 _CHUNK_BYTES = 256 << 10
 # The maximum artifact size.
-_BYTES_MAX = 1 << 30
+_BYTES_MAX = 64 << 30
+# The largest artifact that every release accepts.
+_PART_BYTES = 1 << 30
 
 
 def upload(name: str, data: bytes) -> Plan[registry.Artifact]:
@@ -33,18 +35,29 @@ def upload(name: str, data: bytes) -> Plan[registry.Artifact]:
 
 
 def upload_parts(name: str, data: bytes) -> Plan[list[registry.Artifact]]:
-    """Uploads a file of any size, split into parts of the maximum artifact size."""
+    """Uploads a file of any size, split into parts of 1 GiB."""
     parts = []
-    for start in range(0, max(len(data), 1), _BYTES_MAX):
-        parts.append((yield from upload(name, data[start : start + _BYTES_MAX])))  # noqa: PERF401 (it yields)
+    for start in range(0, max(len(data), 1), _PART_BYTES):
+        parts.append((yield from upload(name, data[start : start + _PART_BYTES])))  # noqa: PERF401 (it yields)
     return parts
 
 
 def download(artifact: registry.Artifact) -> Plan[bytes]:
     """Downloads a file and verifies its hash."""
-    data = bytearray()
+    chunks: list[bytes] = []
+    yield from stream(artifact, chunks.append)
+    return b"".join(chunks)
+
+
+def stream(artifact: registry.Artifact, write: Callable[[bytes], object]) -> Plan[None]:
+    """Passes each chunk of a file to `write`, and then verifies the file's hash."""
+    digest = hashlib.sha256()
+
+    def on_chunk(chunk: registry.DownloadArtifactReply) -> None:
+        digest.update(chunk.data)
+        write(chunk.data)
+
     request = registry.DownloadArtifactRequest(artifact=artifact)
-    yield from effects.watch(api.DOWNLOAD_ARTIFACT, request, lambda chunk: data.extend(chunk.data))
-    if hashlib.sha256(data).hexdigest() != artifact.sha256:
+    yield from effects.watch(api.DOWNLOAD_ARTIFACT, request, on_chunk)
+    if digest.hexdigest() != artifact.sha256:
         raise UnavailableError(f"`{artifact.name}` was only partially downloaded", "fetch it again")
-    return bytes(data)

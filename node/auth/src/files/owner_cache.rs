@@ -13,11 +13,26 @@ const FILES_MAX: usize = 50_000;
 
 /// The key of an owning record, by the first chunk of the file.
 #[derive(Default)]
-pub(crate) struct OwnerCache(Mutex<BTreeMap<Digest, Key>>);
+pub(crate) struct OwnerCache {
+    by_first_chunk: Mutex<BTreeMap<Digest, Key>>,
+    /// The owner of the last file of which only a range was requested. A scan requests many ranges, with different first chunks.
+    last_scanned: Mutex<Option<Key>>,
+}
 
 impl OwnerCache {
     pub(super) fn get(&self, file: &Artifact) -> Option<Key> {
-        self.entries().get(file.chunks.first()?).cloned()
+        let known = self.entries().get(file.chunks.first()?).cloned();
+        known.or_else(|| {
+            self.last_scanned
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone()
+        })
+    }
+
+    /// Notes that a range of this owner's file was requested.
+    pub(super) fn expect_ranges(&self, owner: &Key) {
+        *self.last_scanned.lock().unwrap_or_else(PoisonError::into_inner) = Some(owner.clone());
     }
 
     /// Adds an entry. A full cache evicts the next one in hash order, which is a random one.
@@ -41,6 +56,6 @@ impl OwnerCache {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Digest, Key>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_first_chunk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -125,6 +125,9 @@ impl<'a> Search<'a> {
                     for chunk in &shared {
                         self.pending.remove(chunk);
                     }
+                    if self.file.chunks.len() < file.chunks.len() {
+                        self.access.authorizer.owner_cache().expect_ranges(key);
+                    }
                     self.owners.insert(owner);
                     self.granted_by = Some(key.clone());
                 }

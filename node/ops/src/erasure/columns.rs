@@ -20,7 +20,7 @@ pub(super) async fn search(
     (target, names): (&Target, &[String]),
     parts: &[Artifact],
 ) -> Result<Option<ContainsEntity>, Failure> {
-    let file = ctx.artifacts.open_multipart(parts).await?;
+    let file = ctx.artifacts.open_lazy(parts)?;
     let (names, keys) = (names.to_vec(), target.keys.clone());
     let read = move || read(file, &names, &keys);
     let found = ctx.compute.run(read).await;

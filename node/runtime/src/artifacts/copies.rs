@@ -121,9 +121,9 @@ impl Artifacts {
                 Err(error) => Err(error),
             },
         };
-        let unreferenced = Arc::clone(&self.unreferenced);
+        let marks = self.clone();
         blocking(move || {
-            chunks.iter().for_each(|digest| unreferenced.renew(*digest));
+            chunks.iter().for_each(|digest| marks.renew(*digest));
             chunks.into_iter().map(passes).collect()
         })
         .await

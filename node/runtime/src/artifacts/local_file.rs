@@ -1,8 +1,9 @@
-//! A file whose chunks are all on this node. It is read in parts, so that a reader needs no memory for the rest.
+//! Random access to a stored file. A reader needs neither the memory nor the local chunks for the ranges that it skips.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use covey_state::Digest;
@@ -13,8 +14,9 @@ use futures::stream::{self, StreamExt as _};
 use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::reader::{ChunkReader, Length};
 use sha2::{Digest as _, Sha256};
+use tokio::runtime::Handle;
 
-use super::{Artifacts, CHUNK_CONCURRENCY, check_size};
+use super::{Artifacts, CHUNK_CONCURRENCY, FILE_BYTES_MAX, check_size};
 use crate::error::Failure;
 
 /// The number of chunks that are cached in memory: enough for one chunk of each column that is read concurrently, up to this
@@ -30,6 +32,8 @@ pub struct LocalArtifact(Arc<File>);
 
 struct File {
     store: ArtifactStore,
+    /// Fetches the chunks that are not in the store.
+    cluster: Option<(Artifacts, Handle)>,
     bytes: u64,
     chunks: Vec<Digest>,
     /// The most recently read chunks with their positions; the newest is the last.
@@ -39,7 +43,7 @@ struct File {
 impl Artifacts {
     /// Fetches all chunks of a file to this node and verifies them against the manifest, without holding the file in memory.
     pub async fn open_verified(&self, artifact: &Artifact) -> Result<LocalArtifact, Failure> {
-        check_size(artifact)?;
+        let file = self.open_lazy(std::slice::from_ref(artifact))?;
         let mut hash = Sha256::new();
         let mut remaining = artifact.bytes;
         for digest in &artifact.chunks {
@@ -57,20 +61,21 @@ impl Artifacts {
             let reason = format!("the chunks of `{}` hash to {found}", artifact.name);
             return Err(Failure::invalid("artifact.sha256", reason));
         }
-        Ok(LocalArtifact::new(
-            self.store.clone(),
-            artifact.bytes,
-            artifact.chunks.clone(),
-        ))
+        Ok(file)
     }
-}
 
-impl Artifacts {
     /// Fetches all chunks of a multipart file to this node. A chunk is verified when it is read.
     pub async fn open_multipart(&self, parts: &[Artifact]) -> Result<LocalArtifact, Failure> {
+        let file = self.open_lazy(parts)?;
+        file.fetch(0..file.0.bytes).await?;
+        Ok(file)
+    }
+
+    /// Opens a multipart file without I/O. A read blocks while it fetches the chunks that this node lacks.
+    pub fn open_lazy(&self, parts: &[Artifact]) -> Result<LocalArtifact, Failure> {
         let (mut bytes, mut chunks) = (0, Vec::new());
         for (position, part) in parts.iter().enumerate() {
-            check_size(part)?;
+            check_size(part, FILE_BYTES_MAX)?;
             if position + 1 < parts.len() && !part.bytes.is_multiple_of(CHUNK_BYTES as u64) {
                 let reason = format!("`{}` is not the last part and ends within a chunk", part.name);
                 return Err(Failure::invalid("artifact.bytes", reason));
@@ -78,27 +83,48 @@ impl Artifacts {
             bytes += part.bytes;
             chunks.extend_from_slice(&part.chunks);
         }
-        let mut prefetched = stream::iter(chunks.clone())
-            .map(|digest| self.clone().prefetch(digest))
-            .buffer_unordered(CHUNK_CONCURRENCY);
-        while let Some(digest) = prefetched.next().await {
-            if !self.store.contains(digest) {
-                return Err(Failure::unavailable(format!("artifact chunk {digest}")));
-            }
-        }
-        Ok(LocalArtifact::new(self.store.clone(), bytes, chunks))
+        let runtime = Handle::try_current().map_err(|error| Failure::internal("opening a file", error))?;
+        let cluster = Some((self.clone(), runtime));
+        Ok(LocalArtifact::new(self.store.clone(), cluster, bytes, chunks))
     }
 }
 
 impl LocalArtifact {
-    fn new(store: ArtifactStore, bytes: u64, chunks: Vec<Digest>) -> Self {
+    fn new(
+        store: ArtifactStore,
+        cluster: Option<(Artifacts, Handle)>,
+        bytes: u64,
+        chunks: Vec<Digest>,
+    ) -> Self {
         let cache = Mutex::default();
         Self(Arc::new(File {
             store,
+            cluster,
             bytes,
             chunks,
             cache,
         }))
+    }
+
+    /// Fetches the chunks of a byte range to this node concurrently. Unlike a read, it reports an outage as a transient error.
+    pub async fn fetch(&self, range: Range<u64>) -> Result<(), Failure> {
+        let Some((artifacts, _)) = &self.0.cluster else {
+            return Ok(());
+        };
+        let position = |chunks: u64| usize::try_from(chunks).unwrap_or(usize::MAX);
+        let end = position(range.end.div_ceil(CHUNK_BYTES as u64)).min(self.0.chunks.len());
+        let start = position(range.start / CHUNK_BYTES as u64).min(end);
+        let wanted = self.0.chunks[start..end].to_vec();
+        let mut prefetched = stream::iter(wanted)
+            .map(|digest| artifacts.clone().prefetch(digest))
+            .buffer_unordered(CHUNK_CONCURRENCY);
+        while let Some(digest) = prefetched.next().await {
+            artifacts.renew(digest);
+            if !self.0.store.contains(digest) {
+                return Err(Failure::unavailable(format!("artifact chunk {digest}")));
+            }
+        }
+        Ok(())
     }
 
     /// The content from `start` to the end of the chunk; empty at the end of the file.
@@ -114,24 +140,39 @@ impl LocalArtifact {
     }
 
     fn chunk(&self, position: usize) -> io::Result<Bytes> {
-        let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, chunk)) = cache.iter().find(|(known, _)| *known == position) {
+        if let Some((_, chunk)) = self.cache().iter().find(|(known, _)| *known == position) {
             return Ok(chunk.clone());
         }
         let digest = self.0.chunks.get(position).copied();
         let digest = digest.ok_or(io::ErrorKind::UnexpectedEof)?;
-        let chunk = self.0.store.get(digest).map_err(io::Error::other)?;
+        let chunk = self.load(digest)?;
         let before = position as u64 * CHUNK_BYTES as u64;
         let expected = (self.0.bytes - before).min(CHUNK_BYTES as u64);
         if chunk.len() as u64 != expected {
             let reason = format!("a chunk has {} bytes, expected {expected}", chunk.len());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
+        let mut cache = self.cache();
         if cache.len() == CACHED_CHUNKS_MAX {
             cache.pop_front();
         }
         cache.push_back((position, chunk.clone()));
         Ok(chunk)
+    }
+
+    fn load(&self, digest: Digest) -> io::Result<Bytes> {
+        let Some((artifacts, runtime)) = &self.0.cluster else {
+            return self.0.store.get(digest).map_err(io::Error::other);
+        };
+        artifacts.renew(digest);
+        self.0.store.get(digest).or_else(|_| {
+            let fetch = || runtime.block_on(artifacts.chunk(digest));
+            tokio::task::block_in_place(fetch).map_err(io::Error::other)
+        })
+    }
+
+    fn cache(&self) -> MutexGuard<'_, VecDeque<(usize, Bytes)>> {
+        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -199,7 +240,7 @@ mod tests {
         let store = ArtifactStore::open(dir.path()).unwrap();
         let content: Vec<u8> = (0..CHUNK_BYTES * 5 / 2).map(|at| (at % 251) as u8).collect();
         let chunks = content.chunks(CHUNK_BYTES).map(|chunk| store.put(chunk).unwrap());
-        let file = LocalArtifact::new(store.clone(), content.len() as u64, chunks.collect());
+        let file = LocalArtifact::new(store.clone(), None, content.len() as u64, chunks.collect());
         assert_eq!(Length::len(&file), content.len() as u64);
         for (start, length) in [
             (0, 10),

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use covey_state::Digest;
 use covey_state::registry::Artifact;
+use covey_state::{Digest, GroupId};
 use covey_storage::artifacts::CHUNK_BYTES;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
-use super::{ARTIFACT_BYTES_MAX, Artifacts, CHUNK_CONCURRENCY, RUN_FILE_BYTES_MAX};
+use super::{Artifacts, CHUNK_CONCURRENCY, FILE_BYTES_MAX};
 use crate::error::Failure;
 
 /// A file that is being received.
@@ -19,7 +19,8 @@ pub struct Upload {
     name: String,
     hash: Sha256,
     bytes: u64,
-    bytes_max: u64,
+    /// The group whose record will reference the file, if it is known.
+    group: Option<GroupId>,
     tail: BytesMut,
     /// The number of complete chunks so far.
     chunk_count: usize,
@@ -37,7 +38,7 @@ impl Upload {
             name,
             hash: Sha256::new(),
             bytes: 0,
-            bytes_max: ARTIFACT_BYTES_MAX,
+            group: None,
             tail: BytesMut::new(),
             chunk_count: 0,
             storing: JoinSet::new(),
@@ -45,10 +46,10 @@ impl Upload {
         }
     }
 
-    /// Begins the upload of a run's file, which has a higher size limit.
-    pub fn for_run(artifacts: Artifacts, name: &str) -> Self {
+    /// Begins an upload to the members of the group whose record will reference the file.
+    pub fn for_group(artifacts: Artifacts, name: &str, group: GroupId) -> Self {
         Self {
-            bytes_max: RUN_FILE_BYTES_MAX,
+            group: Some(group),
             ..Self::new(artifacts, name)
         }
     }
@@ -56,8 +57,8 @@ impl Upload {
     /// Adds bytes to the end of the file.
     pub async fn push(&mut self, bytes: Bytes) -> Result<(), Failure> {
         self.bytes += bytes.len() as u64;
-        if self.bytes > self.bytes_max {
-            let reason = format!("`{}` is larger than {} bytes", self.name, self.bytes_max);
+        if self.bytes > FILE_BYTES_MAX {
+            let reason = format!("`{}` is larger than {FILE_BYTES_MAX} bytes", self.name);
             return Err(Failure::invalid("data", reason));
         }
         self.hash.update(&bytes);
@@ -92,11 +93,11 @@ impl Upload {
         while self.storing.len() >= CHUNK_CONCURRENCY {
             self.join_one().await?;
         }
-        let (artifacts, index) = (self.artifacts.clone(), self.chunk_count);
+        let (artifacts, index, group) = (self.artifacts.clone(), self.chunk_count, self.group);
         self.chunk_count += 1;
         let permit = Arc::clone(&artifacts.transfers).acquire_owned().await;
         self.storing.spawn(async move {
-            let digest = artifacts.replicate(chunk).await?;
+            let digest = artifacts.replicate(chunk, group).await?;
             drop(permit);
             Ok((index, digest))
         });

@@ -1,0 +1,247 @@
+//! Writes the parts of a training set or batch prediction result to a directory or bucket.
+//!
+//! Invariants: files that this export did not write are never replaced, each file appears atomically, and the manifest is written
+//! last. Repeating an export completes it.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _, Write};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_sources::{Address, Bucket, StorageLocation};
+use covey_state::Command;
+use covey_state::lifecycle::LifecycleCommand;
+use covey_state::output_files::{MANIFEST_NAME, OutputId, Part, part_name};
+use covey_state::registry::Artifact;
+use futures::stream::{BoxStream, StreamExt as _};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+/// The file that claims a location for one output. It holds the output's SHA-256.
+const CLAIM_NAME: &str = "_covey_export";
+/// The number of bytes of a claim that are compared.
+const CLAIM_BYTES_MAX: u64 = 128;
+
+/// A progress message, or the error that ended the export.
+pub type Progress = Result<v1::ExportOutputProgress, Failure>;
+
+/// An output that the caller may read.
+pub struct Export {
+    /// Its owner.
+    pub id: OutputId,
+    /// The file that holds all parts.
+    pub artifact: Artifact,
+    /// The parts; at least one.
+    pub parts: Vec<Part>,
+    /// The chunks of the artifact.
+    pub content: BoxStream<'static, Result<Bytes, Failure>>,
+}
+
+impl Export {
+    /// Checks and records the location, and starts writing. Dropping the receiver stops the export after the current part.
+    pub async fn start(
+        self,
+        ctx: &Context,
+        caller: &Caller,
+        location: &str,
+    ) -> Result<mpsc::Receiver<Progress>, Failure> {
+        let location = allowed(ctx, location)?;
+        let (shown, claim) = (location.to_string(), self.artifact.digest.to_string());
+        let open = tokio::task::spawn_blocking(move || Target::open(location, &claim));
+        let target = open
+            .await
+            .map_err(|error| Failure::internal("opening the location", error))??;
+        let group = ctx.groups.group_of_name(self.id.name());
+        let command = Command::Lifecycle(LifecycleCommand::RecordExport(self.id.clone(), shown));
+        ctx.groups.propose_unique(caller, group, command).await?;
+        let (sender, receiver) = mpsc::channel(1);
+        let runtime = Handle::current();
+        tokio::task::spawn_blocking(move || {
+            if let Err(failure) = self.write(&target, &runtime, &sender) {
+                // An error means that the caller has closed the stream.
+                let _ = sender.blocking_send(Err(failure));
+            }
+        });
+        Ok(receiver)
+    }
+
+    fn write(
+        mut self,
+        target: &Target,
+        runtime: &Handle,
+        progress: &mpsc::Sender<Progress>,
+    ) -> Result<(), Failure> {
+        let failed = |error: io::Error| target.error(&error);
+        let report = |parts_done: usize, complete| v1::ExportOutputProgress {
+            parts_done: parts_done as u64,
+            parts_total: self.parts.len() as u64,
+            complete,
+        };
+        if !target.exists(MANIFEST_NAME).map_err(failed)? {
+            let claim = self.artifact.digest.to_string();
+            target.put(CLAIM_NAME, |file| {
+                file.write_all(claim.as_bytes()).map_err(failed)
+            })?;
+            for (position, part) in self.parts.iter().enumerate() {
+                // A caller that reads slowly misses progress messages instead of delaying the export.
+                let _ = progress.try_send(Ok(report(position, false)));
+                if progress.is_closed() {
+                    return Ok(());
+                }
+                target.put(&part_name(position), |file| {
+                    let mut remaining = usize::try_from(part.bytes).unwrap_or(usize::MAX);
+                    for _ in 0..part.chunks {
+                        let truncated = || Failure::internal("exporting", "a part exceeds its artifact");
+                        let mut chunk = runtime.block_on(self.content.next()).ok_or_else(truncated)??;
+                        chunk.truncate(remaining);
+                        remaining -= chunk.len();
+                        file.write_all(&chunk).map_err(failed)?;
+                    }
+                    Ok(())
+                })?;
+            }
+            let parts: Vec<v1::OutputPart> = self.parts.iter().cloned().map(Into::into).collect();
+            let manifest = covey_proto::convert::output::manifest(&claim, &parts);
+            target.put(MANIFEST_NAME, |file| {
+                file.write_all(manifest.as_bytes()).map_err(failed)
+            })?;
+        }
+        let _ = progress.blocking_send(Ok(report(self.parts.len(), true)));
+        Ok(())
+    }
+}
+
+/// Parses a location, and checks it against the node's allowlist.
+fn allowed(ctx: &Context, text: &str) -> Result<StorageLocation, Failure> {
+    let address = text.parse::<Address>();
+    let Ok(address @ Address::Directory(_)) = address else {
+        let reason = "it must be /path or s3://bucket/path, without `..` or credentials";
+        return Err(Failure::invalid("location", reason));
+    };
+    let is_allowed = ctx
+        .config
+        .allowed_sources
+        .iter()
+        .any(|root| address.is_within(root));
+    match address {
+        Address::Directory(location) if is_allowed => Ok(location),
+        Address::Directory(_) | Address::Topic(_) | Address::Http(_) => {
+            let node = ctx.groups.node();
+            let reason = format!(
+                "node {node} may not write to `{text}`; start every node with --allow-source for this location"
+            );
+            Err(Failure::Denied { reason })
+        }
+    }
+}
+
+/// A location that is empty or claimed by the same output. All methods block.
+struct Target {
+    shown: String,
+    storage: Storage,
+}
+
+enum Storage {
+    Directory(PathBuf),
+    Bucket(Bucket, String),
+}
+
+impl Target {
+    fn open(location: StorageLocation, claim: &str) -> Result<Self, Failure> {
+        let shown = location.to_string();
+        let storage = match location {
+            StorageLocation::Local(path) => Storage::Directory(path),
+            StorageLocation::Bucket { name, prefix } => {
+                let bucket =
+                    Bucket::open(&name).map_err(|error| Failure::invalid("location", error.to_string()))?;
+                Storage::Bucket(bucket, prefix)
+            }
+        };
+        let target = Self { shown, storage };
+        if target.is_available(claim).map_err(|error| target.error(&error))? {
+            return Ok(target);
+        }
+        let reason = format!(
+            "`{}` contains other files; choose an empty or new location",
+            target.shown
+        );
+        Err(Failure::invalid("location", reason))
+    }
+
+    fn is_available(&self, claim: &str) -> io::Result<bool> {
+        let mut found = Vec::new();
+        match (&self.storage, self.exists(CLAIM_NAME)?) {
+            (Storage::Directory(path), true) => File::open(path.join(CLAIM_NAME))?
+                .take(CLAIM_BYTES_MAX)
+                .read_to_end(&mut found)?,
+            (Storage::Bucket(bucket, prefix), true) => bucket
+                .read(&key(prefix, CLAIM_NAME))?
+                .take(CLAIM_BYTES_MAX)
+                .read_to_end(&mut found)?,
+            (Storage::Directory(path), false) => {
+                return Ok(!path.try_exists()? || fs::read_dir(path)?.next().is_none());
+            }
+            (Storage::Bucket(bucket, prefix), false) => return Ok(bucket.list_objects(prefix)?.is_empty()),
+        };
+        Ok(found == claim.as_bytes())
+    }
+
+    fn exists(&self, name: &str) -> io::Result<bool> {
+        match &self.storage {
+            Storage::Directory(path) => path.join(name).try_exists(),
+            Storage::Bucket(bucket, prefix) => bucket.exists(&key(prefix, name)),
+        }
+    }
+
+    /// Writes a file atomically and durably.
+    fn put(
+        &self,
+        name: &str,
+        fill: impl FnOnce(&mut dyn Write) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let failed = |error: io::Error| self.error(&error);
+        match &self.storage {
+            Storage::Directory(path) => {
+                fs::create_dir_all(path).map_err(failed)?;
+                // Temporary files are private by default, but other users' programs read an export.
+                let permissions = Permissions::from_mode(0o666);
+                let mut file = tempfile::Builder::new()
+                    .permissions(permissions)
+                    .tempfile_in(path)
+                    .map_err(failed)?;
+                fill(&mut file)?;
+                file.as_file().sync_all().map_err(failed)?;
+                file.persist(path.join(name))
+                    .map_err(|error| failed(error.error))?;
+                File::open(path)
+                    .and_then(|directory| directory.sync_all())
+                    .map_err(failed)
+            }
+            Storage::Bucket(bucket, prefix) => {
+                let mut object = bucket.create(&key(prefix, name)).map_err(failed)?;
+                fill(&mut object)?;
+                object.finish().map_err(failed)
+            }
+        }
+    }
+
+    fn error(&self, error: &io::Error) -> Failure {
+        let reason = format!(
+            "`{}` cannot be written: {error}; fix this and repeat the export",
+            self.shown
+        );
+        Failure::invalid("location", reason)
+    }
+}
+
+fn key(prefix: &str, name: &str) -> String {
+    match prefix.is_empty() {
+        true => name.to_owned(),
+        false => format!("{prefix}/{name}"),
+    }
+}

@@ -1,0 +1,209 @@
+//! Assembles the Parquet files of a job into one output; see [`covey_state::output_files`] for the layout.
+//!
+//! Invariants: the same inputs give the same bytes, and memory use does not depend on the number of rows.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use covey_files::chunks::ParquetConcatenator;
+use covey_files::encode::EncodeError;
+use covey_files::footer::MergedFooter;
+use covey_state::output_files::Part;
+use covey_state::registry::Artifact;
+use covey_state::{Digest, GroupId};
+use covey_storage::artifacts::CHUNK_BYTES;
+use parquet::file::reader::{ChunkReader as _, Length as _};
+use sha2::{Digest as _, Sha256};
+
+use super::{FILE_BYTES_MAX, LocalArtifact, Upload};
+use crate::context::Context;
+use crate::error::Failure;
+
+/// Smaller inputs are concatenated, because padding them to a chunk boundary would waste too much space.
+const PART_BYTES_MIN: u64 = 8 << 20;
+/// The size at which a concatenated part ends.
+const PART_BYTES_TARGET: u64 = 32 << 20;
+
+/// A stored output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Output {
+    /// One Parquet file with all rows.
+    pub artifact: Artifact,
+    /// The part files within it; empty if there is only one.
+    pub parts: Vec<Part>,
+    /// The number of rows.
+    pub rows: u64,
+}
+
+/// Rejects an output of more than [`FILE_BYTES_MAX`] bytes.
+pub fn check_output_size(name: &str, bytes: u64) -> Result<(), Failure> {
+    if bytes <= FILE_BYTES_MAX {
+        return Ok(());
+    }
+    let reason = format!("`{name}` has {bytes} bytes, more than {FILE_BYTES_MAX}; use fewer rows or columns");
+    Err(Failure::invalid("output", reason))
+}
+
+/// Stores `inputs`, which are Parquet files with one schema in row order, as one output on the members of `group`.
+pub async fn assemble(
+    ctx: &Context,
+    group: GroupId,
+    name: &str,
+    inputs: Vec<Artifact>,
+) -> Result<Output, Failure> {
+    let sizes: Vec<u64> = inputs.iter().map(|input| input.bytes).collect();
+    check_output_size(name, sizes.iter().sum())?;
+    let mut files = Vec::new();
+    for run in runs(&sizes) {
+        files.push(match &inputs[run] {
+            [only] => only.clone(),
+            several => concatenate(ctx, group, name, several).await?,
+        });
+    }
+    let [only] = files.as_slice() else {
+        return join(ctx, group, name, &files).await;
+    };
+    let file = ctx.artifacts.open_multipart(&files).await?;
+    let count = move || MergedFooter::default().add(&file, 0);
+    Ok(Output {
+        rows: ctx.compute.run(count).await?,
+        artifact: Artifact {
+            name: name.to_owned(),
+            ..only.clone()
+        },
+        parts: Vec::new(),
+    })
+}
+
+/// Groups inputs of these sizes into parts.
+fn runs(sizes: &[u64]) -> Vec<Range<usize>> {
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    // The size of the last run, if it can take more inputs.
+    let mut open: Option<u64> = None;
+    for (position, &size) in sizes.iter().enumerate() {
+        let is_small = size < PART_BYTES_MIN;
+        let before = open.filter(|_| is_small);
+        match runs.last_mut().filter(|_| before.is_some()) {
+            Some(run) => run.end = position + 1,
+            None => runs.push(position..position + 1),
+        }
+        let total = before.unwrap_or(0) + size;
+        open = (is_small && total < PART_BYTES_TARGET).then_some(total);
+    }
+    runs
+}
+
+/// Copies the row groups of small files into one file.
+async fn concatenate(
+    ctx: &Context,
+    group: GroupId,
+    name: &str,
+    inputs: &[Artifact],
+) -> Result<Artifact, Failure> {
+    let mut upload = Upload::for_group(ctx.artifacts.clone(), name, group);
+    let mut joined = ParquetConcatenator::default();
+    for input in inputs {
+        let file = ctx.artifacts.open_multipart(std::slice::from_ref(input)).await?;
+        let add = move || joined.add(&file).map(|bytes| (joined, bytes));
+        let (rest, bytes) = ctx.compute.run(add).await?;
+        joined = rest;
+        upload.push(bytes).await?;
+    }
+    upload.push(joined.finish()?).await?;
+    upload.finish().await
+}
+
+/// Lists the chunks of `files` and of their merged footer. Only the padded last chunks and the footer are written.
+async fn join(ctx: &Context, group: GroupId, name: &str, files: &[Artifact]) -> Result<Output, Failure> {
+    let (mut chunks, mut parts) = (Vec::new(), Vec::new());
+    let mut whole = WholeFile::default();
+    for file in files {
+        let first_chunk = chunks.len() as u64;
+        let local = ctx.artifacts.open_multipart(std::slice::from_ref(file)).await?;
+        let add = move || whole.add(&local).map(|added| (whole, added));
+        let (rest, (rows, padded)) = ctx.compute.run(add).await?;
+        whole = rest;
+        chunks.extend_from_slice(&file.chunks);
+        if let Some(padded) = padded {
+            chunks.pop();
+            chunks.extend(ctx.artifacts.store_in(group, name, padded).await?.chunks);
+        }
+        parts.push(Part {
+            first_chunk,
+            chunks: file.chunks.len() as u64,
+            bytes: file.bytes,
+            rows,
+            digest: file.digest,
+        });
+    }
+    let (footer, bytes, digest) = ctx.compute.run(move || whole.finish()).await?;
+    check_output_size(name, bytes)?;
+    chunks.extend(ctx.artifacts.store_in(group, name, footer).await?.chunks);
+    Ok(Output {
+        artifact: Artifact {
+            name: name.to_owned(),
+            bytes,
+            digest,
+            chunks,
+        },
+        rows: parts.iter().map(|part| part.rows).sum(),
+        parts,
+    })
+}
+
+/// The size, hash and footer of the padded parts so far.
+#[derive(Default)]
+struct WholeFile {
+    bytes: u64,
+    hash: Sha256,
+    footer: MergedFooter,
+}
+
+impl WholeFile {
+    /// Adds a part. Returns its number of rows, and its last chunk with padding unless that chunk is full.
+    fn add(&mut self, file: &LocalArtifact) -> Result<(u64, Option<Bytes>), EncodeError> {
+        let rows = self.footer.add(file, self.bytes)?;
+        let mut padded = None;
+        for start in (0..file.len()).step_by(CHUNK_BYTES) {
+            let length =
+                usize::try_from(file.len() - start).map_or(CHUNK_BYTES, |rest| rest.min(CHUNK_BYTES));
+            let mut chunk = file.get_bytes(start, length)?;
+            if length < CHUNK_BYTES {
+                let mut full = BytesMut::from(&chunk[..]);
+                full.resize(CHUNK_BYTES, 0);
+                chunk = full.freeze();
+                padded = Some(chunk.clone());
+            }
+            self.hash.update(&chunk);
+            self.bytes += CHUNK_BYTES as u64;
+        }
+        Ok((rows, padded))
+    }
+
+    /// Returns the footer, and the size and digest of the whole file.
+    fn finish(mut self) -> Result<(Bytes, u64, Digest), EncodeError> {
+        let footer = self.footer.finish()?;
+        self.hash.update(&footer);
+        let bytes = self.bytes + footer.len() as u64;
+        Ok((footer, bytes, Digest::new(self.hash.finalize().into())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consecutive_small_inputs_share_a_part() {
+        let sizes = [1, 1, 8, 100, 7, 7, 7, 7, 7, 7, 9, 0].map(|mebibytes: u64| mebibytes << 20);
+        assert_eq!(runs(&sizes), [0..2, 2..3, 3..4, 4..9, 9..10, 10..11, 11..12]);
+        assert!(runs(&[]).is_empty());
+    }
+
+    #[test]
+    fn output_may_exceed_the_size_of_a_model_file() {
+        check_output_size("set", 5 << 30).unwrap();
+        let error = check_output_size("set", FILE_BYTES_MAX + 1).unwrap_err();
+        assert!(matches!(error, Failure::Invalid { .. }), "{error}");
+    }
+}

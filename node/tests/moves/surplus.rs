@@ -1,0 +1,99 @@
+//! An artifact's copies converge to the replication factor.
+
+use std::collections::BTreeSet;
+use std::future::ready;
+
+use covey_proto::v1;
+use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::{Nodes, until};
+
+const NODES: usize = 5;
+const MODEL: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../examples/flights/models/lightgbm.txt"
+);
+
+/// The names of the nodes that store a chunk.
+fn holders(cluster: &Nodes, chunk: &str) -> BTreeSet<String> {
+    let stores = |position: &usize| {
+        let directory = cluster.node(*position).dir().join("artifacts");
+        directory.join(&chunk[..2]).join(chunk).exists()
+    };
+    (0..NODES)
+        .filter(stores)
+        .map(|position| format!("n{}", position + 1))
+        .collect()
+}
+
+async fn download(cluster: &Nodes, position: usize, file: &v1::Artifact) -> Vec<u8> {
+    let request = v1::DownloadArtifactRequest {
+        artifact: Some(file.clone()),
+    };
+    let mut registry = RegistryClient::new(cluster.node(position).channel());
+    let mut chunks = registry.download_artifact(request).await.unwrap().into_inner();
+    let mut content = Vec::new();
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        content.extend_from_slice(&chunk.data);
+    }
+    content
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn five_nodes_keep_three_copies_of_an_artifact() {
+    let mut cluster = Nodes::empty();
+    let mut first = cluster.next_node();
+    // The shortest grace period also gives the shortest pause between passes.
+    first.set_options(&["--artifact-grace", "5m"]);
+    cluster.bootstrap(first, 1, 3);
+    cluster.settled(1).await;
+    for _ in 1..NODES {
+        cluster.join();
+    }
+    cluster.settled(NODES).await;
+
+    let content = std::fs::read(MODEL).unwrap();
+    let upload = v1::UploadArtifactRequest {
+        name: "lightgbm.txt".to_owned(),
+        data: content.clone().into(),
+    };
+    let mut registry = RegistryClient::new(cluster.node(0).channel());
+    let file = registry
+        .upload_artifact(tokio_stream::iter([upload]))
+        .await
+        .unwrap()
+        .into_inner();
+    let copies = || holders(&cluster, &file.chunks[0]);
+    until("the upload has three copies", || {
+        ready((copies().len() == 3).then_some(()))
+    })
+    .await;
+
+    let endpoint = format!("http://{}", cluster.node(0).api());
+    let import = std::process::Command::new(env!("CARGO_BIN_EXE_covey"))
+        .args([
+            "model",
+            "import",
+            "delay",
+            "--file",
+            MODEL,
+            "--endpoint",
+            &endpoint,
+        ])
+        .output()
+        .unwrap();
+    assert!(import.status.success(), "{import:?}");
+    for position in 0..NODES {
+        assert_eq!(download(&cluster, position, &file).await, content);
+    }
+    assert_eq!(copies().len(), NODES, "readers cache the chunk");
+
+    let (voters, _) = crate::moves::settled(cluster.node(0), 1).await;
+    assert_eq!(voters.len(), 3);
+    until("only the voters have a copy", || {
+        ready((copies() == voters).then_some(()))
+    })
+    .await;
+    for position in 0..NODES {
+        assert_eq!(download(&cluster, position, &file).await, content);
+    }
+}
