@@ -14,7 +14,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use covey_ml::boosting::message::WorkerCommand;
-use covey_ml::training::growing::{TreeTraining, shard};
+use covey_ml::training::execute::PartitionCache;
+use covey_ml::training::growing::{PartitionSpan, TreeTraining, shard};
+use covey_ml::training::task::{Partial, Task};
 use covey_ml::training::trainer::Trainer;
 use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, TrainedModel, TrainingSpec, metrics};
 use rand::{Rng, SeedableRng};
@@ -131,18 +133,35 @@ fn train(rows: &Frame) -> TrainedModel {
     };
     let start = Instant::now();
     let mut trainer = Trainer::new(spec, parts.len()).unwrap();
+    let spans = PartitionSpan::from_sizes(parts.iter().map(Frame::rows));
+    let mut caches: Vec<PartitionCache> = parts.iter().map(|_| PartitionCache::default()).collect();
+    let mut execute = |task: &Task| -> Vec<Partial> {
+        let task = task.clone().prepare().unwrap();
+        let partitions = parts.iter().zip(&spans).zip(&mut caches);
+        partitions
+            .map(|(partition, cache)| task.execute_in(partition, cache).unwrap())
+            .collect()
+    };
     while let Some(task) = trainer.next_task() {
         let started = Instant::now();
         if let Some(growing) = trainer.tree_training() {
             let coordinator = grow(trainer.spec(), growing, &parts);
             trainer.finish_trees(&coordinator).unwrap();
         } else {
-            let partials = parts.iter().map(|part| task.execute(part).unwrap());
-            trainer.advance(partials.collect()).unwrap();
+            trainer.advance(execute(&task)).unwrap();
         }
         println!("{}: {:.3} s", task.name(), started.elapsed().as_secs_f64());
     }
+    let (started, trained) = (Instant::now(), trainer.trained().unwrap().clone());
+    let report = execute(&Task::Report {
+        spec: trainer.spec().clone(),
+        artifact: trained.artifact,
+        profile: trained.profile.clone(),
+    });
+    println!("report: {:.3} s", started.elapsed().as_secs_f64());
     println!("all: {:.3} s", start.elapsed().as_secs_f64());
+    let digest = Sha256::digest(serde_json::to_vec(&(report, trained.profile)).unwrap());
+    println!("report and profile {}", &hex::encode(digest)[..16]);
     trainer.into_trained().unwrap()
 }
 

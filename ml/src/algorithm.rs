@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 
 use crate::boosting::settings::{Ensemble, Settings, check_range};
+use crate::sampling::Sampling;
 use crate::training::fold::Fold;
 use crate::training::holdout::{HoldoutBoundary, TestSplit};
 pub use catalog::{ALGORITHMS, AlgorithmInfo, StringParameter};
@@ -148,6 +149,13 @@ pub enum Algorithm {
         /// The split into training and test rows.
         split: TestSplit,
     },
+    /// An algorithm on a training set with negative sampling. Requires cluster version 3.
+    Sampled {
+        /// The algorithm.
+        algorithm: Box<Algorithm>,
+        /// How the training set was sampled.
+        sampling: Sampling,
+    },
 }
 
 impl Algorithm {
@@ -166,6 +174,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.base(),
             other => other,
@@ -192,6 +201,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.info(),
         }
@@ -236,6 +246,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.is_distributed(),
         }
@@ -324,6 +335,7 @@ impl Algorithm {
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.check(),
+            Algorithm::Sampled { algorithm, sampling } => sampling.check().and_then(|()| algorithm.check()),
             Algorithm::Named { algorithm, classes } => class_names::check(algorithm, classes),
         }
     }

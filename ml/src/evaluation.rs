@@ -6,6 +6,7 @@
 //! Invariant: merging in partition order is bit-identical for any number of workers.
 
 pub mod classes;
+mod sampled;
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,9 @@ use crate::error::{Error, Result};
 use crate::metrics;
 use crate::model::ModelOutputs;
 use crate::preprocess::sums::NumericSums;
+use crate::sampling::original_rows;
 use classes::{ClassRows, ClassSums};
+use sampled::SampledSums;
 
 /// Number of score bins for ROC AUC.
 const SCORE_BINS: usize = 4_096;
@@ -54,6 +57,8 @@ pub enum EvaluationSums {
     Class(ClassSums),
     /// Binary classification with named classes.
     Two(ProbabilitySums, ClassSums),
+    /// Any of these for a training set with negative sampling.
+    Sampled(SampledSums),
 }
 
 impl EvaluationSums {
@@ -131,8 +136,13 @@ impl EvaluationSums {
                 own.merge(other);
                 own_classes.merge(other_classes);
             }
+            (EvaluationSums::Sampled(own), EvaluationSums::Sampled(other)) => {
+                own.rows += other.rows;
+                own.weighted.merge(&other.weighted)?;
+            }
             (
                 EvaluationSums::Probability(_)
+                | EvaluationSums::Sampled(_)
                 | EvaluationSums::Number(_)
                 | EvaluationSums::Cluster(_)
                 | EvaluationSums::Class(_)
@@ -155,6 +165,15 @@ impl EvaluationSums {
             EvaluationSums::Number(sums) => sums.labels.count == 0,
             EvaluationSums::Cluster(rows) => rows.is_empty(),
             EvaluationSums::Class(sums) => sums.is_empty(),
+            EvaluationSums::Sampled(sums) => sums.rows == 0,
+        }
+    }
+
+    /// Whether the predictions are numbers on the label's scale.
+    pub(crate) fn is_regression(&self) -> bool {
+        match self {
+            EvaluationSums::Sampled(sums) => sums.weighted.is_regression(),
+            other => matches!(other, EvaluationSums::Number(_)),
         }
     }
 
@@ -177,6 +196,11 @@ impl EvaluationSums {
                 entries.push(("clusters_used", rows.len() as f64));
             }
             EvaluationSums::Class(sums) => sums.push_metrics(&mut entries),
+            EvaluationSums::Sampled(sums) => {
+                let mut metrics = sums.weighted.metrics();
+                metrics.insert("rows".to_owned(), sums.rows as f64);
+                return metrics;
+            }
         }
         let finite = entries.into_iter().filter(|(_, value)| value.is_finite());
         finite.map(|(name, value)| (name.to_owned(), value)).collect()
@@ -186,6 +210,7 @@ impl EvaluationSums {
     pub fn class_metrics(&self, names: &[String]) -> BTreeMap<String, f64> {
         match self {
             EvaluationSums::Class(sums) | EvaluationSums::Two(_, sums) => sums.by_name(names),
+            EvaluationSums::Sampled(sums) => sums.weighted.class_metrics(names),
             EvaluationSums::Probability(_) | EvaluationSums::Number(_) | EvaluationSums::Cluster(_) => {
                 BTreeMap::new()
             }
@@ -198,6 +223,14 @@ impl EvaluationSums {
             EvaluationSums::Class(sums) | EvaluationSums::Two(_, sums) => sums.classes().to_vec(),
             EvaluationSums::Probability(sums) => sums.classes().to_vec(),
             EvaluationSums::Number(_) | EvaluationSums::Cluster(_) => Vec::new(),
+            EvaluationSums::Sampled(sums) => {
+                let estimate = |class: ClassRows| ClassRows {
+                    rows: original_rows(class.rows),
+                    predicted: original_rows(class.predicted),
+                    hits: original_rows(class.hits),
+                };
+                sums.weighted.classes().into_iter().map(estimate).collect()
+            }
         }
     }
 }

@@ -30,6 +30,7 @@ pub mod preprocess;
 pub mod profile;
 pub mod quality;
 pub mod report;
+pub mod sampling;
 pub mod search;
 pub mod sketch;
 pub mod symmetric;

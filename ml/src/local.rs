@@ -125,6 +125,7 @@ fn fit(
         | Algorithm::Tried { .. }
         | Algorithm::Named { .. }
         | Algorithm::Dated { .. }
+        | Algorithm::Sampled { .. }
         | Algorithm::Tested { .. }
         | Algorithm::Bayes { .. }
         | Algorithm::Clusters { .. }

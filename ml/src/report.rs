@@ -190,14 +190,18 @@ fn classes(evaluation: &EvaluationSums, names: &[String]) -> Vec<ClassQuality> {
 }
 
 fn calibration(sums: &ReportSums, names: &[String]) -> Vec<Calibration> {
+    let unweighted = |bin: CalibrationBin| CalibrationBin {
+        rows: sums.original_rows(bin.rows),
+        ..bin
+    };
     let table = |class: Option<String>, bins: &[Bin]| Calibration {
         class,
-        bins: bins.iter().filter_map(Bin::mean).collect(),
+        bins: bins.iter().filter_map(Bin::mean).map(unweighted).collect(),
     };
     match sums.bins.as_slice() {
         [] => Vec::new(),
         // With two classes, one probability determines the other.
-        [bins] if matches!(sums.evaluation, EvaluationSums::Number(_)) => vec![table(None, bins)],
+        [bins] if sums.evaluation.is_regression() => vec![table(None, bins)],
         [bins] => vec![table(Some(name(names, 1)), bins)],
         all => {
             let rows = sums.evaluation.classes();
@@ -233,14 +237,14 @@ fn importance(artifact: &Artifact, sums: &ReportSums) -> Vec<Importance> {
 
 /// The slices by descending mean loss.
 fn slices(profile: &ReferenceProfile, sums: &ReportSums) -> Vec<Slice> {
-    let mut slices = Vec::new();
+    let (mut slices, rows_min) = (Vec::new(), sums.slice_rows_min());
     for (feature, feature_slices) in profile.features.iter().zip(&sums.slices) {
         let FeatureShape::Categorical(shape) = &feature.shape else {
             continue;
         };
         let values = shape.categories.iter().map(|value| Some(value.clone()));
         for (value, sums) in values.chain([None]).zip(feature_slices) {
-            if sums.rows >= SLICE_ROWS_MIN {
+            if sums.rows >= rows_min {
                 slices.push((sums.mean_loss(), feature.name.clone(), value, sums));
             }
         }
@@ -252,12 +256,12 @@ fn slices(profile: &ReferenceProfile, sums: &ReportSums) -> Vec<Slice> {
             .then_with(|| (&one.1, &one.2).cmp(&(&other.1, &other.2)))
     });
     slices.truncate(SLICES_MAX);
-    let is_regression = matches!(sums.evaluation, EvaluationSums::Number(_));
-    let slice = |(_, feature, value, sums): (f64, String, Option<String>, &SliceSums)| Slice {
+    let is_regression = sums.evaluation.is_regression();
+    let slice = |(_, feature, value, slice): (f64, String, Option<String>, &SliceSums)| Slice {
         feature,
         value,
-        rows: sums.rows,
-        metrics: sums.metrics(is_regression),
+        rows: sums.original_rows(slice.rows),
+        metrics: slice.metrics(is_regression),
     };
     slices.into_iter().map(slice).collect()
 }

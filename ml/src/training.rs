@@ -62,7 +62,7 @@ impl TrainingSpec {
                 expected,
             });
         }
-        if self.weight.is_some() && !self.algorithm.supports_weights() {
+        if self.has_weights() && !self.algorithm.supports_weights() {
             let expected =
                 "must be absent: only linear and logistic regression and trees support row weights";
             return Err(Error::Setting {
@@ -77,6 +77,11 @@ impl TrainingSpec {
             }
         }
         Ok(())
+    }
+
+    /// Whether rows can have weights other than 1.
+    pub(crate) fn has_weights(&self) -> bool {
+        self.weight.is_some() || self.algorithm.sampling().is_some()
     }
 
     /// The rows of a partition that can be trained on: those whose label is not missing.
@@ -130,10 +135,15 @@ impl TrainingSpec {
                 (partition.filter(&mask)?, labels)
             }
         };
-        let weights = match &self.weight {
+        let mut weights = match &self.weight {
             None => vec![1.0; frame.rows()],
             Some(weight) => check_weights(weight, frame.floats(weight)?)?,
         };
+        if let Some(sampling) = self.algorithm.sampling() {
+            for (weight, label) in weights.iter_mut().zip(&labels) {
+                *weight *= sampling.weight(*label);
+            }
+        }
         Ok(TrainingRows {
             frame,
             labels,

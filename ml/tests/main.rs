@@ -12,5 +12,6 @@ mod linear_explain;
 mod models;
 mod profile;
 mod quality;
+mod sampling;
 mod search;
 mod training;

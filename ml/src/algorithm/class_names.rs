@@ -13,6 +13,7 @@ impl Algorithm {
             Algorithm::Named { classes, .. } => classes,
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. } => algorithm.classes(),
             _ => &[],
         }
@@ -23,6 +24,7 @@ impl Algorithm {
         match self {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. } => algorithm.without_holdout(),
             other => other,
         }
@@ -45,6 +47,13 @@ impl Algorithm {
             Algorithm::Tested { algorithm, split } => {
                 let algorithm = Box::new(algorithm.with_class_names(classes)?);
                 return Ok(Algorithm::Tested { algorithm, split });
+            }
+            Algorithm::Sampled { .. } => {
+                return Err(Error::Setting {
+                    name: "label",
+                    value: "a string column".to_owned(),
+                    expected: "must be boolean, or 0 and 1, with negative sampling",
+                });
             }
             other => other,
         };

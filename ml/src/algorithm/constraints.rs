@@ -164,6 +164,7 @@ impl Algorithm {
             Algorithm::Wishing { wishes, .. } => wishes.directions(features).map(drop),
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. } => algorithm.check_constraints(features),
             _ => Ok(()),
         }
@@ -190,6 +191,10 @@ impl Algorithm {
             Algorithm::Tested { algorithm, split } => Ok(Algorithm::Tested {
                 algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
                 split,
+            }),
+            Algorithm::Sampled { algorithm, sampling } => Ok(Algorithm::Sampled {
+                algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
+                sampling,
             }),
             Algorithm::Wishing {
                 mut algorithm,
@@ -230,6 +235,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.trees_mut(),
             _ => None,

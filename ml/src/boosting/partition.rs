@@ -42,6 +42,7 @@ pub(super) struct Rows {
     /// Empty if all are 1.
     weights: Vec<f64>,
     held_out: Vec<bool>,
+    has_held_out: bool,
     /// Only used for ranking.
     queries: Queries,
     /// The number of each partition and its first row.
@@ -66,6 +67,7 @@ impl Rows {
             labels: Vec::with_capacity(capacity),
             weights: Vec::new(),
             held_out: Vec::with_capacity(capacity),
+            has_held_out: false,
             queries: Queries::default(),
             partitions: Vec::new(),
         })
@@ -85,6 +87,7 @@ impl Rows {
         self.labels.extend_from_slice(partition.labels);
         self.held_out.extend_from_slice(partition.held_out);
         self.held_out.resize(first + size, false);
+        self.has_held_out |= partition.held_out.contains(&true);
         let class_weights = &plan.settings.class_weights;
         if !(self.weights.is_empty() && partition.weights.is_empty() && class_weights.is_empty()) {
             self.weights.resize(first, 1.0);
@@ -139,7 +142,7 @@ impl Rows {
 
     /// Whether no row is held out.
     pub(super) fn all_training(&self) -> bool {
-        !self.held_out.contains(&true)
+        !self.has_held_out
     }
 
     pub(super) fn training_rows(&self) -> impl Iterator<Item = usize> {

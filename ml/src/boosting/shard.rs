@@ -7,16 +7,21 @@
 use std::ops::Range;
 
 use super::accumulator::Accumulator;
-use super::binned::{BinSelection, BinStorage};
+use super::binned::{BinChunk, BinSelection, BinStorage};
 use super::calibration::Margins;
 use super::gradients::Gradients;
 use super::grown::{GrownNode, GrownTree};
-use super::histogram::{Histogram, Layout, Scale};
+use super::histogram::{BINS_MAX, Histogram, Layout, Scale};
 use super::message::{Child, Extent, NodeSplit, Rank, WorkerCommand, WorkerResponse, check_size, to_fixed};
 use super::objective::Objective;
 use super::partition::{Partition, Rows};
 use super::plan::Plan;
 use crate::error::Result;
+use crate::forest::kernel::simd::SimdLevel;
+use crate::forest::kernel::simd::partition::{Cursor, MASK_ROWS};
+
+/// The rows whose scores are updated together, so that the scores stay in the cache while every leaf visits them.
+const SCORE_BLOCK_ROWS: usize = 1 << 15;
 
 /// The rows of one or more partitions.
 #[derive(Debug)]
@@ -236,11 +241,20 @@ impl Shard {
         }
         let rows = self.rows.count();
         let scores = &mut self.scores[tree.output as usize * rows..][..rows];
+        let mut leaves = Vec::new();
         for (node, number) in tree.nodes.iter().zip(grew_as) {
             if let GrownNode::Leaf { value, .. } = node {
-                for row in &self.tree.rows[self.tree.nodes[*number as usize].clone()] {
+                leaves.push((*value, &self.tree.rows[self.tree.nodes[*number as usize].clone()]));
+            }
+        }
+        for end in (1..=rows.div_ceil(SCORE_BLOCK_ROWS)).map(|block| block * SCORE_BLOCK_ROWS) {
+            for (value, remaining) in &mut leaves {
+                let (value, mut done) = (*value, 0);
+                for row in remaining.iter().take_while(|row| (**row as usize) < end) {
                     scores[*row as usize] += value;
+                    done += 1;
                 }
+                *remaining = &remaining[done..];
             }
         }
         self.rows
@@ -369,23 +383,33 @@ impl NodeAssignment {
         let node_rows = &mut self.rows[node.clone()];
         self.scratch.resize(self.scratch.len().max(node_rows.len()), 0);
         let column = BinSelection::Column(split.question.column as usize);
-        let (mut offset, mut left, mut right) = (0, 0, 0);
-        while let [begin, .., last] | [begin @ last] = node_rows[offset..] {
+        let (simd, mut cursor) = (SimdLevel::detect(), Cursor::default());
+        while let [begin, .., last] | [begin @ last] = node_rows[cursor.read..] {
             let chunk = rows.bins().chunk(column, (begin, last), buffer)?;
-            let end = offset + node_rows[offset..].partition_point(|row| *row < chunk.end);
-            for index in offset..end {
-                let row = node_rows[index];
-                let goes_left = table[usize::from(chunk.bins[(row - chunk.first) as usize])];
-                node_rows[left] = row;
-                self.scratch[right] = row;
-                left += usize::from(goes_left);
-                right += usize::from(!goes_left);
+            let end = cursor.read + node_rows[cursor.read..].partition_point(|row| *row < chunk.end);
+            while cursor.read < end {
+                // Looking up a block's sides before moving any row lets the cache misses overlap.
+                let block = &node_rows[cursor.read..end.min(cursor.read + MASK_ROWS)];
+                let sides = (left_mask(block, &chunk, &table), block.len());
+                simd.partition((node_rows, &mut self.scratch), sides, &mut cursor);
             }
-            offset = end;
         }
-        node_rows[left..].copy_from_slice(&self.scratch[..right]);
+        let left = cursor.left;
+        node_rows[left..].copy_from_slice(&self.scratch[..cursor.read - left]);
         self.nodes.push(node.start..node.start + left);
         self.nodes.push(node.start + left..node.end);
         Ok(())
+    }
+}
+
+/// One bit for each of up to 64 rows, set if its bin goes left.
+#[inline(always)]
+fn left_mask(rows: &[u32], chunk: &BinChunk<'_>, table: &[bool; BINS_MAX]) -> u64 {
+    let (bins, first) = (chunk.bins, chunk.first);
+    let add = |mask: u64, row: &u32| 2 * mask + u64::from(table[usize::from(bins[(row - first) as usize])]);
+    match <&[u32; MASK_ROWS]>::try_from(rows) {
+        // A constant length lets the compiler unroll the loop.
+        Ok(rows) => rows.iter().rev().fold(0, add),
+        Err(_) => rows.iter().rev().fold(0, add),
     }
 }

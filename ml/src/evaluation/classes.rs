@@ -81,6 +81,18 @@ impl ClassSums {
         }
     }
 
+    /// Counts every row this many times.
+    pub(super) fn repeat(&mut self, times: u64) {
+        self.rows *= times;
+        self.correct *= times;
+        self.loss *= times as f64;
+        for class in &mut self.classes {
+            class.rows *= times;
+            class.predicted *= times;
+            class.hits *= times;
+        }
+    }
+
     pub(super) fn push_metrics(&self, entries: &mut Vec<(&str, f64)>) {
         let rows = self.rows as f64;
         entries.push(("rows", rows));

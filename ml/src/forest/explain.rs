@@ -11,16 +11,18 @@
 
 mod quadrature;
 
+use super::kernel::simd::SimdLevel;
 use super::tree::{Leaf, Node, Tree};
 use super::{Forest, Precision, goes_left};
 use crate::error::{Error, Result};
 use quadrature::{Point, gauss_legendre};
 
-/// Number of rows explained at once.
-const LANES: usize = 8;
+/// Number of rows explained at once, in small batches and in large ones. A node's divisions are shared by these rows.
+const FEW_LANES: usize = 8;
+const MANY_LANES: usize = 32;
 
 /// One value per row of a block.
-type Lanes = [f64; LANES];
+type Lanes<const LANES: usize> = [f64; LANES];
 
 /// Maximum supported tree depth.
 const DEPTH_MAX: usize = 512;
@@ -99,12 +101,20 @@ impl Explainer<'_> {
     /// If the number of columns is wrong, or they have fewer rows than `contributions`.
     pub fn explain(&self, columns: &[&[f64]], contributions: &mut [f64]) {
         assert_eq!(columns.len(), self.forest.columns, "a batch has all its columns");
+        if contributions.len() > 2 * FEW_LANES * self.width() {
+            self.explain_blocks::<MANY_LANES>(columns, contributions);
+        } else {
+            self.explain_blocks::<FEW_LANES>(columns, contributions);
+        }
+    }
+
+    fn explain_blocks<const LANES: usize>(&self, columns: &[&[f64]], contributions: &mut [f64]) {
         let factor = self.forest.scale / self.forest.divisor;
-        let mut traversal = ShapTraversal::new(self);
+        let mut traversal = ShapTraversal::<LANES>::new(self);
         for (block, contributions) in contributions.chunks_mut(LANES * self.width()).enumerate() {
             let rows = contributions.len() / self.width();
             let lanes = |column: &&[f64]| self.lanes(&column[block * LANES..][..rows]);
-            let lanes: Vec<Lanes> = columns.iter().map(lanes).collect();
+            let lanes: Vec<Lanes<LANES>> = columns.iter().map(lanes).collect();
             traversal.sums.fill([0.0; LANES]);
             for tree in &self.forest.trees {
                 traversal.add(tree, &lanes);
@@ -120,8 +130,8 @@ impl Explainer<'_> {
         }
     }
 
-    /// Up to eight values of a column, rounded to the forest's precision.
-    fn lanes(&self, values: &[f64]) -> Lanes {
+    /// Up to `LANES` values of a column, rounded to the forest's precision.
+    fn lanes<const LANES: usize>(&self, values: &[f64]) -> Lanes<LANES> {
         let mut lanes = [0.0; LANES];
         for (lane, value) in lanes.iter_mut().zip(values) {
             *lane = match self.forest.precision {
@@ -182,36 +192,38 @@ fn add_expected_value(tree: &Tree, sums: &mut [f64]) -> std::result::Result<usiz
 
 /// The splits on one input along the path to a node.
 #[derive(Debug, Clone, Copy)]
-struct InputPath {
+struct InputPath<const LANES: usize> {
     /// The product of the cover fractions of these splits.
     fraction: f64,
-    /// Which rows satisfy all of these splits.
-    taken: [bool; LANES],
+    /// Which rows satisfy all of these splits, as masks for [`select`].
+    taken: [u64; LANES],
 }
 
 /// Scratch space for traversing a tree with a block of rows.
-struct ShapTraversal<'a> {
+struct ShapTraversal<'a, const LANES: usize> {
+    simd: SimdLevel,
     points: &'a [Point],
     column_inputs: &'a [u32],
     inputs: usize,
     /// For each input.
-    paths: Vec<InputPath>,
+    paths: Vec<InputPath<LANES>>,
     /// For each depth and point, the probability that a row reaches the current node.
-    reached: Vec<Lanes>,
+    reached: Vec<Lanes<LANES>>,
     /// For each depth and point, the probability-weighted sum of the leaves below the current node.
-    subtree_sums: Vec<Lanes>,
+    subtree_sums: Vec<Lanes<LANES>>,
     /// Each input's contribution to each output.
-    sums: Vec<Lanes>,
+    sums: Vec<Lanes<LANES>>,
 }
 
-impl<'a> ShapTraversal<'a> {
-    fn new(explainer: &'a Explainer<'_>) -> ShapTraversal<'a> {
+impl<'a, const LANES: usize> ShapTraversal<'a, LANES> {
+    fn new(explainer: &'a Explainer<'_>) -> Self {
         let levels = (explainer.depth + 1) * explainer.points.len();
         let empty = InputPath {
             fraction: 1.0,
-            taken: [true; LANES],
+            taken: [u64::MAX; LANES],
         };
         ShapTraversal {
+            simd: SimdLevel::detect(),
             points: &explainer.points,
             column_inputs: &explainer.column_inputs,
             inputs: explainer.inputs,
@@ -223,14 +235,28 @@ impl<'a> ShapTraversal<'a> {
     }
 
     /// Accumulates one tree's contributions.
-    fn add(&mut self, tree: &Tree, columns: &[Lanes]) {
+    fn add(&mut self, tree: &Tree, columns: &[Lanes<LANES>]) {
         for index in 0..tree.width as usize {
             self.visit((tree, index), columns, 0, 0);
         }
     }
 
     /// Traverses the subtree at `node` for one output.
-    fn visit(&mut self, (tree, output): (&Tree, usize), columns: &[Lanes], node: usize, depth: usize) {
+    fn visit(&mut self, tree: (&Tree, usize), columns: &[Lanes<LANES>], node: usize, depth: usize) {
+        self.simd.run(
+            #[inline(always)]
+            || self.visit_inlined(tree, columns, node, depth),
+        );
+    }
+
+    #[inline(always)]
+    fn visit_inlined(
+        &mut self,
+        (tree, output): (&Tree, usize),
+        columns: &[Lanes<LANES>],
+        node: usize,
+        depth: usize,
+    ) {
         let level = depth * self.points.len()..(depth + 1) * self.points.len();
         let split = match &tree.nodes[node] {
             Node::Leaf(leaf) => {
@@ -239,23 +265,28 @@ impl<'a> ShapTraversal<'a> {
                     .iter_mut()
                     .zip(&self.reached[level])
                 {
-                    *subtree_sum = reached.map(|reached| reached * value);
+                    *subtree_sum = *reached;
+                    subtree_sum.iter_mut().for_each(|sum| *sum *= value);
                 }
                 return;
             }
             Node::Split(split) => split,
         };
         self.subtree_sums[level].fill([0.0; LANES]);
-        let left = columns[split.column as usize].map(|value| goes_left(value, split));
+        let mut left = [0; LANES];
+        for (left, value) in left.iter_mut().zip(&columns[split.column as usize]) {
+            *left = u64::from(goes_left(*value, split)).wrapping_neg();
+        }
         let input = self.column_inputs[split.column as usize] as usize;
         let before = self.paths[input];
-        for (child, side) in [(split.left, true), (split.right, false)] {
+        for (child, side) in [(split.left, 0), (split.right, u64::MAX)] {
             let fraction = cover_fraction(tree, node, child);
-            let after = InputPath {
-                fraction: before.fraction * fraction,
-                taken: std::array::from_fn(|lane| before.taken[lane] && left[lane] == side),
-            };
-            if after.fraction == 0.0 && after.taken == [false; LANES] {
+            let mut after = before;
+            after.fraction *= fraction;
+            for (taken, left) in after.taken.iter_mut().zip(&left) {
+                *taken &= left ^ side;
+            }
+            if after.fraction == 0.0 && after.taken == [0; LANES] {
                 continue;
             }
             self.descend(depth, (&before, &after), fraction);
@@ -268,7 +299,13 @@ impl<'a> ShapTraversal<'a> {
     }
 
     /// Computes the probability of reaching a child from that of its parent.
-    fn descend(&mut self, depth: usize, (before, after): (&InputPath, &InputPath), fraction: f64) {
+    #[inline(always)]
+    fn descend(
+        &mut self,
+        depth: usize,
+        (before, after): (&InputPath<LANES>, &InputPath<LANES>),
+        fraction: f64,
+    ) {
         let count = self.points.len();
         let (above, below) = self.reached.split_at_mut((depth + 1) * count);
         let levels = above[depth * count..].iter().zip(&mut below[..count]);
@@ -279,14 +316,15 @@ impl<'a> ShapTraversal<'a> {
                 point.off_path(after.fraction) / known,
             );
             for lane in 0..LANES {
-                let off_path = if before.taken[lane] { off_path } else { fraction };
-                next[lane] = reached[lane] * if after.taken[lane] { on_path } else { off_path };
+                let off_path = select(before.taken[lane], off_path, fraction);
+                next[lane] = reached[lane] * select(after.taken[lane], on_path, off_path);
             }
         }
     }
 
     /// Adds a child's subtree sum to its parent's, and the split's contribution to its input's sum.
-    fn ascend(&mut self, depth: usize, (before, after): (&InputPath, &InputPath), sum: usize) {
+    #[inline(always)]
+    fn ascend(&mut self, depth: usize, (before, after): (&InputPath<LANES>, &InputPath<LANES>), sum: usize) {
         let count = self.points.len();
         let (above, below) = self.subtree_sums.split_at_mut((depth + 1) * count);
         let levels = above[depth * count..].iter_mut().zip(&below[..count]);
@@ -296,10 +334,16 @@ impl<'a> ShapTraversal<'a> {
             let on_path = point.gain_on_path(after.fraction) - known;
             let off_path = point.gain_off_path() - known;
             for lane in 0..LANES {
-                let off_path = if before.taken[lane] { off_path } else { 0.0 };
+                let off_path = select(before.taken[lane], off_path, 0.0);
                 parent_sums[lane] += child_sums[lane];
-                sum[lane] += child_sums[lane] * if after.taken[lane] { on_path } else { off_path };
+                sum[lane] += child_sums[lane] * select(after.taken[lane], on_path, off_path);
             }
         }
     }
+}
+
+/// `set` if all bits of the mask are set, and `clear` if none is. Unlike a branch, this is vectorized.
+#[inline(always)]
+fn select(mask: u64, set: f64, clear: f64) -> f64 {
+    f64::from_bits(set.to_bits() & mask | clear.to_bits() & !mask)
 }

@@ -101,7 +101,7 @@ impl Parameters {
     }
 
     /// The number of classes, or 0 for regression and clustering.
-    pub(super) fn classes(&self) -> usize {
+    pub(crate) fn classes(&self) -> usize {
         match self {
             Parameters::Linear(_) | Parameters::KMeans { .. } => 0,
             Parameters::Logistic(_)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::SLICE_ROWS_MIN;
 use crate::algorithm::Output;
 use crate::error::{Error, Result};
 use crate::evaluation::EvaluationSums;
@@ -12,12 +13,13 @@ use crate::metrics;
 use crate::metrics::calibration::{CALIBRATION_BINS, CalibrationBin};
 use crate::model::{Model, ModelOutputs};
 use crate::profile::{FeatureShape, ReferenceProfile};
+use crate::sampling::{Sampling, original_rows};
 use crate::training::{TrainingRows, TrainingSpec};
 
 /// Maximum rows explained across all partitions.
 const EXPLAINED_MAX: usize = 2_000;
 
-/// Sums over the rows of some partitions.
+/// Sums over the rows of some partitions. With negative sampling, the rows of bins and slices are weighted counts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReportSums {
     pub(super) rows: u64,
@@ -102,28 +104,45 @@ impl ReportSums {
     pub(crate) fn partial(
         (spec, (rows, held_out)): (&TrainingSpec, &(TrainingRows<'_>, bool)),
         (model, profile): (&Model, &ReferenceProfile),
+        outputs: &ModelOutputs,
         partitions: usize,
     ) -> Result<ReportSums> {
         let (frame, labels) = (&*rows.frame, rows.labels.as_slice());
-        let outputs = model.predict_with_probabilities(frame)?;
-        let output = spec.algorithm.output();
-        let (amounts, explained) = sum_contributions(model, profile, (frame, partitions))?;
+        let (output, sampling) = (spec.algorithm.output(), spec.algorithm.sampling());
+        let (amounts, explained) =
+            sum_contributions((model, profile), (frame, partitions), (labels, sampling))?;
         let (bins, slices) = match output {
             Output::Cluster => (Vec::new(), Vec::new()),
             Output::Probability | Output::Number | Output::Class => (
-                bins((output, profile), labels, &outputs),
-                slices((output, profile), frame, (labels, &outputs))?,
+                bins((output, profile), (labels, sampling), outputs),
+                slices((output, profile), frame, (labels, sampling), outputs)?,
             ),
         };
         Ok(ReportSums {
             rows: frame.rows() as u64,
             held_out: *held_out,
-            evaluation: EvaluationSums::of(output, labels, &outputs)?,
+            evaluation: EvaluationSums::of_sample(output, (labels, labels), outputs, sampling)?,
             bins,
             slices,
             amounts,
             explained,
         })
+    }
+
+    /// The number of rows, before any sampling, that the count of a bin or slice stands for.
+    pub(super) fn original_rows(&self, count: u64) -> u64 {
+        match self.evaluation {
+            EvaluationSums::Sampled(_) => original_rows(count),
+            _ => count,
+        }
+    }
+
+    /// The count from which a slice has at least [`SLICE_ROWS_MIN`] rows.
+    pub(super) fn slice_rows_min(&self) -> u64 {
+        match &self.evaluation {
+            EvaluationSums::Sampled(sums) => SLICE_ROWS_MIN * sums.negative_units,
+            _ => SLICE_ROWS_MIN,
+        }
     }
 
     /// Adds the sums of the next partition, in partition order.
@@ -156,11 +175,16 @@ impl ReportSums {
     }
 }
 
+/// What a row adds to a count.
+fn count(label: f64, sampling: Option<Sampling>) -> u64 {
+    sampling.map_or(1, |sampling| sampling.units(label))
+}
+
 /// Sums absolute SHAP values over evenly spaced rows. Empty if the model cannot be explained.
 fn sum_contributions(
-    model: &Model,
-    profile: &ReferenceProfile,
+    (model, profile): (&Model, &ReferenceProfile),
     (frame, partitions): (&Frame, usize),
+    (labels, sampling): (&[f64], Option<Sampling>),
 ) -> Result<(Vec<f64>, u64)> {
     let sample_size = (EXPLAINED_MAX / partitions.max(1)).max(1);
     let step = frame.rows().div_ceil(sample_size).max(1);
@@ -173,28 +197,35 @@ fn sum_contributions(
     let (features, rows) = (model.artifact().features.len(), sample.rows());
     let margins = values.len() / (rows * (features + 1)).max(1);
     let mut amounts = vec![0.0; margins * features];
-    for row in values.chunks_exact((margins * (features + 1)).max(1)) {
+    // A clustering has no labels.
+    let count = |index: usize| {
+        labels
+            .get(index * step)
+            .map_or(1, |label| count(*label, sampling))
+    };
+    for (index, row) in values.chunks_exact((margins * (features + 1)).max(1)).enumerate() {
         let contributions = row
             .chunks_exact(features + 1)
             .flat_map(|margin| &margin[..features]);
         for (sum, value) in amounts.iter_mut().zip(contributions) {
-            *sum += value.abs();
+            *sum += value.abs() * count(index) as f64;
         }
     }
-    Ok((amounts, rows as u64))
+    Ok((amounts, (0..rows).map(count).sum()))
 }
 
 /// Bins predictions: ten equal-width bins for probabilities, and deciles of the profile's predictions for regression.
 fn bins(
     (output, profile): (Output, &ReferenceProfile),
-    labels: &[f64],
+    (labels, sampling): (&[f64], Option<Sampling>),
     outputs: &ModelOutputs,
 ) -> Vec<Vec<Bin>> {
-    let add = |bins: &mut Vec<Bin>, index: usize, (predicted, observed): (f64, f64)| {
+    let add = |bins: &mut Vec<Bin>, index: usize, (predicted, observed): (f64, f64), label: f64| {
+        let rows = count(label, sampling);
         let bin = &mut bins[index.min(CALIBRATION_BINS - 1)];
-        bin.rows += 1;
-        bin.predicted += predicted;
-        bin.observed += observed;
+        bin.rows += rows;
+        bin.predicted += predicted * rows as f64;
+        bin.observed += observed * rows as f64;
     };
     let uniform_bin = |probability: f64| (probability * CALIBRATION_BINS as f64) as usize;
     let empty_bins = || vec![Bin::default(); CALIBRATION_BINS];
@@ -207,7 +238,7 @@ fn bins(
         {
             for (class, (bins, probability)) in bins.iter_mut().zip(probabilities).enumerate() {
                 let observed = f64::from(u8::from(*label as usize == class));
-                add(bins, uniform_bin(*probability), (*probability, observed));
+                add(bins, uniform_bin(*probability), (*probability, observed), *label);
             }
         }
         return bins;
@@ -228,7 +259,7 @@ fn bins(
                 deciles.get(below).or(deciles.last()).copied().unwrap_or(0)
             }
         };
-        add(&mut bins, index, (*prediction, *label));
+        add(&mut bins, index, (*prediction, *label), *label);
     }
     vec![bins]
 }
@@ -237,7 +268,8 @@ fn bins(
 fn slices(
     (output, profile): (Output, &ReferenceProfile),
     frame: &Frame,
-    (labels, outputs): (&[f64], &ModelOutputs),
+    (labels, sampling): (&[f64], Option<Sampling>),
+    outputs: &ModelOutputs,
 ) -> Result<Vec<Vec<SliceSums>>> {
     let width = outputs.probabilities.len() / labels.len().max(1);
     let row_sums = |row: usize| {
@@ -258,21 +290,25 @@ fn slices(
                 (loss, f64::from(u8::from(label == prediction)), (0.0, 0.0))
             }
         };
+        let rows = count(label, sampling);
         SliceSums {
-            rows: 1,
-            loss,
-            hits,
-            predicted: means.0,
-            observed: means.1,
+            rows,
+            loss: loss * rows as f64,
+            hits: hits * rows as f64,
+            predicted: means.0 * rows as f64,
+            observed: means.1 * rows as f64,
         }
     };
-    let rows: Vec<SliceSums> = (0..frame.rows()).map(row_sums).collect();
+    let mut rows: Vec<SliceSums> = Vec::new();
     let mut slices = Vec::with_capacity(profile.features.len());
     for feature in &profile.features {
         let FeatureShape::Categorical(shape) = &feature.shape else {
             slices.push(Vec::new());
             continue;
         };
+        if rows.is_empty() {
+            rows.extend((0..frame.rows()).map(row_sums));
+        }
         let mut feature_slices = vec![SliceSums::default(); shape.categories.len() + 1];
         for (row, value) in rows.iter().zip(frame.texts(&feature.name)?.iter()) {
             let index = match value {

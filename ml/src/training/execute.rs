@@ -2,10 +2,12 @@
 //!
 //! Invariant: a result depends only on the task and the rows. Cached state affects only speed.
 
-use super::TrainingSpec;
+use std::borrow::Cow;
+
 use super::growing::{PartitionSpan, report_rows, with_rows};
 use super::holdout::without_test_rows;
 use super::task::{Partial, PreparedTask, Task};
+use super::{TrainingRows, TrainingSpec};
 use crate::algorithm::Algorithm;
 use crate::bayes::ClassMoments;
 use crate::boosting::pools::Tallies;
@@ -17,7 +19,7 @@ use crate::frame::Frame;
 use crate::linear::GramSums;
 use crate::local::LocalFitInput;
 use crate::logistic::{LogisticSums, classes};
-use crate::model::{Artifact, Model};
+use crate::model::{Artifact, Model, ModelOutputs};
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::{Design, Encoder};
 use crate::preprocess::sums::{NumericSums, PreprocessSums};
@@ -26,10 +28,15 @@ use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
 use crate::report::sums::ReportSums;
 
-/// A worker's per-partition cache between k-means rounds: the encoded rows and their distance bounds. The row count
-/// distinguishes jobs that hold out different rows.
+/// What a worker keeps of a partition between tasks.
 #[derive(Debug, Default)]
-pub struct PartitionCache(Option<(Preprocessor, ClusterPartition, usize)>);
+pub struct PartitionCache {
+    /// Between k-means rounds: the encoded rows and their distance bounds. The row count distinguishes jobs that hold out
+    /// different rows.
+    clusters: Option<(Preprocessor, ClusterPartition, usize)>,
+    /// Between evaluation, profile and report: a model's digest and its outputs for the report rows.
+    outputs: Option<(String, ModelOutputs)>,
+}
 
 impl PartitionCache {
     fn get_or_encode(
@@ -38,7 +45,7 @@ impl PartitionCache {
         preprocessor: &Preprocessor,
         (partition, clusters): (&Frame, usize),
     ) -> Result<&mut ClusterPartition> {
-        let cached = self.0.take().filter(|(cached, rows, size)| {
+        let cached = self.clusters.take().filter(|(cached, rows, size)| {
             cached == preprocessor && *size == partition.rows() && rows.clusters() == clusters
         });
         let cached = match cached {
@@ -52,7 +59,7 @@ impl PartitionCache {
                 )
             }
         };
-        Ok(&mut self.0.insert(cached).1)
+        Ok(&mut self.clusters.insert(cached).1)
     }
 }
 
@@ -140,11 +147,12 @@ impl PreparedTask {
                 expected: "shard",
                 actual: "partition",
             }),
-            Task::Evaluate { spec, artifact } => self.evaluate(spec, artifact, (partition, span)),
-            Task::Profile { spec, profile, .. } => self.profile(spec, profile, (partition, span)),
+            Task::Evaluate { spec, artifact } => self.evaluate((spec, artifact), (partition, span), cache),
+            Task::Profile { spec, profile, .. } => self.profile((spec, profile), (partition, span), cache),
             Task::Report { spec, profile, .. } => {
                 let rows = report_rows(spec, partition, span)?;
-                ReportSums::partial((spec, &rows), (self.model(), profile), span.partitions)
+                let outputs = self.report_outputs(&rows.0, cache)?;
+                ReportSums::partial((spec, &rows), (self.model(), profile), outputs, span.partitions)
                     .map(|sums| Partial::Report(Box::new(sums)))
             }
         }
@@ -152,51 +160,84 @@ impl PreparedTask {
 
     fn evaluate(
         &self,
-        spec: &TrainingSpec,
-        artifact: &Artifact,
+        (spec, artifact): (&TrainingSpec, &Artifact),
         (partition, span): (&Frame, &PartitionSpan),
+        cache: &mut PartitionCache,
     ) -> Result<Partial> {
-        let (training, _) = without_test_rows(&spec.algorithm, partition, span)?;
-        let rows = spec.evaluation_rows(&training)?;
-        let outputs = self.model().predict_with_probabilities(&rows.frame)?;
-        // A search trial ends before its profile is built.
-        let is_trial = matches!(spec.algorithm, Algorithm::Tried { .. });
-        let predictions = if spec.has_held_out_rows(span.total_rows) && !is_trial {
-            NumericSums::of(&self.reference_predictions(spec, (partition, span))?)
-        } else {
-            NumericSums::of(&outputs.predictions)
+        let sums = |rows: &TrainingRows<'_>, outputs: &ModelOutputs| {
+            let labels = (rows.labels.as_slice(), rows.labels.as_slice());
+            EvaluationSums::of_sample(artifact.output, labels, outputs, spec.algorithm.sampling())
         };
+        let evaluate = || -> Result<(EvaluationSums, ModelOutputs)> {
+            let (training, _) = without_test_rows(&spec.algorithm, partition, span)?;
+            let rows = spec.evaluation_rows(&training)?;
+            let outputs = self.model().predict_with_probabilities(&rows.frame)?;
+            Ok((sums(&rows, &outputs)?, outputs))
+        };
+        // A search trial ends before its profile is built.
+        if matches!(spec.algorithm, Algorithm::Tried { .. }) {
+            let (sums, outputs) = evaluate()?;
+            let predictions = NumericSums::of(&outputs.predictions);
+            return Ok(Partial::Evaluate { sums, predictions });
+        }
+        let (rows, is_held_out) = report_rows(spec, partition, span)?;
+        let outputs = self.report_outputs(&rows, cache)?;
         Ok(Partial::Evaluate {
-            sums: EvaluationSums::of(artifact.output, &rows.labels, &outputs)?,
-            predictions,
+            sums: if is_held_out {
+                evaluate()?.0
+            } else {
+                sums(&rows, outputs)?
+            },
+            predictions: NumericSums::of(&reference_predictions(spec, (&rows, span), outputs)),
         })
     }
 
     fn profile(
         &self,
-        spec: &TrainingSpec,
-        profile: &ReferenceProfile,
+        (spec, profile): (&TrainingSpec, &ReferenceProfile),
         (partition, span): (&Frame, &PartitionSpan),
+        cache: &mut PartitionCache,
     ) -> Result<Partial> {
         let mut counts = ProfileCounts::zero(profile);
-        let inputs = spec.reference_inputs(partition, span)?;
-        counts.observe_inputs(profile, &inputs)?;
-        counts.observe_predictions(profile, &self.reference_predictions(spec, (partition, span))?);
+        counts.observe_inputs(profile, &*spec.reference_inputs(partition, span)?)?;
+        let (rows, _) = report_rows(spec, partition, span)?;
+        let outputs = self.report_outputs(&rows, cache)?;
+        counts.observe_predictions(profile, &reference_predictions(spec, (&rows, span), outputs));
         Ok(Partial::Profile(counts))
     }
 
-    fn reference_predictions(
+    /// The model's outputs for a partition's report rows.
+    fn report_outputs<'a>(
         &self,
-        spec: &TrainingSpec,
-        (partition, span): (&Frame, &PartitionSpan),
-    ) -> Result<Vec<f64>> {
-        let rows = spec.reference_predictions(partition, span)?;
-        self.model().predict(&rows)
+        rows: &TrainingRows<'_>,
+        cache: &'a mut PartitionCache,
+    ) -> Result<&'a ModelOutputs> {
+        let (model, digest) = self.model.as_ref().expect("the task's model was loaded");
+        let cached = match cache.outputs.take().filter(|(cached, _)| cached == digest) {
+            Some(cached) => cached,
+            None => (digest.clone(), model.predict_with_probabilities(&rows.frame)?),
+        };
+        Ok(&cache.outputs.insert(cached).1)
     }
 
     fn model(&self) -> &Model {
-        self.model.as_ref().expect("the task's model was loaded")
+        &self.model.as_ref().expect("the task's model was loaded").0
     }
+}
+
+/// The predictions that the profile counts, out of those for the report rows.
+fn reference_predictions<'a>(
+    spec: &TrainingSpec,
+    (rows, span): (&TrainingRows<'_>, &PartitionSpan),
+    outputs: &'a ModelOutputs,
+) -> Cow<'a, [f64]> {
+    let Some(mask) = spec.uniform_mask(&rows.labels, span) else {
+        return Cow::Borrowed(&outputs.predictions);
+    };
+    let predictions = outputs.predictions.iter().zip(mask);
+    predictions
+        .filter_map(|(prediction, is_counted)| is_counted.then_some(*prediction))
+        .collect()
 }
 
 /// Computes feature statistics, or class counts if the class names are not yet known.

@@ -105,6 +105,7 @@ impl Fit {
             | Algorithm::KMeans { .. } => Fit::Local,
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => {
                 return Fit::new(algorithm, features, (rows, columns));

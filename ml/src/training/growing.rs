@@ -127,7 +127,7 @@ pub(super) fn with_rows<T>(
         number: span.number as u32,
         frame: &rows.frame,
         labels: &rows.labels,
-        weights: if spec.weight.is_some() { &rows.weights } else { &[] },
+        weights: if spec.has_weights() { &rows.weights } else { &[] },
         held_out: &held_out,
         queries: &queries(spec, &rows.frame)?,
     })

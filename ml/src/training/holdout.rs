@@ -103,6 +103,11 @@ impl TestSplit {
         self.training_sizes.iter().sum::<usize>() as u64
     }
 
+    /// The number of test rows in a partition of `rows` rows.
+    pub fn test_rows_in(&self, partition: usize, rows: u64) -> u64 {
+        rows.saturating_sub(self.training_sizes.get(partition).map_or(0, |rows| *rows as u64))
+    }
+
     /// Whether each row is a test row, for a partition that starts at row `first`.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::TrainingSpec;
 use super::execute::build_fit_input;
+use crate::algorithm::Algorithm;
 use crate::bayes::ClassMoments;
 use crate::boosting::plan::Plan;
 use crate::boosting::pools::{PooledColumn, Tallies};
@@ -14,13 +15,13 @@ use crate::boosting::summary::Summary;
 use crate::classes::ClassCounts;
 use crate::clusters::SeedingSample;
 use crate::clusters::sums::{ClusterPartition, ClusterSums};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::evaluation::EvaluationSums;
 use crate::frame::Frame;
 use crate::linear::GramSums;
 use crate::local::{LocalFit, LocalFitInput};
 use crate::logistic::LogisticSums;
-use crate::model::{Artifact, Model};
+use crate::model::{Artifact, Model, sha256_hex};
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Design;
 use crate::preprocess::sums::{NumericSums, PreprocessSums};
@@ -229,10 +230,24 @@ impl Task {
 
     /// The bytes that a worker caches between rounds for `rows` rows, or 0 if the task has no cache.
     pub fn cache_bytes(&self, rows: u64) -> u64 {
-        if let Task::Cluster { spec, .. } = self {
-            ClusterPartition::bytes(rows, spec.features.len())
-        } else {
-            0
+        match self {
+            Task::Cluster { spec, .. } => ClusterPartition::bytes(rows, spec.features.len()),
+            // A search trial ends with its evaluation.
+            _ if matches!(self.spec().algorithm, Algorithm::Tried { .. }) => 0,
+            _ => self.artifact().map_or(0, |artifact| {
+                let outputs = 1 + artifact.parameters.classes() as u64;
+                rows.saturating_mul(outputs * size_of::<f64>() as u64)
+            }),
+        }
+    }
+
+    /// The trained model, if the task has one.
+    fn artifact(&self) -> Option<&Artifact> {
+        match self {
+            Task::Evaluate { artifact, .. }
+            | Task::Profile { artifact, .. }
+            | Task::Report { artifact, .. } => Some(artifact),
+            _ => None,
         }
     }
 
@@ -250,14 +265,16 @@ impl Task {
     /// # Errors
     /// If the task's model is invalid.
     pub fn prepare(self) -> Result<PreparedTask> {
-        let model = if let Task::Evaluate { artifact, .. }
-        | Task::Profile { artifact, .. }
-        | Task::Report { artifact, .. } = &self
-        {
-            Some(Model::new(artifact.clone())?)
-        } else {
-            None
+        let load = |artifact: &Artifact| -> Result<(Model, String)> {
+            // The metrics are left out, because evaluation adds to them.
+            let identity = serde_json::to_vec(&(self.spec(), &artifact.preprocessor, &artifact.parameters));
+            let identity = identity.map_err(|error| Error::Artifact {
+                what: "model",
+                reason: error.to_string(),
+            })?;
+            Ok((Model::new(artifact.clone())?, sha256_hex(&identity)))
         };
+        let model = self.artifact().map(load).transpose()?;
         Ok(PreparedTask { task: self, model })
     }
 
@@ -271,8 +288,8 @@ impl Task {
 #[derive(Debug)]
 pub struct PreparedTask {
     pub(super) task: Task,
-    /// The task's model, if it has one.
-    pub(super) model: Option<Model>,
+    /// The task's model, if it has one, and a digest of what determines its predictions for the report rows.
+    pub(super) model: Option<(Model, String)>,
 }
 
 impl Partial {
@@ -301,7 +318,6 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::algorithm::Algorithm;
     use crate::feature::FeatureSpec;
     use crate::frame::Column;
     use crate::training::trainer::Trainer;

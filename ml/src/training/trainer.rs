@@ -352,7 +352,9 @@ impl Trainer {
         } else {
             Preprocessor::without_design(&self.spec.features, &sums)?
         };
-        let class_counts = [sums.rows - positives, positives];
+        let sampling = self.spec.algorithm.sampling();
+        let negatives = (sums.rows - positives) as f64 * sampling.map_or(1.0, |it| it.weight(0.0));
+        let class_counts = [negatives.round() as u64, positives];
         let classes = self.spec.algorithm.numbered_classes(class_counts);
         let algorithm = self.spec.algorithm.clone();
         let algorithm = algorithm.resolve_constraints(&self.spec.features, &classes)?;

@@ -4,6 +4,7 @@
 #![allow(unsafe_code, reason = "see above")]
 
 pub(super) mod page;
+pub(crate) mod partition;
 
 use std::fmt::Debug;
 
