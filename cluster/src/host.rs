@@ -169,6 +169,20 @@ impl Host {
         groups::status(&self.inner, group)
     }
 
+    /// Whether the group has a running replica here that is a voter or a learner. Much cheaper than [`Self::group`].
+    pub fn is_member(&self, group: GroupId) -> bool {
+        self.inner
+            .replica(group)
+            .is_some_and(|replica| replica.is_member())
+    }
+
+    /// Whether the replica here can serve a read with [`Consistency::Local`].
+    pub fn is_initialized(&self, group: GroupId) -> bool {
+        self.inner
+            .hosted(group)
+            .is_ok_and(|replica| replica.is_initialized())
+    }
+
     /// Proposes an entry to the leader of its group, on whichever node that is, and waits until it is applied. The entry may be
     /// proposed more than once on the way, so it must carry a request id that the state machine recognises.
     ///
@@ -225,8 +239,8 @@ impl Host {
     /// Whether the replica here has not been erased since the read at `point`. If so, a view that was taken before this call
     /// includes everything up to `point`; otherwise it may show the group as empty.
     pub fn is_read_valid(&self, point: &ReadPoint) -> bool {
-        self.applied(point.group)
-            .is_some_and(|applied| *applied.borrow() >= point.index)
+        let replica = self.inner.replica(point.group);
+        replica.is_some_and(|replica| replica.applied_index() >= point.index)
     }
 
     /// A watch of the index of the last entry applied here; 0 before the first.

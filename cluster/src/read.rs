@@ -50,17 +50,19 @@ pub(crate) async fn read(
     deadline: Instant,
 ) -> Result<ReadPoint, Error> {
     let replica = inner.hosted(group)?;
+    // The waits are boxed, so that the future of a read that does not wait is small.
     match consistency {
         Consistency::Local if !replica.is_initialized() => return Err(Error::NotHosted { group }),
         Consistency::Local => {}
-        Consistency::AtLeast(index) => at_least(inner, &replica, index, deadline).await?,
-        Consistency::Linearizable => return linearizable(inner, &replica, deadline).await,
+        Consistency::AtLeast(index) if replica.applied_index() >= index => {}
+        Consistency::AtLeast(index) => Box::pin(at_least(inner, &replica, index, deadline)).await?,
+        Consistency::Linearizable => return Box::pin(linearizable(inner, &replica, deadline)).await,
         Consistency::Bounded(bound) => {
             let local = point(&replica);
             if local.staleness <= bound {
                 return Ok(local);
             }
-            return linearizable(inner, &replica, deadline).await;
+            return Box::pin(linearizable(inner, &replica, deadline)).await;
         }
     }
     Ok(point(&replica))

@@ -223,6 +223,13 @@ impl Replica {
         }
     }
 
+    /// Whether it is running and is a voter or a learner.
+    pub(crate) fn is_member(&self) -> bool {
+        let metrics = self.metrics.borrow_watched();
+        let mut members = metrics.membership_config.nodes();
+        metrics.running_state.is_ok() && members.any(|(node, _)| *node == metrics.id)
+    }
+
     /// All members of the group.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         let metrics = self.metrics.borrow_watched();

@@ -8,8 +8,6 @@ use std::pin::Pin;
 
 use covey_auth::{PiiPolicy, spine_view};
 use covey_features::catalog;
-use covey_features::consistency::Freshness;
-use covey_features::online::{self, OnlineRead};
 use covey_features::push;
 use covey_features::scan::{Scan, ScanScope};
 use covey_features::{dataset, dead_letters, load, nearest, profile};
@@ -18,15 +16,14 @@ use covey_http::arrow_table::{self, TableFormat};
 use covey_http::masking;
 use covey_ops::erasure;
 use covey_proto::convert::{required, table, try_convert_all};
+use covey_proto::online::others::features_server::{Features, FeaturesServer};
 use covey_proto::v1;
-use covey_proto::v1::features_server::{Features, FeaturesServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::lifecycle::Declarations;
-use covey_state::revision::ServiceRef;
 use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
@@ -56,6 +53,11 @@ impl FeaturesApi {
         table: &mut Option<v1::Table>,
     ) -> Result<TableFormat, Failure> {
         arrow_table::unpack((&self.ctx.memory.requests, caller), field, table)
+    }
+
+    /// The routes of the online reads, which [`Self::server`] does not serve.
+    pub fn online_routes(ctx: Context) -> axum::Router {
+        covey_http::online::routes(ctx, vectors::read)
     }
 
     /// The gRPC service of a running node.
@@ -156,31 +158,6 @@ impl Features for FeaturesApi {
             false => load::switch(&self.ctx, &caller, &view, ViewId::new(load)).await?,
         };
         Ok(Response::new(v1::EndLoadReply { schema_version }))
-    }
-
-    async fn get_online_features(
-        &self,
-        request: Request<v1::GetOnlineFeaturesRequest>,
-    ) -> Result<Response<v1::GetOnlineFeaturesReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let mut request = request.into_inner();
-        let format = self.unpack(&caller, "entities", &mut request.entities)?;
-        let read = OnlineRead {
-            service: ServiceRef::current(&request.service),
-            rows: &TableRows::from_wire("entities", request.entities.unwrap_or_default())?,
-            as_of: request
-                .as_of_micros
-                .into_iter()
-                .map(Timestamp::from_micros)
-                .collect(),
-            consistency: Freshness::from_wire(request.consistency),
-            model: None,
-        };
-        let rows = online::read(&self.ctx, &caller, read).await?;
-        Ok(Response::new(match format {
-            TableFormat::Arrow => vectors::arrow((&self.ctx.memory.requests, &caller), rows, &pii_policy)?,
-            TableFormat::Columns => vectors::reply(rows, request.packed, &pii_policy),
-        }))
     }
 
     async fn list_dead_letters(

@@ -24,6 +24,8 @@ struct Inner {
     context: Context,
     audit_buffer: AuditBuffer,
     rate_limiter: RateLimiter,
+    /// Counts the open read streams of each caller.
+    stream_limiter: RateLimiter,
     owner_cache: OwnerCache,
     /// The cluster's last known authentication setting.
     was_auth_enabled: bool,
@@ -75,6 +77,7 @@ impl Authorizer {
             context,
             audit_buffer,
             rate_limiter: RateLimiter::default(),
+            stream_limiter: RateLimiter::default(),
             owner_cache: OwnerCache::default(),
             was_auth_enabled,
         }))
@@ -231,6 +234,12 @@ impl Authorizer {
             .acquire(requester, self.limits(requester), free)
     }
 
+    /// Admits a read stream if its sender is within its fair share of the `free` stream slots. Role limits apply to the requests
+    /// on the stream instead.
+    pub fn acquire_stream_permit(&self, requester: &Requester, free: usize) -> Result<RatePermit, Failure> {
+        self.0.stream_limiter.acquire(requester, Limits::default(), free)
+    }
+
     /// The sender details that services receive in addition to its name.
     pub fn sender(&self, requester: &Requester) -> Sender {
         Sender {
@@ -304,13 +313,9 @@ impl Authorizer {
         let id = token_use_id(secret, caller.request_id);
         // Audit the request itself, not its authentication.
         let unaudited = Caller::new(caller.request_id, caller.by.clone(), caller.deadline);
-        let result = self
-            .0
-            .context
-            .groups
-            .propose(&unaudited, GroupId::CONTROL, id, command)
-            .await;
-        match result {
+        let groups = &self.0.context.groups;
+        // Boxed, because the future of every request would otherwise be as large as that of a proposal.
+        match Box::pin(groups.propose(&unaudited, GroupId::CONTROL, id, command)).await {
             Ok(_) => Ok(()),
             Err(Failure::Rejected(rejection)) => Err(Failure::Unauthenticated {
                 reason: rejection.to_string(),

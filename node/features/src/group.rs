@@ -3,7 +3,9 @@
 //! A query is served from one consistent view of the group. Invariant: every replica returns the same result, provided that it
 //! has applied the log up to the query's bound.
 
+mod batch;
 mod bounds;
+pub mod column_pool;
 mod current;
 mod dead_letters;
 mod hosted;
@@ -22,14 +24,18 @@ use std::time::Duration;
 use covey_cluster::ReadPoint;
 use covey_proto::node::v1::{ReadFeaturesReply, ReadFeaturesRequest};
 use covey_proto::v1;
+use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::load::RetiredState;
 use covey_state::row::RowVersion;
-use covey_state::{ClusterVersion, Fault, GroupId, Record, Rejection, Row, StateReader, ViewId, history};
-use futures::future::{join, try_join_all};
+use covey_state::{
+    ClusterVersion, Fault, GroupId, NodeId, Record, Rejection, Row, StateReader, ViewId, history,
+};
+use futures::future::join;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+pub use batch::serve_batch;
 pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub(crate) use dead_letters::{DeadLetterEntry, DetailedLetters, LetterQuery};
@@ -55,6 +61,9 @@ pub const READING: Purpose = Purpose {
 
 /// The size of a reply to another node without its values.
 const ENVELOPE_BYTES: usize = 1 << 10;
+
+/// A query with its group and bounds.
+type GroupQuery = (GroupId, Bounds, Arc<Query>);
 
 /// A query to a group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -165,7 +174,7 @@ pub async fn run_queries(
     queries: Vec<(GroupId, Bounds, Query)>,
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
     usage::UsageRecorder::new(ctx).record_requests(queries.iter().map(|(.., query)| query));
-    let queries: Vec<(GroupId, Bounds, Arc<Query>)> = queries
+    let queries: Vec<GroupQuery> = queries
         .into_iter()
         .map(|(group, bounds, query)| (group, bounds, Arc::new(query)))
         .collect();
@@ -184,11 +193,11 @@ pub async fn run_queries(
 async fn query_replicas(
     ctx: &Context,
     caller: &Caller,
-    queries: &[(GroupId, Bounds, Arc<Query>)],
+    queries: &[GroupQuery],
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
     let mut hosted = Vec::with_capacity(queries.len());
     for (group, bounds, _) in queries {
-        if ctx.groups.serves(*group, bounds.consistency).await {
+        if ctx.groups.serves(*group, bounds.consistency) {
             hosted.push((*group, bounds.consistency));
         }
     }
@@ -202,9 +211,15 @@ async fn query_replicas(
         })
     });
     let local = hosted::read(ctx, caller, local.collect());
-    let remote = queries.iter().filter(|(group, ..)| !views.contains_key(group));
-    let remote = remote.map(|(group, bounds, query)| query_remote(ctx, caller, *group, *bounds, query));
-    let (local, remote) = join(local, try_join_all(remote)).await;
+    let remote: Vec<&GroupQuery> = queries
+        .iter()
+        .filter(|(group, ..)| !views.contains_key(group))
+        .collect();
+    // Remote reads are boxed, so that the future of a local read is small.
+    let (local, remote) = match remote.is_empty() {
+        true => (local.await, Ok(Vec::new())),
+        false => Box::pin(join(local, batch::query_nodes(ctx, caller, remote))).await,
+    };
     let (mut local, mut remote) = (local.into_iter(), remote?.into_iter());
     let mut replies = Vec::with_capacity(queries.len());
     for (group, bounds, query) in queries {
@@ -216,7 +231,7 @@ async fn query_replicas(
             Ok(reply) => (reply, *point),
             Err(Failure::Storage(error)) => {
                 ctx.groups.on_local_read_error(*group, &error);
-                query_remote(ctx, caller, *group, *bounds, query).await?
+                Box::pin(query_remote(ctx, caller, (*group, *bounds, &**query), None)).await?
             }
             Err(failure) => return Err(failure),
         });
@@ -230,6 +245,34 @@ pub async fn serve(
     caller: &Caller,
     request: ReadFeaturesRequest,
 ) -> Result<ReadFeaturesReply, Failure> {
+    let schemas = decode_schemas(&request.schemas)?;
+    serve_with_schemas(ctx, caller, request, schemas).await
+}
+
+/// The schema of each view that a peer reads; `None` to use the group's copy.
+type PeerSchemas = Vec<Option<Arc<InstalledView>>>;
+
+fn decode_schemas(encoded: &[bytes::Bytes]) -> Result<PeerSchemas, Failure> {
+    let mut schemas = PeerSchemas::with_capacity(encoded.len());
+    for bytes in encoded {
+        schemas.push(match group_client::decode_record(bytes)? {
+            Record::View(schema) => Some(schema.into()),
+            _ => None,
+        });
+    }
+    Ok(schemas)
+}
+
+fn encode_schema(view: &InstalledView) -> bytes::Bytes {
+    group_client::encode_record(&Record::from(view.clone()), true)
+}
+
+async fn serve_with_schemas(
+    ctx: &Context,
+    caller: &Caller,
+    request: ReadFeaturesRequest,
+    schemas: PeerSchemas,
+) -> Result<ReadFeaturesReply, Failure> {
     let group = GroupId::new(request.group);
     let bounds = Bounds {
         through: (request.through > 0).then_some(request.through),
@@ -237,7 +280,7 @@ pub async fn serve(
     };
     let query: Query = group_client::decode(&request.reads)?;
     caller.reserve(&ctx.memory.requests, READING, query.reply_bytes())?;
-    let (reply, point) = query_local(ctx, caller, group, bounds, (query, &request.schemas)).await?;
+    let (reply, point) = query_local(ctx, caller, group, bounds, (query, schemas)).await?;
     let positions = vec![v1::LogPosition {
         group: group.get(),
         index: point.index,
@@ -264,7 +307,7 @@ async fn query_local(
     caller: &Caller,
     group: GroupId,
     bounds: Bounds,
-    (mut query, schemas): (Query, &[bytes::Bytes]),
+    (mut query, schemas): (Query, PeerSchemas),
 ) -> Result<(Reply, ReadPoint), Failure> {
     let (view, point) = ctx
         .groups
@@ -272,13 +315,9 @@ async fn query_local(
         .await?;
     if let Query::Vectors(reads) = &mut query {
         for (index, read) in reads.iter_mut().enumerate() {
-            match schemas
-                .get(index)
-                .map(|bytes| group_client::decode_record(bytes))
-                .transpose()?
-            {
-                Some(Record::View(schema)) => read.view = schema.into(),
-                _ => read.use_schema_of(&view)?,
+            match schemas.get(index).cloned().flatten() {
+                Some(schema) => read.view = schema,
+                None => read.use_schema_of(&view)?,
             }
         }
     }
@@ -292,23 +331,21 @@ async fn query_local(
     Ok((reply, point))
 }
 
-/// Queries remote replicas, nearest first, until one responds.
+/// Queries remote replicas, nearest first, until one responds. A node that has already `failed` is tried last.
 async fn query_remote(
     ctx: &Context,
     caller: &Caller,
-    group: GroupId,
-    bounds: Bounds,
-    query: &Query,
+    (group, bounds, query): (GroupId, Bounds, &Query),
+    failed: Option<NodeId>,
 ) -> Result<(Reply, ReadPoint), Failure> {
     let request = ReadFeaturesRequest {
-        group: group.get(),
-        consistency: Some(group_client::wire_consistency(group, bounds.consistency)),
-        through: bounds.through.unwrap_or(0),
-        reads: group_client::encode(query),
         schemas: query.schemas(),
+        ..peer_request(group, bounds, query)
     };
     let mut last_error = Failure::unavailable(format!("group {group}"));
-    for node in ctx.groups.nearest(group, bounds.consistency) {
+    let mut nodes = ctx.groups.nearest(group, bounds.consistency);
+    nodes.sort_by_key(|node| Some(*node) == failed);
+    for node in nodes {
         let started = Instant::now();
         let call = async {
             let mut peer = ctx.peers.node_peer(node)?;
@@ -317,18 +354,36 @@ async fn query_remote(
         };
         match call.await {
             Ok(reply) => {
-                let reply = reply.into_inner();
                 ctx.peers.record_latency(node, started.elapsed());
-                caller.reserve(&ctx.memory.requests, READING, reply.values.len() as u64)?;
-                return Ok((
-                    group_client::decode(&reply.values)?,
-                    decode_read_point(group, reply.read_point.as_ref()),
-                ));
+                return decode_reply(ctx, caller, group, reply.get_ref());
             }
             Err(failure) => last_error = failure,
         }
     }
     Err(last_error)
+}
+
+/// The request for a query to a remote group, without schemas.
+fn peer_request(group: GroupId, bounds: Bounds, query: &Query) -> ReadFeaturesRequest {
+    ReadFeaturesRequest {
+        group: group.get(),
+        consistency: Some(group_client::wire_consistency(group, bounds.consistency)),
+        through: bounds.through.unwrap_or(0),
+        reads: group_client::encode(query),
+        schemas: Vec::new(),
+    }
+}
+
+/// Decodes a remote group's reply, and reserves memory for it.
+fn decode_reply(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+    reply: &ReadFeaturesReply,
+) -> Result<(Reply, ReadPoint), Failure> {
+    caller.reserve(&ctx.memory.requests, READING, reply.values.len() as u64)?;
+    let point = decode_read_point(group, reply.read_point.as_ref());
+    Ok((group_client::decode(&reply.values)?, point))
 }
 
 fn decode_read_point(group: GroupId, wire: Option<&v1::ReadPoint>) -> ReadPoint {
@@ -349,8 +404,7 @@ impl Query {
         let Self::Vectors(reads) = self else {
             return Vec::new();
         };
-        let encode = |read: &ViewRead| group_client::encode_record(&Record::from((*read.view).clone()), true);
-        reads.iter().map(encode).collect()
+        reads.iter().map(|read| encode_schema(&read.view)).collect()
     }
 
     /// An upper bound on the reply's memory, excluding strings.

@@ -170,10 +170,21 @@ impl Vectors {
     /// Vectors for the rows in `range`. Request features are filled in, stored features are not found, and computed ones are
     /// absent.
     pub fn new(plan: &ServicePlan, table: &TableRows, range: Range<usize>) -> Result<Self, Failure> {
-        let ViewValues {
-            mut columns,
-            mut statuses,
-        } = ViewValues::not_found(plan.stored_count(), range.len());
+        let mut vectors = Self::unfilled(plan, table, range.clone())?;
+        vectors.pad(0..plan.stored_count(), range.len());
+        Ok(vectors)
+    }
+
+    /// Like [`Self::new`], but the stored features have no rows until [`Self::fill_all`].
+    pub(crate) fn unfilled(
+        plan: &ServicePlan,
+        table: &TableRows,
+        range: Range<usize>,
+    ) -> Result<Self, Failure> {
+        let mut columns: Vec<Vec<Value>> = Vec::with_capacity(plan.names.len());
+        let mut statuses: Vec<Vec<FeatureStatus>> = Vec::with_capacity(plan.names.len());
+        columns.resize_with(plan.stored_count(), Vec::new);
+        statuses.resize_with(plan.stored_count(), Vec::new);
         for feature in &plan.request {
             let column = request_column(feature, table, range.clone())?;
             statuses.push(column.iter().map(status_of).collect());
@@ -184,17 +195,45 @@ impl Vectors {
 
     /// Fills in the results of a group.
     pub fn fill(&mut self, destinations: Vec<ReadDestination>, results: Vec<ViewValues>) {
-        for (destinations, values) in destinations.into_iter().zip(results) {
-            let features = values.columns.into_iter().zip(values.statuses);
-            for (feature, (column, statuses)) in features.enumerate() {
-                let position = destinations.first + feature;
-                let (all_values, all_statuses) =
-                    (&mut self.columns[position][..], &mut self.statuses[position][..]);
-                for ((row, value), status) in destinations.rows.iter().zip(column).zip(statuses) {
-                    all_values[*row] = value;
-                    all_statuses[*row] = status;
-                }
+        for (destination, values) in destinations.into_iter().zip(results) {
+            self.scatter(&destination, values);
+        }
+    }
+
+    /// Fills in the results of all groups. If one group has all `rows` rows of a view, its columns are moved instead of copied.
+    pub(crate) fn fill_all(&mut self, rows: usize, results: Vec<(ReadDestination, ViewValues)>) {
+        for (destination, values) in results {
+            if destination.rows.len() < rows {
+                self.pad(destination.first..destination.first + values.columns.len(), rows);
+                self.scatter(&destination, values);
+                continue;
             }
+            let features = values.columns.into_iter().zip(values.statuses);
+            for (position, (column, statuses)) in (destination.first..).zip(features) {
+                self.columns[position] = column;
+                self.statuses[position] = statuses;
+            }
+        }
+        self.pad(0..self.columns.len(), rows);
+    }
+
+    fn scatter(&mut self, destination: &ReadDestination, values: ViewValues) {
+        let features = values.columns.into_iter().zip(values.statuses);
+        for (position, (column, statuses)) in (destination.first..).zip(features) {
+            let (all_values, all_statuses) =
+                (&mut self.columns[position][..], &mut self.statuses[position][..]);
+            for ((row, value), status) in destination.rows.iter().zip(column).zip(statuses) {
+                all_values[*row] = value;
+                all_statuses[*row] = status;
+            }
+        }
+    }
+
+    /// Extends the features at these positions to `rows` rows, with values that are not found.
+    fn pad(&mut self, positions: Range<usize>, rows: usize) {
+        for position in positions {
+            self.columns[position].resize_with(rows, || Value::Null);
+            self.statuses[position].resize(rows, FeatureStatus::NotFound);
         }
     }
 }
@@ -329,6 +368,40 @@ mod tests {
             (&Value::Null, FeatureStatus::NotFound)
         );
         assert_eq!(vectors.columns[1], vec![Value::Float64(7.0); 6]);
+    }
+
+    #[test]
+    fn moving_whole_columns_gives_the_same_vectors_as_copying() {
+        let (plan, now) = (plan(), now());
+        for origins in [
+            vec![text("JFK")],
+            vec![Value::Null],
+            vec![text("JFK"), text("JFK")],
+            vec![Value::Null, text("JFK")],
+            vec![text("JFK"), text("LGA"), text("BOS"), text("JFK")],
+        ] {
+            let rows = origins.len();
+            let table = table(origins, vec![Value::Int64(7); rows]);
+            let mut copied = Vectors::new(&plan, &table, 0..rows).unwrap();
+            let mut results = Vec::new();
+            for reads in split_by_group(&plan, &table, 0..rows, &now).unwrap() {
+                let destination = reads.destinations[0].clone();
+                let column: Vec<Value> = destination
+                    .rows
+                    .iter()
+                    .map(|row| text(&row.to_string()))
+                    .collect();
+                let values = ViewValues {
+                    statuses: vec![vec![FeatureStatus::Present; column.len()]],
+                    columns: vec![column],
+                };
+                copied.fill(reads.destinations, vec![values.clone()]);
+                results.push((destination, values));
+            }
+            let mut moved = Vectors::unfilled(&plan, &table, 0..rows).unwrap();
+            moved.fill_all(rows, results);
+            assert_eq!(moved, copied);
+        }
     }
 
     #[test]

@@ -51,8 +51,40 @@ pub struct OnlineRows {
     pub plan: Arc<ServicePlan>,
 }
 
+/// Feature vectors without a copy of the feature names.
+#[derive(Debug, Clone, PartialEq)]
+pub struct OnlineVectors {
+    /// The values and statuses, in the order of the plan's names.
+    pub vectors: Vectors,
+    /// The log positions and the staleness of the data.
+    pub read_point: ReadPoints,
+    /// The plan by which the vectors were read.
+    pub plan: Arc<ServicePlan>,
+}
+
+impl OnlineVectors {
+    /// Converts the vectors to a table with named columns.
+    pub fn into_rows(self) -> Result<OnlineRows, Failure> {
+        Ok(OnlineRows {
+            features: TableRows::new("features", self.plan.names.clone(), self.vectors.columns)?,
+            statuses: self.vectors.statuses,
+            read_point: self.read_point,
+            plan: self.plan,
+        })
+    }
+}
+
 /// Reads feature vectors: all groups on this node from one snapshot of its store, each other group from its own consistent view.
 pub async fn read(ctx: &Context, caller: &Caller, request: OnlineRead<'_>) -> Result<OnlineRows, Failure> {
+    read_vectors(ctx, caller, request).await?.into_rows()
+}
+
+/// Like [`read`], for callers that need no table.
+pub async fn read_vectors(
+    ctx: &Context,
+    caller: &Caller,
+    request: OnlineRead<'_>,
+) -> Result<OnlineVectors, Failure> {
     let OnlineRead {
         service,
         rows,
@@ -71,7 +103,7 @@ pub async fn read(ctx: &Context, caller: &Caller, request: OnlineRead<'_>) -> Re
             ctx.clock.now(),
         )?;
     }
-    read_planned(ctx, caller, plan, (rows, as_of, consistency)).await
+    execute(ctx, caller, plan, (rows, as_of, consistency)).await
 }
 
 /// Reads feature vectors with a given plan, which need not belong to a declared service.
@@ -81,13 +113,24 @@ pub async fn read_planned(
     plan: Arc<ServicePlan>,
     (rows, as_of, consistency): (&TableRows, Vec<Timestamp>, Freshness),
 ) -> Result<OnlineRows, Failure> {
+    execute(ctx, caller, plan, (rows, as_of, consistency))
+        .await?
+        .into_rows()
+}
+
+async fn execute(
+    ctx: &Context,
+    caller: &Caller,
+    plan: Arc<ServicePlan>,
+    (rows, as_of, consistency): (&TableRows, Vec<Timestamp>, Freshness),
+) -> Result<OnlineVectors, Failure> {
     let _trace_guard = caller.span("read features", rows.len());
     check_size(rows)?;
     let read_times = resolve_read_times(ctx, as_of, rows.len())?;
     retention::check_online(&plan, &read_times, rows.len(), ctx.clock.now())?;
     let bytes = memory::estimate_table(rows.len(), plan.names.len());
     caller.reserve(&ctx.memory.requests, group::READING, bytes)?;
-    let mut vectors = Vectors::new(&plan, rows, 0..rows.len())?;
+    let mut vectors = Vectors::unfilled(&plan, rows, 0..rows.len())?;
     let reads = lookup::split_by_group(&plan, rows, 0..rows.len(), &read_times)?;
     let to_query = |reads: lookup::GroupReads| {
         let with_load = |bounds: Bounds, read: &group::ViewRead| bounds.with_load_of(&read.view, reads.group);
@@ -102,7 +145,7 @@ pub async fn read_planned(
     };
     let (destinations, queries): (Vec<_>, Vec<_>) = reads.into_iter().map(to_query).unzip();
     let replies = group::run_queries(ctx, caller, queries).await?;
-    let mut read_point = ReadPoints::default();
+    let (mut read_point, mut results) = (ReadPoints::default(), Vec::new());
     for (destinations, (reply, point)) in destinations.into_iter().zip(replies) {
         let Reply::Vectors(values) = reply else {
             return Err(Failure::internal(
@@ -110,14 +153,13 @@ pub async fn read_planned(
                 "unexpected reply type from a group",
             ));
         };
-        vectors.fill(destinations, values);
+        results.extend(destinations.into_iter().zip(values));
         read_point.add(&point);
     }
+    vectors.fill_all(rows.len(), results);
     let vectors = transform::apply(ctx, caller, (&plan, &read_times, rows.len()), vectors).await?;
-    let features = TableRows::new("features", plan.names.clone(), vectors.columns)?;
-    Ok(OnlineRows {
-        features,
-        statuses: vectors.statuses,
+    Ok(OnlineVectors {
+        vectors,
         read_point,
         plan,
     })
@@ -139,7 +181,12 @@ pub async fn plan(
     service: ServiceRef<'_>,
     (model, rows): (Option<&[SignatureField]>, &TableRows),
 ) -> Result<Arc<ServicePlan>, Failure> {
-    let plan = plan::resolve(ctx, caller, service).await?;
+    let cached = ctx.plans.get(&ctx.control.current(), service);
+    let plan = match cached {
+        Some(plan) => plan,
+        // Boxed, so that the future of a read with a cached plan is small.
+        None => Box::pin(plan::resolve(ctx, caller, service)).await?,
+    };
     plan.check_available(model.unwrap_or_default())?;
     let pruned = model.and_then(|inputs| plan.without_missing(inputs, rows));
     Ok(pruned.map_or(plan, Arc::new))

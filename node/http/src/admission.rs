@@ -7,6 +7,7 @@ mod csrf;
 mod guard;
 mod outcomes;
 mod outgoing;
+mod read_stream;
 mod slot;
 
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use covey_runtime::trace::{PARENT, Tracer};
 use futures::StreamExt as _;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
-use tracing::Instrument;
+use tracing::{Instrument, Span};
 use uuid::Uuid;
 
 use crate::connection::Delivery;
@@ -42,6 +43,8 @@ pub(crate) use guard::check_page;
 pub use guard::{Guard, connection_info};
 use outcomes::{Outcomes, code_of};
 pub(crate) use outgoing::deliver;
+use read_stream::StreamAdmission;
+pub(crate) use read_stream::serve as serve_read_stream;
 use slot::RequestSlots;
 
 /// The longest deadline that a request may have.
@@ -177,11 +180,11 @@ pub async fn admit(
     let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
         Ok(slot) => {
             let guard = Guard::for_request((authorizer, *port), &call, &mut request, &mut caller).await;
-            guard.and_then(|guard| Ok((admission.apply_rate_limit(slot, guard.as_deref())?, guard)))
+            guard.and_then(|guard| Ok((admission.apply_rate_limit(slot, &call, guard.as_deref())?, guard)))
         }
         Err(failure) => Err(failure),
     };
-    let span = tracing::info_span!("request", %method, %id, by = %caller.by);
+    let span = request_span(&call, id, &caller.by);
     request.extensions_mut().insert(caller.clone());
 
     let result = match admitted {
@@ -211,22 +214,38 @@ pub async fn admit(
     response
 }
 
+/// The span of a request in the log. That of an online read has the debug level, because formatting its fields is a significant
+/// part of a small read.
+fn request_span(call: &Call, id: &str, by: &str) -> Span {
+    let method = call.method.as_str();
+    match call.is_online_read {
+        true => tracing::debug_span!("request", %method, %id, %by),
+        false => tracing::info_span!("request", %method, %id, %by),
+    }
+}
+
 /// Receives a request body, subject to the memory budget and authorization, and calls the service.
 async fn handle(
-    admission: &AdmissionControl,
+    admission: &Arc<AdmissionControl>,
     caller: &Caller,
     (call, guard): (&Call, Option<Arc<Guard>>),
     mut request: Request,
     next: Next,
 ) -> Response {
+    if call.is_read_stream() {
+        let stream = StreamAdmission::new(admission, call, caller);
+        request.extensions_mut().insert(stream);
+        return next.run(request).await;
+    }
     let is_read = guard.as_ref().is_some_and(|guard| guard.reads_messages());
     let budget = match call.is_limited {
         true => &admission.context.memory.requests,
         false => &admission.operator_budget,
     };
     let resources = (budget, &admission.context.compute);
+    // The conversions are boxed, so that they do not enlarge the future of every gRPC request.
     if let Some(connect_format) = &call.connect_format {
-        request = match connect_format.to_grpc(resources, caller, request).await {
+        request = match Box::pin(connect_format.to_grpc(resources, caller, request)).await {
             Ok(request) => request,
             Err(failure) => return error_response(admission, call, failure),
         };
@@ -252,7 +271,7 @@ async fn handle(
     }
     let mut response = next.run(request).await;
     if let Some(connect_format) = &call.connect_format {
-        response = connect_format.convert_response(resources, caller, response).await;
+        response = Box::pin(connect_format.convert_response(resources, caller, response)).await;
     }
     response
 }

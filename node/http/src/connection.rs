@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Extensions, Request};
+use covey_proto::online;
 use covey_runtime::error::chain;
 use futures::{Stream, StreamExt as _};
 use hyper::body::Incoming;
@@ -98,12 +99,16 @@ where
     let connect_info = connection.connect_info();
     let received = RequestQueue::default();
     let deliveries = DeliveryTracker::new(received.clone());
-    let tracker = deliveries.clone();
+    let (tracker, stop_signal) = (deliveries.clone(), stopping.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(connect_info.clone());
         request.extensions_mut().insert(tracker.begin());
         if let Some(uri) = path::normalized(request.uri()) {
             *request.uri_mut() = uri;
+        }
+        // A read stream has no end of its own, so draining has to end it.
+        if request.uri().path() == online::STREAM_PATH {
+            request.extensions_mut().insert(stop_signal.clone());
         }
         router.clone().call(request)
     });

@@ -4,6 +4,7 @@
 //! Invariant: no message is decoded before it is authorized and its memory is reserved. Without free memory, the first message is
 //! rejected immediately. Later stream messages wait, so that flow control applies backpressure.
 
+mod read_stream;
 mod shapes;
 
 use std::sync::Arc;
@@ -19,14 +20,15 @@ use tonic::Status;
 use crate::admission::Guard;
 use crate::idle::body_failure;
 use crate::inflate::Encoding;
+pub(crate) use read_stream::{StreamMessage, messages};
 use shapes::{Method, SHAPES};
 
 /// The header of every gRPC message: a compression flag and the length.
-const HEADER_BYTES: usize = 5;
+pub(crate) const HEADER_BYTES: usize = 5;
 /// The flag of a compressed message.
 const COMPRESSED: u8 = 1;
 /// Longer messages are passed on in parts. No service accepts them, and each one rejects them with its own limit.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// A unary request up to this size is passed on as one buffer, which stays in memory until the response.
 const SMALL_BYTES: usize = 4 << 10;
@@ -125,6 +127,20 @@ impl Intake {
 
     /// The next message as it was sent, with its header; `None` at the end.
     async fn next(&mut self, wait: MemoryWait) -> Result<Option<Bytes>, Failure> {
+        match self.next_frame(wait).await? {
+            Some((frame, Some(lease))) => {
+                let (frame, decoded) =
+                    prepare((self.method, self.encoding), frame, &lease, self.guard.as_deref())?;
+                self.decoding = Some((lease, decoded));
+                Ok(Some(frame))
+            }
+            other => Ok(other.map(|(frame, _)| frame)),
+        }
+    }
+
+    /// Receives the next message with its header; `None` at the end. It has no lease if its header is incomplete or if it is too
+    /// long, and is then only a part.
+    async fn next_frame(&mut self, wait: MemoryWait) -> Result<Option<(Bytes, Option<Lease>)>, Failure> {
         let mut frame = std::mem::take(&mut self.rest);
         while frame.len() < HEADER_BYTES {
             match self.next_part().await? {
@@ -134,12 +150,12 @@ impl Intake {
                     joined.extend_from_slice(&part);
                     frame = joined.freeze();
                 }
-                None => return Ok(Some(frame).filter(|frame| !frame.is_empty())),
+                None => return Ok((!frame.is_empty()).then_some((frame, None))),
             }
         }
         let length = HEADER_BYTES + (&frame[1..HEADER_BYTES]).get_u32() as usize;
         if length > HEADER_BYTES + MESSAGE_BYTES_MAX {
-            return Ok(Some(frame));
+            return Ok(Some((frame, None)));
         }
         // The bytes are in memory twice: in this buffer and in the decoder's.
         let buffered = 2 * length as u64;
@@ -157,19 +173,7 @@ impl Intake {
             frame = buffer.freeze();
         }
         self.rest = frame.split_off(length.min(frame.len()));
-        let mut buffered = buffered;
-        if let Some(encoding) = self.encoding.filter(|_| frame.first() == Some(&COMPRESSED)) {
-            frame = decompress(encoding, &frame, &lease)?;
-            buffered = 2 * frame.len() as u64;
-        }
-        let message = &frame[HEADER_BYTES.min(frame.len())..];
-        if let Some(guard) = &self.guard {
-            guard.check(message)?;
-        }
-        let decoded = self.method.decoded_size(message);
-        lease.resize(RECEIVING, buffered + decoded)?;
-        self.decoding = Some((lease, decoded));
-        Ok(Some(frame))
+        Ok(Some((frame, Some(lease))))
     }
 
     /// Called when the decoder has taken the last message. A single message is the whole request, and stays in memory until it is
@@ -186,6 +190,25 @@ impl Intake {
     async fn next_part(&mut self) -> Result<Option<Bytes>, Failure> {
         self.parts.next().await.transpose().map_err(body_failure)
     }
+}
+
+/// Decompresses and authorizes a framed message, and reserves memory for decoding it. Returns it with its decoded size.
+fn prepare(
+    (method, encoding): (Method, Option<Encoding>),
+    mut frame: Bytes,
+    lease: &Lease,
+    guard: Option<&Guard>,
+) -> Result<(Bytes, u64), Failure> {
+    if let Some(encoding) = encoding.filter(|_| frame.first() == Some(&COMPRESSED)) {
+        frame = decompress(encoding, &frame, lease)?;
+    }
+    let message = &frame[HEADER_BYTES.min(frame.len())..];
+    if let Some(guard) = guard {
+        guard.check(message)?;
+    }
+    let decoded = method.decoded_size(message);
+    lease.resize(RECEIVING, 2 * frame.len() as u64 + decoded)?;
+    Ok((frame, decoded))
 }
 
 /// Decompresses a framed message.

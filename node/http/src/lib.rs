@@ -9,6 +9,7 @@ pub mod idle;
 mod inflate;
 mod intake;
 pub mod masking;
+pub mod online;
 pub mod server;
 pub mod tls;
 pub mod ui;

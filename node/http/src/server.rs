@@ -14,6 +14,7 @@ use covey_membership::report::certificate_expires_at;
 use covey_proto::openapi;
 use covey_runtime::error::chain;
 use covey_tls::{Callers, Identity};
+use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -86,7 +87,17 @@ async fn listen(address: SocketAddr, audience: &str) -> anyhow::Result<TcpListen
 
 /// Serves `routes` on `listener` until `stopping` is cancelled, then drains in-flight requests. With an identity, the port
 /// requires TLS, and the peer port accepts only cluster nodes.
-pub async fn serve(
+pub fn serve(
+    port: (TcpListener, Option<Identity>),
+    audience: Audience,
+    routes: Routes,
+    stopping: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    // Boxing compiles the generic HTTP stack in this crate, with its optimization level, instead of in the caller's.
+    Box::pin(serve_port(port, audience, routes, stopping))
+}
+
+async fn serve_port(
     (listener, tls): (TcpListener, Option<Identity>),
     audience: Audience,
     routes: Routes,

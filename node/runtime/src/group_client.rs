@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use covey_cluster::{Consistency, GroupStatus, Host, ReadPoint};
+use covey_cluster::{Consistency, Host, ReadPoint};
 use covey_state::access::Method;
 use covey_state::audit::Origin;
 use covey_state::output::{CommandOutput, decode_outcome};
@@ -274,10 +274,7 @@ impl GroupClient {
         let catalog = self.parts.control.current();
         let desired = catalog.placements.get(&group);
         let is_leaving = desired.is_some_and(|placement| !placement.contains(node));
-        let is_member = |status: GroupStatus| {
-            status.fault.is_none() && (status.voters.contains(&node) || status.learners.contains(&node))
-        };
-        !is_leaving && self.parts.host.group(group).is_some_and(is_member)
+        !is_leaving && self.parts.host.is_member(group)
     }
 
     /// The applied index of the replica on this node; the receiver is notified after every applied batch.

@@ -29,10 +29,13 @@
 //! another one. All attempts carry the same request id, so a write that was applied but whose response was lost is not applied
 //! twice. Every other error is returned to the caller. Calls that stream their request are sent only once.
 //!
+//! **Online reads** cost a node less CPU time on a [`FeatureStream`] than as unary calls.
+//!
 //! **Errors** are [`tonic::Status`]; [`code_of`] gives the stable error name that Covey's nodes add to the gRPC code.
 
 mod builder;
 mod client;
+mod feature_stream;
 mod status;
 mod table;
 mod timeout;
@@ -42,6 +45,7 @@ pub use builder::{Builder, ConnectError};
 pub use client::Client;
 pub use covey_proto::v1;
 pub use covey_tls::{Files, Identity};
+pub use feature_stream::FeatureStream;
 pub use status::{code_of, hangs_up};
 pub use table::{TableBuilder, number};
 pub use timeout::with_long_timeout;

@@ -74,6 +74,11 @@ impl Transport {
     pub(crate) fn timeout(&self) -> Duration {
         self.shared.settings.timeout
     }
+
+    /// Whether failed requests are retried.
+    pub(crate) fn retries(&self) -> bool {
+        self.shared.settings.retries
+    }
 }
 
 impl Service<Request<Body>> for Transport {

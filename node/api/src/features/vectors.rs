@@ -1,25 +1,79 @@
-//! Encodes feature vectors as a message per value, a list per feature, or Arrow.
+//! Serves online reads, and encodes feature vectors as a message per value, a list per feature, or Arrow.
 
 use covey_auth::PiiPolicy;
-use covey_features::group::FeatureStatus;
-use covey_features::online::OnlineRows;
+use covey_features::consistency::Freshness;
+use covey_features::group::{FeatureStatus, column_pool};
+use covey_features::online::{self, OnlineRead, OnlineRows, OnlineVectors};
+use covey_http::arrow_table::TableFormat;
 use covey_http::{arrow_table, masking};
 use covey_proto::convert::packed;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Budget;
+use covey_runtime::rows::TableRows;
+use covey_state::revision::ServiceRef;
+use covey_state::{DataType, Timestamp, Value};
+use futures::future::BoxFuture;
+use prost::Message as _;
+use prost::encoding::{self, WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
-/// The response in the requested format, masking PII that the caller may not read.
-pub(super) fn reply(rows: OnlineRows, is_packed: bool, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply {
-    match is_packed {
-        true => lists(rows, pii_policy),
-        false => masking::online(tables(rows), pii_policy),
-    }
+/// The field numbers in `GetOnlineFeaturesReply`.
+const READ_POINT_FIELD: u32 = 3;
+const PACKED_FIELD: u32 = 4;
+/// The field numbers in `PackedFeature`.
+const NAME_FIELD: u32 = 1;
+const LIST_FIELD: u32 = 2;
+const STATUSES_FIELD: u32 = 4;
+/// The field numbers in `Value`, and of the values in both lists.
+const INT64_LIST_FIELD: u32 = 12;
+const FLOAT64_LIST_FIELD: u32 = 13;
+const VALUES_FIELD: u32 = 1;
+
+/// The usual size of the keys and lengths of a packed feature, and of a read point.
+const FEATURE_OVERHEAD_BYTES: usize = 16;
+const READ_POINT_BYTES: usize = 64;
+
+/// Reads features and returns the encoded response in the requested format, masking PII that the caller may not read.
+pub(super) fn read<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    pii_policy: &'a PiiPolicy,
+    request: v1::GetOnlineFeaturesRequest,
+) -> BoxFuture<'a, Result<Vec<u8>, Failure>> {
+    Box::pin(read_encoded(ctx, caller, pii_policy, request))
+}
+
+async fn read_encoded(
+    ctx: &Context,
+    caller: &Caller,
+    pii_policy: &PiiPolicy,
+    mut request: v1::GetOnlineFeaturesRequest,
+) -> Result<Vec<u8>, Failure> {
+    let memory = (&ctx.memory.requests, caller);
+    let format = arrow_table::unpack(memory, "entities", &mut request.entities)?;
+    let read = OnlineRead {
+        service: ServiceRef::current(&request.service),
+        rows: &TableRows::from_wire("entities", request.entities.unwrap_or_default())?,
+        as_of: request
+            .as_of_micros
+            .into_iter()
+            .map(Timestamp::from_micros)
+            .collect(),
+        consistency: Freshness::from_wire(request.consistency),
+        model: None,
+    };
+    let found = online::read_vectors(ctx, caller, read).await?;
+    Ok(match format {
+        TableFormat::Arrow => arrow(memory, found.into_rows()?, pii_policy)?.encode_to_vec(),
+        TableFormat::Columns if request.packed => lists(found, pii_policy),
+        TableFormat::Columns => masking::online(tables(found.into_rows()?), pii_policy).encode_to_vec(),
+    })
 }
 
 /// The response as Arrow. A feature has no statuses if every row has a value.
-pub(super) fn arrow(
+fn arrow(
     (budget, caller): (&Budget, &Caller),
     rows: OnlineRows,
     pii_policy: &PiiPolicy,
@@ -62,30 +116,101 @@ fn tables(rows: OnlineRows) -> v1::GetOnlineFeaturesReply {
     }
 }
 
-fn lists(rows: OnlineRows, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply {
-    let (names, columns) = rows.features.into_parts();
-    let features = names.into_iter().zip(columns);
-    let kinds = rows.plan.data_types.iter().zip(rows.statuses);
-    let packed = features
-        .zip(kinds)
-        .map(|((name, values), (data_type, statuses))| {
-            if pii_policy.hides(&name) {
-                return v1::PackedFeature {
-                    name,
-                    statuses: vec![v1::FeatureStatus::Masked.into(); values.len()],
-                    ..v1::PackedFeature::default()
-                };
-            }
-            v1::PackedFeature {
-                statuses: sparse_statuses(&statuses),
-                ..packed::feature(name, *data_type, values)
-            }
-        });
-    v1::GetOnlineFeaturesReply {
-        packed: packed.collect(),
-        read_point: Some(rows.read_point.into_wire()),
-        ..v1::GetOnlineFeaturesReply::default()
+/// The encoded response with a list per feature.
+fn lists(found: OnlineVectors, pii_policy: &PiiPolicy) -> Vec<u8> {
+    let OnlineVectors {
+        mut vectors,
+        read_point,
+        plan,
+    } = found;
+    let rows = vectors.columns.first().map_or(0, Vec::len);
+    let feature_bytes = |name: &String| name.len() + FEATURE_OVERHEAD_BYTES + size_of::<f64>() * rows;
+    let mut reply =
+        Vec::with_capacity(READ_POINT_BYTES + plan.names.iter().map(feature_bytes).sum::<usize>());
+    encoding::message::encode(READ_POINT_FIELD, &read_point.into_wire(), &mut reply);
+    let may_hide = !pii_policy.is_unrestricted();
+    let features = plan.names.iter().zip(&plan.data_types);
+    for ((name, data_type), (values, statuses)) in
+        features.zip(vectors.columns.iter_mut().zip(&vectors.statuses))
+    {
+        if may_hide && pii_policy.hides(name) {
+            let masked = v1::PackedFeature {
+                name: name.clone(),
+                statuses: vec![v1::FeatureStatus::Masked.into(); rows],
+                ..v1::PackedFeature::default()
+            };
+            encoding::message::encode(PACKED_FIELD, &masked, &mut reply);
+        } else {
+            append_feature(
+                &mut reply,
+                (name.as_str(), *data_type),
+                values,
+                sparse_statuses(statuses),
+            );
+        }
     }
+    column_pool::recycle(vectors);
+    reply
+}
+
+/// Appends a packed feature to an encoded response. Numbers are written directly, because building their message would take
+/// longer than reading them. Other values are taken out of `values`.
+fn append_feature(
+    reply: &mut Vec<u8>,
+    (name, data_type): (&str, DataType),
+    values: &mut Vec<Value>,
+    statuses: Vec<i32>,
+) {
+    let is_integer = |value: &Value| matches!(value, Value::Int64(_) | Value::Null);
+    let (kind, numbers_bytes) = match data_type {
+        DataType::Float64 => (FLOAT64_LIST_FIELD, size_of::<f64>() * values.len()),
+        DataType::Int64 if values.iter().all(is_integer) => {
+            let lengths = values.iter().map(|value| encoded_len_varint(integer_bits(value)));
+            (INT64_LIST_FIELD, lengths.sum())
+        }
+        _ => {
+            let feature = packed::feature(name.to_owned(), data_type, std::mem::take(values));
+            encoding::message::encode(PACKED_FIELD, &v1::PackedFeature { statuses, ..feature }, reply);
+            return;
+        }
+    };
+    let list_bytes = field_bytes(VALUES_FIELD, numbers_bytes);
+    let value_bytes = field_bytes(kind, list_bytes);
+    let statuses_bytes = encoding::int32::encoded_len_packed(STATUSES_FIELD, &statuses);
+    let feature_bytes =
+        field_bytes(NAME_FIELD, name.len()) + field_bytes(LIST_FIELD, value_bytes) + statuses_bytes;
+    begin_field(reply, PACKED_FIELD, feature_bytes);
+    begin_field(reply, NAME_FIELD, name.len());
+    reply.extend_from_slice(name.as_bytes());
+    begin_field(reply, LIST_FIELD, value_bytes);
+    begin_field(reply, kind, list_bytes);
+    begin_field(reply, VALUES_FIELD, numbers_bytes);
+    for value in values.iter() {
+        match kind {
+            FLOAT64_LIST_FIELD => reply.extend_from_slice(&value.as_number().unwrap_or(0.0).to_le_bytes()),
+            _ => encode_varint(integer_bits(value), reply),
+        }
+    }
+    encoding::int32::encode_packed(STATUSES_FIELD, &statuses, reply);
+}
+
+/// An integer as protobuf encodes it; zero for a null.
+fn integer_bits(value: &Value) -> u64 {
+    match value {
+        Value::Int64(number) => number.cast_unsigned(),
+        _ => 0,
+    }
+}
+
+/// The encoded size of a length-delimited field whose content has this size.
+fn field_bytes(field: u32, content_bytes: usize) -> usize {
+    key_len(field) + encoded_len_varint(content_bytes as u64) + content_bytes
+}
+
+/// Appends the key and the length of a length-delimited field.
+fn begin_field(reply: &mut Vec<u8>, field: u32, content_bytes: usize) {
+    encode_key(field, WireType::LengthDelimited, reply);
+    encode_varint(content_bytes as u64, reply);
 }
 
 /// Encodes the statuses, or returns none if every row has a value.
@@ -107,4 +232,42 @@ fn encode_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {
         FeatureStatus::IncompleteHistory => v1::FeatureStatus::IncompleteHistory.into(),
     };
     statuses.iter().map(number).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directly_encoded_features_decode_to_the_generated_message() {
+        let columns = [
+            (DataType::Float64, [0.1, -0.0, f64::MAX].map(Value::Float64)),
+            (DataType::Int64, [-1, 300, i64::MAX].map(Value::Int64)),
+            (
+                DataType::String,
+                ["", "a", "bc"].map(|text| Value::String(text.to_owned())),
+            ),
+        ];
+        for (data_type, examples) in columns {
+            // The lengths take one to three bytes.
+            for rows in [0, 1, 3, 4, 20, 5_000] {
+                let values = examples.iter().cloned().chain([Value::Null]).cycle();
+                let mut values: Vec<Value> = values.take(rows).collect();
+                let statuses = if rows < 4 { Vec::new() } else { vec![2; rows] };
+                let expected = v1::PackedFeature {
+                    statuses: statuses.clone(),
+                    ..packed::feature("view__f".to_owned(), data_type, values.clone())
+                };
+                let mut encoded = Vec::new();
+                append_feature(&mut encoded, ("view__f", data_type), &mut values, statuses);
+                let reply = v1::GetOnlineFeaturesReply::decode(encoded.as_slice()).unwrap();
+                assert_eq!(reply.packed.len(), 1);
+                assert_eq!(
+                    reply.packed[0].encode_to_vec(),
+                    expected.encode_to_vec(),
+                    "{rows} of {data_type}"
+                );
+            }
+        }
+    }
 }

@@ -63,7 +63,7 @@ pub(super) async fn read(
                 .map(|hosted| hosted.execute(&hosted.view.session(), &reserve, &usage)),
         );
     } else {
-        replies.extend(read_parallel(ctx, caller, (cold, rows), &usage).await);
+        replies.extend(Box::pin(read_parallel(ctx, caller, (cold, rows), &usage)).await);
     }
     replies
 }

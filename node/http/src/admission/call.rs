@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
 use covey_proto::access::{self, AccessRequirement};
+use covey_proto::online;
 use covey_runtime::metrics::PROBES;
 use covey_runtime::trace::Protocol;
 use covey_state::access::Action;
@@ -114,6 +115,8 @@ pub(super) struct Call {
     pub(super) connect_format: Option<ConnectFormat>,
     /// Whether the limits for clients apply.
     pub(super) is_limited: bool,
+    /// Whether it is an online read, unary or streaming.
+    pub(super) is_online_read: bool,
     /// The call's access rule. `None` denies all callers.
     pub(super) rule: Option<&'static access::Call>,
     /// Its index in [`METHODS`], if it is one of them.
@@ -194,6 +197,11 @@ impl Call {
         self.is_http && is_mlflow_route(&self.method)
     }
 
+    /// Whether it is a stream of online reads, each of which is admitted separately.
+    pub(super) const fn is_read_stream(&self) -> bool {
+        self.is_online_read && self.streams.request
+    }
+
     /// Whether the call is allowed without authentication.
     pub(super) fn is_public(&self) -> bool {
         self.rule
@@ -211,6 +219,9 @@ impl Call {
             is_http: false,
             connect_format: None,
             is_limited: is_client_service && !PROBES.contains(&method.as_str()),
+            is_online_read: online::PATHS
+                .iter()
+                .any(|path| path.strip_prefix('/') == Some(method.as_str())),
             rule: access::call(&method),
             index: None,
             method,

@@ -68,8 +68,8 @@ impl Guard {
         let arrival = connection_info(request.extensions());
         let requester = authorizer.identify(request.headers(), &caller.by, arrival)?;
         caller.set_identity(&requester.principal.name, authorizer.sender(&requester));
-        // Without authentication, permissions are needed only for the audit trail, which excludes predictions.
-        let needs_check = requester.is_authenticated() || !rule.only_predicts();
+        // Without authentication, permissions are needed only for the audit trail, which excludes predictions and online reads.
+        let needs_check = requester.is_authenticated() || !(call.is_online_read || rule.only_predicts());
         let guard = Self {
             // Without authentication, names are read only if the message is buffered anyway.
             reads: needs_check
@@ -96,6 +96,27 @@ impl Guard {
             guard.authorize(&rule.permissions(&[]).unwrap_or_default())?;
         }
         Ok(Some(Arc::new(guard)))
+    }
+
+    /// Authenticates one request of a read stream by the stream's headers and connection, and records the name in `caller`.
+    pub(super) fn for_stream_request(
+        authorizer: &Authorizer,
+        call: &Call,
+        (headers, connection): (&HeaderMap, ConnectionInfo),
+        caller: &mut Caller,
+    ) -> Result<Self, Failure> {
+        let rule = call.rule.ok_or_else(|| Failure::Denied {
+            reason: format!("`{}` has no access rule", call.method),
+        })?;
+        let requester = authorizer.identify(headers, &caller.by, connection)?;
+        caller.set_identity(&requester.principal.name, authorizer.sender(&requester));
+        Ok(Self {
+            reads: requester.is_authenticated(),
+            authorizer: authorizer.clone(),
+            requester,
+            caller: caller.clone(),
+            rule,
+        })
     }
 
     /// Whether the messages must be authorized.
@@ -134,9 +155,12 @@ impl Guard {
     pub fn pii_policy(extensions: &Extensions) -> PiiPolicy {
         // Only node-to-node calls on the peer port have no guard.
         let guard = extensions.get::<Arc<Self>>();
-        guard.map_or_else(PiiPolicy::unrestricted, |guard| {
-            PiiPolicy::for_request(&guard.authorizer, &guard.requester, guard.caller.request_id)
-        })
+        guard.map_or_else(PiiPolicy::unrestricted, |guard| guard.own_pii_policy())
+    }
+
+    /// The PII policy of this guard's request.
+    pub(super) fn own_pii_policy(&self) -> PiiPolicy {
+        PiiPolicy::for_request(&self.authorizer, &self.requester, self.caller.request_id)
     }
 
     /// The request's access to stored files. A request that did not pass a guard has none.

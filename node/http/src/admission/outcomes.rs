@@ -11,7 +11,7 @@ use tonic::Code;
 use super::call::{Call, METHODS};
 
 /// The code of a successful request.
-const SUCCESS: &str = "Ok";
+pub(super) const SUCCESS: &str = "Ok";
 
 /// The request counter and latency histogram for one outcome.
 type OutcomeSeries = (IntCounter, Histogram);

@@ -24,6 +24,8 @@ use crate::connection::Delivery;
 const IN_FLIGHT_MAX: usize = 2_048;
 /// The limit for unauthenticated response streams, such as health watches.
 const PUBLIC_STREAMS_MAX: usize = 1_024;
+/// The limit for open streams of online reads. Each request on them also takes a slot while it runs.
+const READ_STREAMS_MAX: usize = 4_096;
 
 /// The retry delay for requests rejected by these limits.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -33,6 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) struct RequestSlots {
     requests: Arc<Semaphore>,
     public_streams: Arc<Semaphore>,
+    read_streams: Arc<Semaphore>,
 }
 
 impl Default for RequestSlots {
@@ -40,6 +43,7 @@ impl Default for RequestSlots {
         Self {
             requests: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
             public_streams: Arc::new(Semaphore::new(PUBLIC_STREAMS_MAX)),
+            read_streams: Arc::new(Semaphore::new(READ_STREAMS_MAX)),
         }
     }
 }
@@ -59,6 +63,7 @@ impl AdmissionControl {
             return Err(Failure::Rejected(Rejection::NodeRemoved(node)));
         }
         let (slots, limit) = match (call.is_limited, call.is_public() && call.streams.reply) {
+            (true, _) if call.is_read_stream() => (&self.slots.read_streams, READ_STREAMS_MAX),
             (true, _) => (&self.slots.requests, IN_FLIGHT_MAX),
             (false, true) => (&self.slots.public_streams, PUBLIC_STREAMS_MAX),
             (false, false) => {
@@ -85,14 +90,16 @@ impl AdmissionControl {
     pub(super) fn apply_rate_limit(
         &self,
         mut slot: RequestSlot,
+        call: &Call,
         guard: Option<&Guard>,
     ) -> Result<RequestSlot, Failure> {
         if let Some(guard) = guard {
-            let free = match slot.permit {
-                Some(_) => self.slots.requests.available_permits(),
-                None => usize::MAX,
-            };
-            slot.rate_permit = Some(self.authorizer.acquire_permit(guard.requester(), free)?);
+            let permit = slot.permit.as_ref();
+            let free = permit.map_or(usize::MAX, |permit| permit.semaphore().available_permits());
+            slot.rate_permit = Some(match call.is_read_stream() {
+                true => self.authorizer.acquire_stream_permit(guard.requester(), free)?,
+                false => self.authorizer.acquire_permit(guard.requester(), free)?,
+            });
         }
         Ok(slot)
     }
@@ -123,7 +130,8 @@ impl RequestSlot {
         })
     }
 
-    fn meter(&self) -> Option<ByteMeter> {
+    /// The byte meter, if the caller has a byte limit.
+    pub(super) fn meter(&self) -> Option<ByteMeter> {
         self.rate_permit.as_ref().and_then(RatePermit::meter)
     }
 }

@@ -9,24 +9,14 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_state::topology::{Node, NodeState};
 use covey_state::{GroupId, NodeId};
-use tokio::time::Instant;
 
 use super::GroupClient;
 
 impl GroupClient {
     /// Whether the local replica may serve a read with this consistency. A replica that is still being initialized does not know
     /// its lag, so it does not serve reads with local consistency.
-    pub async fn serves(&self, group: GroupId, consistency: Consistency) -> bool {
-        if !self.hosts(group) {
-            return false;
-        }
-        match consistency {
-            Consistency::Linearizable | Consistency::AtLeast(_) | Consistency::Bounded(_) => true,
-            Consistency::Local => {
-                let local = self.parts.host.read(group, consistency, Instant::now()).await;
-                local.is_ok()
-            }
-        }
+    pub fn serves(&self, group: GroupId, consistency: Consistency) -> bool {
+        self.hosts(group) && (consistency != Consistency::Local || self.parts.host.is_initialized(group))
     }
 
     /// The other nodes with a replica of the group, in the order in which a read with this consistency should try them.

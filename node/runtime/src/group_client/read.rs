@@ -58,7 +58,7 @@ impl GroupClient {
         keys: Vec<Key>,
         consistency: Consistency,
     ) -> Result<Vec<Option<Record>>, Failure> {
-        if self.serves(group, consistency).await {
+        if self.serves(group, consistency) {
             let (local, local_keys) = (self.view(group, consistency, caller.deadline), keys.clone());
             let read = async { read_blocking(move |view| view.get_many(&local_keys), local.await?.0).await };
             match read.await {
@@ -83,7 +83,7 @@ impl GroupClient {
         limit: usize,
         consistency: Consistency,
     ) -> Result<Vec<(Key, Record)>, Failure> {
-        if self.serves(group, consistency).await {
+        if self.serves(group, consistency) {
             let (local, start) = (self.view(group, consistency, caller.deadline), from.clone());
             let read = async {
                 read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await

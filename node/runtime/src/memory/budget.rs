@@ -1,6 +1,7 @@
 //! A memory budget that requests share, and the leases by which they reserve parts of it.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::hash::Hash;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -154,8 +155,8 @@ impl Budget {
             caller_limit,
             ..
         } = &*self.0;
-        let request_bytes = reservations.requests.get(&lease.request).copied().unwrap_or(0);
-        let needed = request_bytes.saturating_add(additional);
+        let request = reservations.requests.entry(lease.request);
+        let needed = reserved(&request).saturating_add(additional);
         if needed > *caller_limit {
             let Purpose { what, hint } = purpose;
             return Err(Failure::TooLarge {
@@ -165,16 +166,16 @@ impl Budget {
                 hint,
             });
         }
-        let caller_bytes = reservations.callers.get(&lease.caller).copied().unwrap_or(0);
+        let caller = reservations.callers.entry(Arc::clone(&lease.caller));
         let (full, limit) = match reservations.total + additional > *total {
             true => (format!("the memory for {name} of this node"), *total),
-            false if caller_bytes + additional > *caller_limit => {
+            false if reserved(&caller) + additional > *caller_limit => {
                 (format!("the memory for {name} of one caller"), *caller_limit)
             }
             false => {
                 reservations.total += additional;
-                *reservations.callers.entry(Arc::clone(&lease.caller)).or_default() += additional;
-                *reservations.requests.entry(lease.request).or_default() += additional;
+                *caller.or_default() += additional;
+                *request.or_default() += additional;
                 lease.bytes.fetch_add(additional, Ordering::Relaxed);
                 return Ok(());
             }
@@ -189,8 +190,8 @@ impl Budget {
     fn release(&self, lease: &Lease, bytes: u64) {
         let mut reservations = self.lock_reservations();
         reservations.total -= bytes;
-        subtract(&mut reservations.callers, &lease.caller, bytes);
-        subtract(&mut reservations.requests, &lease.request, bytes);
+        subtract(&mut reservations.callers, Arc::clone(&lease.caller), bytes);
+        subtract(&mut reservations.requests, lease.request, bytes);
     }
 
     fn lock_reservations(&self) -> MutexGuard<'_, Reservations> {
@@ -198,12 +199,20 @@ impl Budget {
     }
 }
 
+/// The bytes of an entry.
+fn reserved<K>(entry: &Entry<'_, K, u64>) -> u64 {
+    match entry {
+        Entry::Occupied(held) => *held.get(),
+        Entry::Vacant(_) => 0,
+    }
+}
+
 /// Subtracts bytes from an entry, and removes the entry if nothing is left.
-fn subtract<K: Eq + Hash>(held: &mut HashMap<K, u64>, owner: &K, bytes: u64) {
-    if let Some(remaining) = held.get_mut(owner) {
-        *remaining -= bytes;
-        if *remaining == 0 {
-            held.remove(owner);
+fn subtract<K: Eq + Hash>(held: &mut HashMap<K, u64>, owner: K, bytes: u64) {
+    if let Entry::Occupied(mut remaining) = held.entry(owner) {
+        *remaining.get_mut() -= bytes;
+        if *remaining.get() == 0 {
+            remaining.remove();
         }
     }
 }
