@@ -37,8 +37,8 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 	@cargo nextest run $(WORKSPACE) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka test, fuzzing, lifecycle and table tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle lake-test kafka-test jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka test, fuzzing, lifecycle, table and large training set tests and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -69,6 +69,16 @@ reference: build ## regenerate the CLI, configuration and metrics references
 bench: release ## run every benchmark in a release build; prints tables and writes bench-results/*.json
 	@deploy/prerequisites.sh --bench
 	@$(RELEASE) bench --all --output-dir bench-results
+
+# The recorded binary of release 0.2.0, which the compatibility tests also use.
+RECORDED_RELEASE = $(wildcard ../shared/compat/338050b/covey.zst)
+BASELINE ?= $(if $(RECORDED_RELEASE),$(TARGET_DIR)/covey-0.2.0)
+
+.PHONY: history-bench
+history-bench: release ## run `covey bench history`, and compare online reads and writes with the binary BASELINE or release 0.2.0
+	@deploy/prerequisites.sh --bench
+	@$(if $(RECORDED_RELEASE),zstd --decompress --quiet --force $(RECORDED_RELEASE) -o $(TARGET_DIR)/covey-0.2.0 && chmod +x $(TARGET_DIR)/covey-0.2.0)
+	@$(RELEASE) bench history --output-dir bench-results $(if $(BASELINE),--baseline $(BASELINE))
 
 # As root, the nodes run in network namespaces with every fault; otherwise on loopback with the faults that need neither, and the
 # output says so.
@@ -178,6 +188,13 @@ lifecycle: release python-environment ## check SEQUENCES=500 random lifecycle se
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@cd python && COVEY_LIFECYCLE_SEQUENCES=$(SEQUENCES) COVEY_LIFECYCLE_SEED=$(FIRST) \
 		$(PYTHON)/environment/bin/python -m pytest tests/test_lifecycle.py
+
+LARGE_GB ?= 5
+
+.PHONY: large-test
+large-test: release python-environment ## build and train on a LARGE_GB=5 GB training set on three 2 GiB nodes while nodes are killed
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@cd python && COVEY_LARGE_GB=$(LARGE_GB) $(PYTHON)/environment/bin/python -m pytest tests/large_training_set.py
 
 .PHONY: kafka-test
 kafka-test: build python-environment ## run the Kafka tests against Tansu, or against the brokers in BROKERS=HOST:PORT

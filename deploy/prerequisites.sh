@@ -63,6 +63,7 @@ missing_packages() {
     if [ "$against" = --bench ]; then
         has etcd || echo etcd-server
         has redis-server || echo redis-server
+        has zstd || echo zstd
         has_faketime || echo libfaketime
         has_venv || echo python3-venv
     fi
@@ -203,6 +204,7 @@ main() {
         install_peer mlflow
         install_peer trees
         install_peer join
+        install_peer history
         install_peer evidently
         install_peer nannyml
     fi

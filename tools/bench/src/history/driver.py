@@ -107,7 +107,9 @@ class Benchmark:
     def _train(self) -> dict[str, float]:
         train = ["train", "--dataset=fraud", "--algorithm=gradient_boosting", "--model=fraud", "--wait"]
         parameters = [f"--set={name}={value}" for name, value in workload.PARAMETERS.items()]
-        cost, job = self.node.measure([*train, *parameters, f"--holdout-fraction={workload.HOLDOUT_FRACTION}"])
+        cost, job = self.node.measure(
+            [*train, *parameters, f"--holdout-fraction={workload.HOLDOUT_FRACTION}"]
+        )
         return cost | {"auc": json.loads(job)["metrics"]["holdout_auc"]}
 
     def _compare_values(self) -> None:
@@ -132,7 +134,9 @@ class Benchmark:
         self.results[f"raft_log_{suffix}"] = self.node.size("raft")
 
     def _peer(self, task: str, *arguments: object) -> dict[str, float]:
-        finished = run(sys.executable, "-B", Path(__file__).with_name("peer.py"), task, self.directory, *arguments)
+        finished = run(
+            sys.executable, "-B", Path(__file__).with_name("peer.py"), task, self.directory, *arguments
+        )
         return json.loads(finished.output) | {"peak_rss_mib": finished.peak_rss_mib}
 
     def _record(self, phase: str, results: dict[str, float]) -> None:
