@@ -7,19 +7,17 @@ COVEY_LIFECYCLE_SHRINK_SECONDS limits the time spent on minimizing a failure.
 from __future__ import annotations
 
 import os
-import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing
 
-import pyarrow as pa
 import pytest
 from lifecycle.checks import Invariant
 from lifecycle.cluster import Cluster
 from lifecycle.registry import Step
 from lifecycle.runner import Run, explore, replay
 from lifecycle.shrinking import shrink
-from test_releases import RELEASES
+from test_releases import RELEASES, unpack_binary
 
 from covey.node import find_binary
 
@@ -27,7 +25,7 @@ SEQUENCES = int(os.environ.get("COVEY_LIFECYCLE_SEQUENCES", "4"))
 SEED = int(os.environ.get("COVEY_LIFECYCLE_SEED", "0"))
 SHRINK_SECONDS = int(os.environ.get("COVEY_LIFECYCLE_SHRINK_SECONDS", "180"))
 
-FAULTY_RELEASE = RELEASES / "338050b" / "covey.zst"
+FAULTY_RELEASE = "338050b"
 PUSHED = [Step("declare"), Step("push")]
 TRAINED = [*PUSHED, Step("build"), Step("train")]
 DECLARE_WITH_RETENTION, DEPLOY_WITH_ROLLOUT = Step("declare", 1), Step("deploy", 1)
@@ -65,10 +63,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def faulty_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    binary = tmp_path_factory.mktemp("faulty") / "covey"
-    with pa.input_stream(FAULTY_RELEASE, compression="zstd") as source, binary.open("wb") as target:
-        shutil.copyfileobj(source, target)
-    binary.chmod(0o755)
+    binary = unpack_binary(FAULTY_RELEASE, tmp_path_factory.mktemp("faulty"))
     with closing(Cluster(str(binary), binary.parent)) as cluster:
         cluster.start()
         yield cluster
@@ -95,6 +90,16 @@ def test_a_known_fault_is_fixed(cluster: Cluster, fault: str) -> None:
 
 def test_an_imported_model_keeps_its_predictions_after_an_edit(cluster: Cluster) -> None:
     steps = [*PUSHED, *map(Step, ("build", "import_model", "deploy", "edit_expression", "delete_all"))]
+    run = replay(cluster, steps)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
+def test_sealed_rows_survive_late_rows_edits_and_erasure(cluster: Cluster) -> None:
+    writes = [Step("burst", 1), Step("burst", 4), Step("push_into_burst", 5), Step("correct", 50)]
+    edits = [Step("add_column"), Step("re_push"), Step("backfill_window", 31), Step("change_retention", 1)]
+    erasure = [Step("verify_datasets"), Step("erase"), Step("burst", 1), Step("build")]
+    steps = [*PUSHED, *writes, Step("build"), Step("train"), *edits, *erasure, Step("delete_all")]
     run = replay(cluster, steps)
     assert not run.violation, str(run.violation)
     assert run.steps == steps

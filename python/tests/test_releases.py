@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -17,6 +18,14 @@ RELEASES = ROOT.parent / "shared" / "compat"
 RECORDED = ROOT / "node" / "tests" / "compat" / "released"
 WITHOUT_PACKAGE = {"77fd508"}
 PROGRAM = Path(__file__).with_name("released_program.py")
+
+
+def unpack_binary(commit: str, directory: Path) -> Path:
+    binary, archive = directory / "covey", RELEASES / commit / "covey.zst"
+    with pa.input_stream(archive, compression="zstd") as source, binary.open("wb") as target:
+        shutil.copyfileobj(source, target)
+    binary.chmod(0o755)
+    return binary
 
 
 def run_program(packages: Path, directory: Path) -> None:

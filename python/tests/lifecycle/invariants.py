@@ -19,7 +19,7 @@ def check(project: Project) -> None:
     if state.is_declared:
         _check_features(project)
     with succeeds(Invariant.ARTIFACTS):
-        if state.datasets:
+        if state.datasets or state.erased:
             _check_datasets(project)
         if state.models:
             _check_models(project)
@@ -35,16 +35,16 @@ def check_doctor(project: Project, reported: set[str]) -> None:
         eventually(lambda: require(Invariant.DOCTOR, name not in project.cluster.cannot_serve(), detail))
 
 
-def _rows(points: list[Point]) -> pa.Table:
-    times = pa.array([at * 60_000_000 for _, at in points], pa.timestamp("us", "UTC"))
-    return pa.table({"key": pa.array([key for key, _ in points], pa.int64()), "at": times})
+def _rows(project: Project, points: list[Point]) -> pa.Table:
+    times = pa.array([round(at * 60_000_000) for _, at in points], pa.timestamp("us", "UTC"))
+    return pa.table({project.key: pa.array([key for key, _ in points], pa.int64()), "at": times})
 
 
 def _check_features(project: Project) -> None:
     state, definitions = project.state, project.state.definitions
     points = project.probes(definitions)
     with succeeds(Invariant.READABLE):
-        read = project.client.features(project.service, _rows(points), as_of="at")
+        read = project.client.features(project.service, _rows(project, points), as_of="at")
     incomplete = {f"{project.view}__{name}" for name in definitions.longer_than(state.history)}
     for point, row, statuses in zip(points, read, read.statuses, strict=True):
         equal(
@@ -59,7 +59,10 @@ def _check_features(project: Project) -> None:
 
 def _check_datasets(project: Project) -> None:
     state, cluster = project.state, project.cluster
-    manifests = cluster.run(datasets.versions(project.dataset))
+    listed = cluster.run(datasets.versions(project.dataset))
+    erased = {each.version for each in listed if each.HasField("erased_at_micros")}
+    equal(Invariant.ARTIFACTS, erased, state.erased, "erased datasets")
+    manifests = [each for each in listed if each.version not in erased]
     expected = {version: each.sha256 for version, each in state.datasets.items()}
     equal(
         Invariant.ARTIFACTS, {each.version: each.content_sha256 for each in manifests}, expected, "datasets"
@@ -117,7 +120,7 @@ def _check_replicas(project: Project, expected: Deployment) -> None:
 
 def _predict(project: Project, points: list[Point]) -> Predictions:
     try:
-        scored = project.client.predict(project.deployment, _rows(points), as_of="at", features=True)
+        scored = project.client.predict(project.deployment, _rows(project, points), as_of="at", features=True)
     except covey.Error as error:
         require(
             Invariant.DOCTOR,

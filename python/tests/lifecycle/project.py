@@ -13,15 +13,15 @@ import covey
 from covey.definitions.catalog import Function
 
 from .cluster import Cluster
-from .reference import DAY, HOUR, Definitions, Deployment, Event, State, Vector
+from .reference import DAY, HOUR, TICK, Definitions, Deployment, Event, State, Vector
 
 KEYS = (1, 2, 3)
 ALIAS = "champion"
 # An entity key and a read time.
-Point = tuple[int, int]
+Point = tuple[int, float]
 
 
-def timestamp(minutes: int) -> datetime:
+def timestamp(minutes: float) -> datetime:
     return datetime.fromtimestamp(60 * minutes, timezone.utc)
 
 
@@ -31,6 +31,8 @@ class Project:
         self.entity, self.view, self.labels = f"{name}_entity", f"{name}_view", f"{name}_labels"
         self.service, self.dataset = f"{name}_service", f"{name}_dataset"
         self.model, self.deployment = f"{name}_model", f"{name}-deployment"
+        # An erasure applies to all entities with the same join keys.
+        self.key = f"{name}_key"
         self.state = State()
         # Makes names and amounts unique.
         self.numbers = itertools.count(1)
@@ -38,7 +40,8 @@ class Project:
         self.predictions: dict[tuple[int, tuple[float | None, ...]], float] = {}
         # Events precede the last midnight, so a seed gives the same tiles at any time of day.
         self.origin = int(time.time()) // 60 // DAY * DAY
-        self.examples = [(key, self.origin - age) for key in KEYS for age in (10, 63, 2 * HOUR, 5 * HOUR)]
+        ages = (10, 63 - 7 * TICK, 2 * HOUR, 5 * HOUR)
+        self.examples: list[Point] = [(key, self.origin - age) for key in KEYS for age in ages]
 
     @property
     def client(self) -> covey.Client:
@@ -46,7 +49,7 @@ class Project:
 
     def probes(self, definitions: Definitions) -> list[Point]:
         """The fixed points to read. A window with incomplete history cannot be read as of the past."""
-        future = [(key, self.origin + DAY + 2 * HOUR) for key in KEYS]
+        future: list[Point] = [(key, self.origin + DAY + 2 * HOUR) for key in KEYS]
         return future if definitions.longer_than(self.state.history) else self.examples + future
 
     def vector(self, row: dict[str, Any], definitions: Definitions) -> Vector:
@@ -93,10 +96,18 @@ class Project:
             rollout=rollout if deployment.has_rollout else None,
         )
 
+    def push_labels(self, keys: Sequence[int]) -> None:
+        labels = [
+            {self.key: key, "event_time": timestamp(at), "y": float(index)}
+            for index, (key, at) in enumerate(self.examples)
+            if key in keys
+        ]
+        self.client.push(self.labels, labels)
+
     def push(self, events: Sequence[Event]) -> None:
         """Writes events with the current columns, to the reference and the cluster."""
         rows = [
-            {"key": each.key, "event_time": timestamp(each.time), "created_time": timestamp(each.created)}
+            {self.key: each.key, "event_time": timestamp(each.time), "created_time": timestamp(each.created)}
             | {column.name: each.value(column.slot) for column in self.state.definitions.columns}
             for each in map(self.state.store, events)
         ]

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, replace
 from statistics import fmean
 
 HOUR, DAY = 60, 24 * 60
+# About a quarter of a second. Its multiples are exact both as floats and in microseconds.
+TICK = 1 / 256
 Vector = dict[str, float | None]
 
 
@@ -60,8 +62,8 @@ class Definitions:
 @dataclass(frozen=True)
 class Event:
     key: int
-    time: int
-    created: int
+    time: float
+    created: float
     amount: int
     # The columns that the event has been pushed with.
     slots: frozenset[int] = frozenset()
@@ -100,7 +102,9 @@ class State:
     # In order of arrival.
     events: list[Event] = field(default_factory=list)
     datasets: dict[int, Dataset] = field(default_factory=dict)
-    # The dataset version of each model version; 0 for an import, which only pins definitions.
+    # The dataset versions that were erased. They are still listed.
+    erased: set[int] = field(default_factory=set)
+    # The dataset version of each model version; 0 if it was imported or its dataset was erased.
     models: dict[int, int] = field(default_factory=dict)
     imported: dict[int, Definitions] = field(default_factory=dict)
     deployment: Deployment | None = None
@@ -124,7 +128,7 @@ class State:
             self.events.append(stored)
         return stored
 
-    def features(self, definitions: Definitions, key: int, at: int) -> Vector:
+    def features(self, definitions: Definitions, key: int, at: float) -> Vector:
         known = [each for each in self.events if each.key == key and max(each.time, each.created) < at]
         known.sort(key=lambda each: (each.time, each.created))
         is_fresh = known and known[-1].time + definitions.ttl >= at

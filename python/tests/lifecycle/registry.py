@@ -25,6 +25,8 @@ class Operation:
     run: Action
     weight: float
     is_enabled: Callable[[State], object]
+    # Whether the other sequences of a batch wait for it.
+    is_exclusive: bool
 
 
 OPERATIONS: dict[str, Operation] = {}
@@ -37,13 +39,16 @@ CLUSTER_OPERATIONS: dict[str, Callable[[Cluster], None]] = {
 
 
 def operation(
-    weight: float = 1, when: Callable[[State], object] = lambda state: state.is_declared
+    weight: float = 1,
+    when: Callable[[State], object] = lambda state: state.is_declared,
+    *,
+    exclusive: bool = False,
 ) -> Callable[[Action], Action]:
     """Registers a function that changes both the cluster and the reference, with its precondition."""
 
     def register(action: Action) -> Action:
         assert action.__name__ not in OPERATIONS
-        OPERATIONS[action.__name__] = Operation(action, weight, when)
+        OPERATIONS[action.__name__] = Operation(action, weight, when, exclusive)
         return action
 
     return register

@@ -91,6 +91,10 @@ def _choose(generator: random.Random, state: State) -> Step:
     return Step(name, generator.randrange(_CHOICES))
 
 
+def _is_exclusive(step: Step) -> bool:
+    return step.operation in OPERATIONS and OPERATIONS[step.operation].is_exclusive
+
+
 def _run_batch(cluster: Cluster, sources: dict[Run, Iterator[Step]]) -> None:
     with warnings.catch_warnings(), ThreadPoolExecutor(_THREADS) as threads:
         warnings.simplefilter("always")
@@ -100,7 +104,11 @@ def _run_batch(cluster: Cluster, sources: dict[Run, Iterator[Step]]) -> None:
         }:
             for name in {step.operation for step in steps.values()} & CLUSTER_OPERATIONS.keys():
                 CLUSTER_OPERATIONS[name](cluster)
-            list(threads.map(Run.advance, steps, steps.values()))
+            concurrent = {run: step for run, step in steps.items() if not _is_exclusive(step)}
+            list(threads.map(Run.advance, concurrent, concurrent.values()))
+            for run, step in steps.items():
+                if run not in concurrent:
+                    run.advance(step)
             reported = cluster.cannot_serve()
             for run in steps:
                 with run.recording():

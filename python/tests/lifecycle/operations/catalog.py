@@ -9,7 +9,7 @@ from dataclasses import replace
 import covey
 
 from ..checks import rejected
-from ..project import Project, timestamp
+from ..project import KEYS, Project
 from ..reference import DAY, HOUR, Column, Definitions, Window
 from ..registry import operation, pick
 
@@ -24,15 +24,11 @@ def declare(project: Project, choice: int) -> None:
     state = project.state
     state.retention = state.history = pick(_RETENTIONS, choice)
     project.client.apply(
-        covey.Entity(name=project.entity, join_keys={"key": "int64"}),
+        covey.Entity(name=project.entity, join_keys={project.key: "int64"}),
         covey.FeatureView(name=project.labels, entity=project.entity, columns=[covey.Column("y", "float64")]),
         *project.catalog(state.definitions, state.retention),
     )
-    labels = [
-        {"key": key, "event_time": timestamp(at), "y": float(index)}
-        for index, (key, at) in enumerate(project.examples)
-    ]
-    project.client.push(project.labels, labels)
+    project.push_labels(KEYS)
     state.is_declared = True
 
 

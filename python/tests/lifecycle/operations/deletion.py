@@ -5,7 +5,7 @@ from __future__ import annotations
 from covey.v1 import features_pb2
 
 from ..checks import Invariant, equal, rejected
-from ..project import ALIAS, Project
+from ..project import ALIAS, KEYS, Project
 from ..reference import State
 from ..registry import operation, pick
 from .serving import remove_deployment
@@ -36,6 +36,19 @@ def delete_model_version(project: Project, choice: int) -> None:
         del state.models[version]
 
 
+# An erasure withdraws every dataset that is being built, also those of other sequences.
+@operation(0.5, when=lambda state: state.events, exclusive=True)
+def erase(project: Project, choice: int) -> None:
+    """Also erases the datasets, since each has examples of every entity. Model versions keep their pins."""
+    state, key = project.state, pick(KEYS, choice)
+    project.cluster.cli("feature", "erase", f"--entity={project.key}={key}")
+    state.events = [each for each in state.events if each.key != key]
+    state.imported = {version: state.pinned(version) for version in state.models}
+    state.erased |= state.datasets.keys()
+    state.models, state.datasets = dict.fromkeys(state.models, 0), {}
+    project.push_labels([key])
+
+
 @operation(0.5)
 def delete_used_definitions(project: Project, _choice: int) -> None:
     with rejected(project.service):
@@ -52,7 +65,7 @@ def delete_all(project: Project, _choice: int) -> None:
         remove_deployment(project, project.deployment)
     if state.models:
         client.delete("model", project.model)
-    if state.datasets:
+    if state.datasets or state.erased:
         client.delete("dataset", project.dataset)
     request = features_pb2.RemoveServiceRequest(name=project.service)
     project.cluster.call("Features/RemoveService", request, features_pb2.RemoveServiceReply)
