@@ -31,7 +31,7 @@ pub struct TicketRows {
     /// The output columns, in order; empty for all.
     #[prost(string, repeated, tag = "75")]
     pub columns: Vec<String>,
-    /// Inclusive lower bounds of the rows' time. All of them apply, so a client can narrow a ticket by appending one.
+    /// Inclusive lower bounds of the rows' time, from the command and the endpoint. All of them apply.
     #[prost(sfixed64, repeated, packed = "false", tag = "76")]
     pub from_micros: Vec<i64>,
     /// Exclusive upper bounds, likewise.

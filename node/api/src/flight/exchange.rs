@@ -26,8 +26,8 @@ use crate::features::pushes::broken_stream;
 
 /// The computation of an exchange.
 enum Work {
-    Join(Join),
-    Score(Scoring),
+    Join(Box<Join>),
+    Score(Box<Scoring>),
 }
 
 /// An exchange in progress.
@@ -59,8 +59,8 @@ pub(super) async fn start(
     authorize(guard.as_deref(), &descriptor)?;
     let (source, rows) = ticket::parse(&session.ctx, command)?;
     let work = match source {
-        Source::Join => Work::Join(Join::open(&session, rows).await?),
-        Source::Score => Work::Score(Scoring::open(&session, rows).await?),
+        Source::Join => Work::Join(Box::new(Join::open(&session, rows).await?)),
+        Source::Score => Work::Score(Box::new(Scoring::open(&session, rows).await?)),
         Source::View | Source::Dataset | Source::Job | Source::Predictions => {
             return Err(Failure::invalid("ticket", "it is for DoGet, not DoExchange").into());
         }

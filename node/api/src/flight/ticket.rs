@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appended_bounds_only_narrow_a_ticket() {
+    fn all_time_bounds_of_a_ticket_apply() {
         let range = |from_micros: &[i64], until_micros: &[i64]| {
             let range = times(&TicketRows {
                 from_micros: from_micros.to_vec(),

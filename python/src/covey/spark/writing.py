@@ -1,0 +1,165 @@
+"""Writes the partitions of a DataFrame to a view exactly once. This module does not need Spark.
+
+Each partition is a named producer, and numbers its equal rows. A node stores a producer's nth copy of a row
+only if it has fewer than n of them, and never compares the rows of different producers.
+
+Invariant: the stored rows depend only on each partition's multiset of rows. They do not depend on the number,
+order, overlap or batch sizes of its attempts.
+"""
+
+from __future__ import annotations
+
+import secrets
+import uuid
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import count
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from .. import api, bulk, columns, effects
+from ..declared import CREATED_TIME, DELETED, EVENT_TIME
+from ..errors import InvalidError, warn
+from ..store import _ordinals
+from ..tables import cast_table, require_columns
+from ..wire import features_pb2 as features
+from . import buckets
+from .cluster import Cluster
+from .options import Options
+
+_OPTIONS = ("view", "write_id", "max_rejected")
+
+
+@dataclass
+class Written:
+    """The result of one partition."""
+
+    # The rows that this attempt or an earlier one stored.
+    stored: int = 0
+    rejected: int = 0
+    # The reason for one of the rejected rows.
+    reason: str = ""
+    # The number of rows for each of the node's warnings.
+    warnings: dict[str, int] = field(default_factory=dict)
+
+    def add(self, reply: features.PushReply) -> None:
+        """Adds a response."""
+        self.stored += reply.accepted + reply.present
+        self.rejected += len(reply.refused)
+        self.reason = self.reason or next((row.reason for row in reply.refused), "")
+        for warning in reply.warnings:
+            self.warnings[warning.message] = self.warnings.get(warning.message, 0) + warning.rows
+
+
+@dataclass(frozen=True)
+class Write:
+    """A write in progress."""
+
+    cluster: Cluster
+    view: str
+    write_id: str
+    types: dict[str, pa.DataType]
+    keys: list[str]
+    max_rejected: int
+    # The bulk load of an overwrite; 0 for an append.
+    load: int = 0
+    memory_bytes: int = buckets.MEMORY_BYTES
+
+    @classmethod
+    def begin(
+        cls, cluster: Cluster, given: Mapping[str, str], schema: pa.Schema, *, overwrite: bool
+    ) -> Write:
+        """Validates the DataFrame's schema, and opens a bulk load for an overwrite."""
+        options = Options(given, _OPTIONS)
+        view, max_rejected = options.string("view"), options.count("max_rejected") or 0
+        if not view:
+            raise InvalidError("a write needs the option `view`", 'add .option("view", NAME)')
+        planned = cluster.plan({"view": view, "created_time": True})
+        types = {each.name: each.type for each in planned.schema}
+        if planned.metadata["has_event_key"]:
+            types[DELETED] = pa.bool_()
+        keys, empty = planned.metadata["keys"], schema.empty_table()
+        for name in schema.names:
+            if name not in types:
+                reason = f"view `{view}` has no column `{name}`; it accepts: {', '.join(types)}"
+                raise InvalidError(reason, "drop or rename the DataFrame's column")
+        require_columns(empty, [*keys, EVENT_TIME])
+        cast_table(empty, types)
+        write = cls(cluster, view, options.string("write_id") or uuid.uuid4().hex, types, keys, max_rejected)
+        if not overwrite:
+            return write
+        with cluster.connection() as connection:
+            reply = connection.run(effects.call(api.BEGIN_LOAD, features.BeginLoadRequest(view=view)))
+        return replace(write, load=reply.load)
+
+    def partition(self, number: int, batches: Iterable[pa.RecordBatch]) -> Written:
+        """Runs one attempt of a partition."""
+        # The suffix gives the attempt its own sequence numbers.
+        producer = f"spark-{self.write_id}-{number}/{secrets.token_hex(8)}"
+        written, sequence = Written(), count(1)
+        with self.cluster.connection(number) as connection:
+            for bucket in buckets.by_entity(batches, self.keys, self.memory_bytes):
+                table = self._as_stored(bucket)
+                ordinals = _ordinals(table)
+                requests = self._requests(table, ordinals.numbers, producer, sequence)
+                # A node must store the first copy of a row before it receives the second, and the versions
+                # of an event in their order.
+                is_ordered = not ordinals.all_unique or DELETED in self.types
+                in_flight = 1 if is_ordered else effects.IN_FLIGHT
+                connection.run(effects.call_each(api.PUSH, requests, written.add, in_flight=in_flight))
+        return written
+
+    def commit(self, partitions: Sequence[Written]) -> None:
+        """Reports rejected rows, and replaces the view's rows with those of an overwrite."""
+        stored, rejected = sum(it.stored for it in partitions), sum(it.rejected for it in partitions)
+        reason = next((it.reason for it in partitions if it.reason), "")
+        rejection = f"{rejected} rows were rejected, for example: {reason}"
+        outcome = f"view `{self.view}` keeps its existing rows" if self.load else f"{stored} rows are stored"
+        if rejected > self.max_rejected:
+            letters = "" if self.load else f'client.dead_letters("{self.view}") lists them; '
+            raise InvalidError(f"{rejection}; {outcome}", f"{letters}correct them, or set `max_rejected`")
+        if self.load and not stored:
+            raise InvalidError(f"there are no valid rows; {outcome}", "write at least one")
+        if self.load:
+            self._end_load(abandon=False)
+        if rejected:
+            warn(rejection)
+        for message in dict.fromkeys(message for it in partitions for message in it.warnings):
+            warn(f"{message} (rows: {sum(it.warnings.get(message, 0) for it in partitions)})")
+
+    def abort(self) -> None:
+        """Discards the rows of an overwrite. Those of an append stay stored."""
+        if self.load:
+            self._end_load(abandon=True)
+
+    def _end_load(self, *, abandon: bool) -> None:
+        request = features.EndLoadRequest(view=self.view, load=self.load, abandon=abandon)
+        with self.cluster.connection() as connection:
+            connection.run(effects.call(api.END_LOAD, request))
+
+    def _as_stored(self, bucket: pa.Table) -> pa.Table:
+        """Sorts the rows by entity and converts them, so that rows are equal here if a node sees them so."""
+        table = cast_table(bucket, self.types)
+        times = table.column(EVENT_TIME)
+        if CREATED_TIME in table.column_names and times.type == columns.TIMESTAMP:
+            created = pc.coalesce(table.column(CREATED_TIME).cast(times.type), times)
+            table = table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, created)
+        return table.sort_by([(name, "ascending") for name in (*self.keys, EVENT_TIME)])
+
+    def _requests(
+        self, table: pa.Table, copies: bulk.RowNumbers, producer: str, sequence: Iterator[int]
+    ) -> Iterator[features.PushRequest]:
+        start = 0
+        for page in bulk.pages(table):
+            end = start + page.num_rows
+            yield features.PushRequest(
+                view=self.view,
+                load=self.load,
+                rows=columns.encode(page),
+                producer=producer,
+                sequence=next(sequence),
+                copies=copies[start:end].tolist(),
+                bulk=True,
+            )
+            start = end
