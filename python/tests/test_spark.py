@@ -87,7 +87,7 @@ def test_rejected_rows_fail_a_write_unless_they_are_allowed(bank: covey.Client) 
     append = begin(bank, "strict")
     with pytest.raises(covey.InvalidError, match=r"1 rows were rejected.*amount.*2 rows are stored"):
         append.commit([append.partition(0, rows)])
-    for batches in (rows, []):
+    for batches in (rows, rows[:0]):
         overwrite = begin(bank, "strict", overwrite=True)
         with pytest.raises(covey.InvalidError, match="keeps its existing rows"):
             overwrite.commit([overwrite.partition(0, batches)])
