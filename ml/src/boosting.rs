@@ -19,6 +19,7 @@
 //! 4. A forest predicts the same for values as its trees did for their bins, except for training rows in [`pools`].
 
 mod accumulator;
+mod assignment;
 pub mod binned;
 pub mod bins;
 pub mod calibration;
@@ -36,6 +37,7 @@ pub mod plan;
 pub mod pools;
 mod quantile;
 pub(crate) mod ranking;
+mod retained;
 pub mod settings;
 pub mod shard;
 mod split;

@@ -393,3 +393,42 @@ fn tree_models_rank_rare_labels_and_match_the_base_rate() {
         );
     }
 }
+
+#[test]
+fn subtracted_histograms_equal_accumulated_ones() {
+    // The large shard keeps histograms of its nodes, and the small ones have too few rows for that.
+    let mut rng = Lcg(3);
+    let [x, y] = [(); 2].map(|()| (0..16_000).map(|_| rng.next()).collect::<Vec<f64>>());
+    let label = |(x, y): (&f64, &f64)| f64::from(rng.next() < 0.001 + f64::from(*x > 0.95) * y);
+    let labels = x.iter().zip(&y).map(label).collect();
+    let columns = [("x", x), ("y", y), ("label", labels)].map(|(name, values)| Column::float(name, values));
+    let parts = partitions(&Frame::new(columns.to_vec()).unwrap(), 16);
+    let parameters = BTreeMap::from([("n_estimators".to_owned(), 10.0)]);
+    let spec = TrainingSpec {
+        algorithm: Algorithm::from_name("gradient_boosting", &parameters, 0).unwrap(),
+        features: vec![FeatureSpec::numeric("x"), FeatureSpec::numeric("y")],
+        label: Some("label".to_owned()),
+        weight: None,
+    };
+    let mut trainer = Trainer::new(spec.clone(), parts.len()).unwrap();
+    while trainer.tree_training().is_none() {
+        let task = trainer.next_task().unwrap();
+        trainer
+            .advance(parts.iter().map(|part| task.execute(part).unwrap()).collect())
+            .unwrap();
+    }
+    let training = trainer.tree_training().unwrap();
+    let load = |numbers: &[u32]| shard(&spec, &training.plan, &parts, numbers).unwrap();
+    let numbers: Vec<u32> = (0..16).collect();
+    let (mut large, mut small) = (load(&numbers), numbers.chunks(1).map(load).collect::<Vec<_>>());
+    let mut coordinator = training.coordinator().unwrap();
+    while let Some(command) = coordinator.next_command() {
+        let mut expected = small[0].execute(&command).unwrap();
+        for shard in &mut small[1..] {
+            expected.add(&shard.execute(&command).unwrap()).unwrap();
+        }
+        assert_eq!(large.execute(&command).unwrap(), expected);
+        coordinator.advance(expected).unwrap();
+    }
+    assert_eq!(coordinator.rounds().len(), 10);
+}

@@ -4,21 +4,19 @@
 //!
 //! Invariant: the sum of several shards' responses is bit-identical to the response of one shard with all their rows.
 
-use std::ops::Range;
-
 use super::accumulator::Accumulator;
-use super::binned::{BinChunk, BinSelection, BinStorage};
+use super::assignment::NodeAssignment;
+use super::binned::{BinSelection, BinStorage};
 use super::calibration::Margins;
 use super::gradients::Gradients;
 use super::grown::{GrownNode, GrownTree};
-use super::histogram::{BINS_MAX, Histogram, Layout, Scale};
+use super::histogram::{Histogram, Layout, Scale};
 use super::message::{Child, Extent, NodeSplit, Rank, WorkerCommand, WorkerResponse, check_size, to_fixed};
 use super::objective::Objective;
 use super::partition::{Partition, Rows};
 use super::plan::Plan;
+use super::retained::Retained;
 use crate::error::Result;
-use crate::forest::kernel::simd::SimdLevel;
-use crate::forest::kernel::simd::partition::{Cursor, MASK_ROWS};
 
 /// The rows whose scores are updated together, so that the scores stay in the cache while every leaf visits them.
 const SCORE_BLOCK_ROWS: usize = 1 << 15;
@@ -43,20 +41,6 @@ pub struct Shard {
 pub struct ShardBuilder {
     plan: Plan,
     rows: Rows,
-}
-
-/// The assignment of rows to the nodes of the current tree.
-#[derive(Debug, Default)]
-struct NodeAssignment {
-    output: usize,
-    scales: Vec<Scale>,
-    /// The sampled rows, grouped by node and ascending within each node.
-    rows: Vec<u32>,
-    /// Rows that are held out or not sampled.
-    out_of_bag: Vec<u32>,
-    /// Each node's range in `rows`.
-    nodes: Vec<Range<usize>>,
-    scratch: Vec<u32>,
 }
 
 impl ShardBuilder {
@@ -172,17 +156,43 @@ impl Shard {
             self.tree
                 .sample(rows, |row| sampler.times(rows.identity(row)) > 0);
         }
-        self.histograms(&[0]).map(WorkerResponse::Histograms)
+        let root = self.histograms(&[0])?;
+        self.tree.retained = Retained::default();
+        self.tree.retained.keep(0, &root[0]);
+        Ok(WorkerResponse::Histograms(root))
     }
 
     fn split_nodes(&mut self, splits: &[NodeSplit]) -> Result<WorkerResponse> {
-        let mut requested = Vec::with_capacity(splits.len());
+        let (mut accumulated, mut requests) = (Vec::new(), Vec::new());
         for split in splits {
             self.tree.split(&self.rows, split, &mut self.buffer)?;
-            let node = |child| split.children + u32::from(child == Child::Right);
-            requested.extend(split.wanted.map(node));
+            let parent = self.tree.retained.take(split.node);
+            let Some(child) = split.wanted else { continue };
+            let (wanted, sibling) = match child {
+                Child::Left => (split.children, split.children + 1),
+                Child::Right => (split.children + 1, split.children),
+            };
+            let rows = |node: u32| self.tree.nodes[node as usize].len();
+            let (first, second) = match parent.is_some() && rows(sibling) < rows(wanted) {
+                true => (sibling, wanted),
+                false => (wanted, sibling),
+            };
+            accumulated.push(first);
+            requests.push((wanted, second, parent));
         }
-        self.histograms(&requested).map(WorkerResponse::Histograms)
+        let mut histograms = self.histograms(&accumulated)?;
+        for ((histogram, first), (wanted, second, parent)) in
+            histograms.iter_mut().zip(accumulated).zip(requests)
+        {
+            self.tree.retained.keep(first, histogram);
+            let Some(mut rest) = parent else { continue };
+            rest.subtract(histogram);
+            self.tree.retained.keep(second, &rest);
+            if second == wanted {
+                *histogram = rest;
+            }
+        }
+        Ok(WorkerResponse::Histograms(histograms))
     }
 
     /// Builds the histograms of `nodes`. Bins that are not in memory are read in a single pass.
@@ -339,77 +349,5 @@ impl Shard {
             extent.learnt_weight += weight;
         }
         WorkerResponse::Extent(extent)
-    }
-}
-
-impl NodeAssignment {
-    /// Assigns all training rows to the root.
-    fn sample_all(&mut self, rows: &Rows) {
-        if !rows.all_training() {
-            self.sample(rows, |_| true);
-            return;
-        }
-        self.rows.clear();
-        self.rows.extend(0..rows.count() as u32);
-        self.out_of_bag.clear();
-        self.nodes.clear();
-        self.nodes.push(0..self.rows.len());
-    }
-
-    /// Assigns the sampled rows to the root.
-    fn sample(&mut self, rows: &Rows, is_sampled: impl Fn(usize) -> bool) {
-        self.rows.clear();
-        self.out_of_bag.clear();
-        for row in 0..rows.count() {
-            let sampled = rows.is_training(row) && is_sampled(row);
-            let list = if sampled {
-                &mut self.rows
-            } else {
-                &mut self.out_of_bag
-            };
-            list.push(row as u32);
-        }
-        self.nodes.clear();
-        self.nodes.push(0..self.rows.len());
-    }
-
-    /// Partitions a node's rows between its children, preserving their order.
-    fn split(&mut self, rows: &Rows, split: &NodeSplit, buffer: &mut Vec<u8>) -> Result<()> {
-        let node_count = self.nodes.len();
-        check_size("nodes", node_count.max(split.node as usize + 1), node_count)?;
-        check_size("nodes", split.children as usize, node_count)?;
-        let node = self.nodes[split.node as usize].clone();
-        let table = split.question.left.table();
-        let node_rows = &mut self.rows[node.clone()];
-        self.scratch.resize(self.scratch.len().max(node_rows.len()), 0);
-        let column = BinSelection::Column(split.question.column as usize);
-        let (simd, mut cursor) = (SimdLevel::detect(), Cursor::default());
-        while let [begin, .., last] | [begin @ last] = node_rows[cursor.read..] {
-            let chunk = rows.bins().chunk(column, (begin, last), buffer)?;
-            let end = cursor.read + node_rows[cursor.read..].partition_point(|row| *row < chunk.end);
-            while cursor.read < end {
-                // Looking up a block's sides before moving any row lets the cache misses overlap.
-                let block = &node_rows[cursor.read..end.min(cursor.read + MASK_ROWS)];
-                let sides = (left_mask(block, &chunk, &table), block.len());
-                simd.partition((node_rows, &mut self.scratch), sides, &mut cursor);
-            }
-        }
-        let left = cursor.left;
-        node_rows[left..].copy_from_slice(&self.scratch[..cursor.read - left]);
-        self.nodes.push(node.start..node.start + left);
-        self.nodes.push(node.start + left..node.end);
-        Ok(())
-    }
-}
-
-/// One bit for each of up to 64 rows, set if its bin goes left.
-#[inline(always)]
-fn left_mask(rows: &[u32], chunk: &BinChunk<'_>, table: &[bool; BINS_MAX]) -> u64 {
-    let (bins, first) = (chunk.bins, chunk.first);
-    let add = |mask: u64, row: &u32| 2 * mask + u64::from(table[usize::from(bins[(row - first) as usize])]);
-    match <&[u32; MASK_ROWS]>::try_from(rows) {
-        // A constant length lets the compiler unroll the loop.
-        Ok(rows) => rows.iter().rev().fold(0, add),
-        Err(_) => rows.iter().rev().fold(0, add),
     }
 }
