@@ -12,7 +12,8 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::job::JobSpec;
 use covey_state::registry::FeatureKind;
 use covey_state::{ClusterVersion, DataType};
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+
+use super::stored_dataset::StoredDataset;
 
 /// The inputs of a model trained on `dataset`, in service order, without the excluded ones and the sample weights.
 pub(super) fn features(
@@ -41,7 +42,7 @@ pub(super) fn select(
     let available = plan.names.into_iter().zip(plan.data_types);
     let selected: Vec<FeatureSpec> = available
         .filter(|(name, _)| dataset.columns.contains(name) && !exclude.contains(name))
-        .filter(|(name, _)| weights.as_ref() != Some(name))
+        .filter(|(name, _)| weights.as_ref() != Some(name) && dataset.weight_column() != Some(name.as_str()))
         .map(|(name, data_type)| spec(name, data_type))
         .collect::<Result<_, _>>()?;
     if selected.is_empty() {
@@ -82,15 +83,9 @@ pub(super) async fn classes(
     if context.control.current().version() < ClusterVersion::V2 {
         return Ok(Vec::new());
     }
-    let file = context.artifacts.open_verified(&dataset.artifact).await?;
-    let is_boolean = move || {
-        let file = ParquetRecordBatchReaderBuilder::try_new(file)?;
-        let column = file.schema().field_with_name(&label);
-        Ok(column.is_ok_and(|column| *column.data_type() == ArrowType::Boolean))
-    };
-    let is_boolean = context.compute.run(is_boolean).await;
-    let is_boolean = is_boolean
-        .map_err(|error: parquet::errors::ParquetError| Failure::internal("reading a dataset", error))?;
+    let stored = StoredDataset::open(context, dataset).await?;
+    let column = stored.file().schema().field_with_name(&label);
+    let is_boolean = column.is_ok_and(|column| *column.data_type() == ArrowType::Boolean);
     Ok(match is_boolean {
         true => ["false", "true"].map(str::to_owned).to_vec(),
         false => Vec::new(),

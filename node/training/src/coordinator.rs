@@ -150,10 +150,12 @@ impl ClaimedJob {
             dataset.spec.label.clone()
         };
         let spec = TrainingSpec {
-            algorithm,
+            algorithm: algorithm.with_sampling(settings::sampling(dataset)),
             features,
             label,
-            weight: super::weight_column(&job.spec),
+            // The weights of negative sampling apply anyway, and must not apply twice.
+            weight: super::weight_column(&job.spec)
+                .filter(|name| dataset.weight_column() != Some(name.as_str())),
         };
         Trainer::new(spec, partitions).map_err(|error| Failure::invalid("job", error.to_string()))
     }

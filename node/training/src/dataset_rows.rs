@@ -1,26 +1,28 @@
-//! A training set's rows on this node: decoded in memory or, if they do not fit, read from disk one partition at a time.
+//! A training set's rows on this node: decoded on first use and cached or, if they do not fit, read from disk one partition at
+//! a time.
 //!
 //! Invariant: a partition has the same rows either way, and partitions read from disk never exceed their memory reservation.
 
-use std::borrow::{Borrow, Cow};
+use std::borrow::Borrow;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use covey_features::frames::DatasetFile;
 use covey_ml::frame::Frame;
 use covey_ml::training::execute::PartitionCache;
 use covey_ml::training::growing::PartitionSpan;
 use covey_ml::training::task::Task;
-use covey_runtime::artifacts::{CHUNK_CACHE_BYTES, LocalArtifact};
+use covey_runtime::artifacts::CHUNK_CACHE_BYTES;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
 use covey_state::dataset::DatasetManifest;
 
+use super::stored_dataset::StoredDataset;
 use super::worker::NAME;
 
-/// The purpose of the memory for data cached between clustering rounds.
-const CLUSTERING: Purpose = Purpose {
-    what: "clustering this training set",
+/// The purpose of the memory for data cached between tasks.
+const CACHING: Purpose = Purpose {
+    what: "caching results for this training set",
     hint: "train on fewer rows or features",
 };
 /// The purpose of the memory for partitions that are read from disk.
@@ -31,17 +33,19 @@ const READING: Purpose = Purpose {
 
 /// The rows of a training set with their reserved memory, which is released when the last user has dropped them.
 pub(crate) struct TrainingRows {
+    file: StoredDataset,
     source: Source,
     ranges: Vec<PartitionSpan>,
     _memory: Lease,
-    /// Per-partition data cached between clustering rounds, and its memory.
-    round_cache: Mutex<Option<(PartitionCaches, Lease)>>,
+    /// Per-partition data cached between tasks, its size, and its memory.
+    round_cache: Mutex<Option<(PartitionCaches, u64, Lease)>>,
 }
 
 enum Source {
-    Decoded(Vec<Frame>),
+    /// Each partition, once this node has used it.
+    Decoded(Vec<Mutex<Option<Arc<Frame>>>>),
     /// Reread each time. Reading a partition holds one of the locks.
-    OnDisk(LocalArtifact, Vec<Mutex<()>>),
+    OnDisk(Vec<Mutex<()>>),
 }
 
 /// One for each partition.
@@ -49,7 +53,7 @@ pub(super) type PartitionCaches = Arc<Vec<Mutex<PartitionCache>>>;
 
 /// The rows of a partition while they are used.
 pub(super) struct Partition<'a> {
-    frame: Cow<'a, Frame>,
+    frame: Arc<Frame>,
     _slot: Option<MutexGuard<'a, ()>>,
 }
 
@@ -60,51 +64,62 @@ impl Borrow<Frame> for Partition<'_> {
 }
 
 impl TrainingRows {
-    /// Decoded rows.
-    pub(super) fn decoded(frames: Vec<Frame>, memory: Lease) -> Self {
-        Self {
-            ranges: PartitionSpan::from_sizes(frames.iter().map(Frame::rows)),
-            source: Source::Decoded(frames),
-            _memory: memory,
-            round_cache: Mutex::default(),
-        }
+    /// Rows that stay in memory once decoded, in partitions of these sizes. The lease covers all of them.
+    pub(super) fn decoded(file: StoredDataset, sizes: &[u64], memory: Lease) -> Self {
+        let frames = sizes.iter().map(|_| Mutex::default()).collect();
+        Self::new(file, Source::Decoded(frames), sizes, memory)
     }
 
     /// Rows that stay on disk. `decoded_bytes` is the memory that all of them would need.
     pub(super) fn on_disk(
         jobs: &Budget,
-        file: LocalArtifact,
+        file: StoredDataset,
         (dataset, decoded_bytes): (&DatasetManifest, u64),
     ) -> Result<Self, Failure> {
         let largest = dataset.partitions.iter().max().copied().unwrap_or(0);
         let partition = (decoded_bytes / dataset.rows.max(1) + 1) * largest;
-        let reserve = |slots: usize| {
-            let bytes = partition.saturating_mul(slots as u64) + CHUNK_CACHE_BYTES;
+        let reserve = |slots: u64| {
+            let bytes = partition.saturating_mul(slots) + CHUNK_CACHE_BYTES;
             jobs.reserve(LeaseOwner::unique(NAME), READING, bytes)
                 .map(|memory| (memory, slots))
         };
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let (memory, slots) = reserve(cores).or_else(|_| reserve(1))?;
-        let size = |rows: &u64| usize::try_from(*rows).unwrap_or(usize::MAX);
-        Ok(Self {
-            ranges: PartitionSpan::from_sizes(dataset.partitions.iter().map(size)),
-            source: Source::OnDisk(file, (0..slots).map(|_| Mutex::default()).collect()),
-            _memory: memory,
-            round_cache: Mutex::default(),
-        })
+        let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+        // Half of the budget is left for scores and gradients, which grow when this node takes over from another.
+        let slots = (jobs.caller_limit() / 2 / partition.max(1)).clamp(1, cores);
+        let (memory, slots) = reserve(slots).or_else(|_| reserve(1))?;
+        let source = Source::OnDisk((0..slots).map(|_| Mutex::default()).collect());
+        Ok(Self::new(file, source, &dataset.partitions, memory))
     }
 
-    /// Whether all rows are in memory.
+    fn new(file: StoredDataset, source: Source, sizes: &[u64], memory: Lease) -> Self {
+        let size = |rows: &u64| usize::try_from(*rows).unwrap_or(usize::MAX);
+        Self {
+            file,
+            source,
+            ranges: PartitionSpan::from_sizes(sizes.iter().map(size)),
+            _memory: memory,
+            round_cache: Mutex::default(),
+        }
+    }
+
+    /// Whether rows stay in memory.
     pub(super) fn is_decoded(&self) -> bool {
         matches!(self.source, Source::Decoded(_))
     }
 
-    /// All rows, if they are in memory.
-    pub(super) fn frames(&self) -> &[Frame] {
-        match &self.source {
-            Source::Decoded(frames) => frames,
-            Source::OnDisk(..) => &[],
+    /// Fetches the row groups of those partitions that are not in memory.
+    pub(super) async fn fetch(&self, partitions: &[u32]) -> Result<(), Failure> {
+        for number in partitions {
+            let range = self.locate(*number)?;
+            let is_cached = match &self.source {
+                Source::Decoded(frames) => frames[range.number].try_lock().is_ok_and(|frame| frame.is_some()),
+                Source::OnDisk(_) => false,
+            };
+            if !is_cached {
+                self.file.fetch(row_range(&range)).await?;
+            }
         }
+        Ok(())
     }
 
     /// The location of a partition.
@@ -120,42 +135,49 @@ impl TrainingRows {
 
     /// A partition's rows. Other readers may block until they are dropped, so a caller must not hold two partitions at once.
     pub(super) fn partition(&self, range: &PartitionSpan) -> Result<Partition<'_>, Failure> {
+        let read = || self.file.read(row_range(range)).map(Arc::new);
         match &self.source {
-            Source::Decoded(frames) => Ok(Partition {
-                frame: Cow::Borrowed(&frames[range.number]),
-                _slot: None,
-            }),
-            Source::OnDisk(file, slots) => {
+            Source::Decoded(frames) => {
+                let mut cached = frames[range.number]
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
+                let frame = cached.clone().map_or_else(read, Ok)?;
+                *cached = Some(Arc::clone(&frame));
+                Ok(Partition { frame, _slot: None })
+            }
+            Source::OnDisk(slots) => {
                 let slot = &slots[range.number % slots.len()];
                 let slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
-                let rows = range.first as u64..(range.first + range.rows) as u64;
                 Ok(Partition {
-                    frame: Cow::Owned(DatasetFile::open(file.clone())?.range(rows)?),
+                    frame: read()?,
                     _slot: Some(slot),
                 })
             }
         }
     }
 
-    /// The data cached by earlier rounds. A task of another kind drops it, and nothing is cached without enough memory.
-    pub(super) fn round_cache(&self, context: &Context, task: &Task) -> PartitionCaches {
+    /// The data cached by earlier tasks. A task of another kind drops it, and nothing is cached without enough memory.
+    pub(super) fn round_cache(&self, context: &Context, task: &Task) -> Option<PartitionCaches> {
         let rows = self.ranges.first().map_or(0, |range| range.total_rows as u64);
         let bytes = task.cache_bytes(rows);
         let mut cache = self.round_cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((cached, _)) = cache.as_ref().filter(|_| bytes > 0) {
-            return Arc::clone(cached);
+        cache.take_if(|(_, reserved, _)| *reserved != bytes);
+        if matches!(task, Task::Report { .. }) {
+            // The report is a job's last task.
+            return cache.take().map(|(cached, ..)| cached);
         }
-        let new: PartitionCaches = Arc::new(self.ranges.iter().map(|_| Mutex::default()).collect());
-        let reserve = || {
-            context
+        if cache.is_none() && bytes > 0 {
+            let lease = context
                 .memory
                 .jobs
-                .reserve(LeaseOwner::unique(NAME), CLUSTERING, bytes)
-        };
-        *cache = match bytes {
-            0 => None,
-            _ => reserve().ok().map(|lease| (Arc::clone(&new), lease)),
-        };
-        new
+                .reserve(LeaseOwner::unique(NAME), CACHING, bytes);
+            let new: PartitionCaches = Arc::new(self.ranges.iter().map(|_| Mutex::default()).collect());
+            *cache = lease.ok().map(|lease| (new, bytes, lease));
+        }
+        cache.as_ref().map(|(cached, ..)| Arc::clone(cached))
     }
+}
+
+fn row_range(range: &PartitionSpan) -> Range<u64> {
+    range.first as u64..(range.first + range.rows) as u64
 }

@@ -6,13 +6,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_features::frames::DatasetFile;
 use covey_features::push::EVENT_TIME;
 use covey_ml::training::holdout::TestSplit;
 use covey_ml::{Frame, Model, TrainedModel, Trainer};
 use covey_registry::registry;
 use covey_registry::scorer::Scorer;
-use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner};
@@ -22,6 +20,7 @@ use tokio::time::Instant;
 
 use super::measurements::{Measurements, invalid, relevant};
 use super::scored_rows::ScoredRows;
+use super::stored_dataset::StoredDataset;
 use super::worker::DECODING;
 
 /// The name under which memory for the evaluated rows is reserved, and how long to wait for it. It comes from the budget of
@@ -113,12 +112,12 @@ async fn score(
         .end
         .saturating_sub(rows.start + split.map_or(0, TestSplit::training_rows));
     let scores_memory = reserve(context, count.saturating_mul(measurements.row_bytes())).await?;
-    let file = context.artifacts.open_verified(&dataset.artifact).await?;
+    let file = StoredDataset::open(context, dataset).await?;
     let mut first = 0;
-    for size in &dataset.partitions {
+    for (number, size) in dataset.partitions.iter().enumerate() {
         let range = rows.start.max(first)..rows.end.min(first + size);
         first += size;
-        if range.is_empty() {
+        if range.is_empty() || split.is_some_and(|split| split.test_rows_in(number, *size) == 0) {
             continue;
         }
         let (start, split) = (range.start as usize, split.cloned());
@@ -155,15 +154,13 @@ pub(super) async fn span(
     context: &Context,
     dataset: &DatasetManifest,
 ) -> Result<Option<(i64, i64)>, Failure> {
-    let file = context.artifacts.open_verified(&dataset.artifact).await?;
-    let column = time_column(&dataset.spec).to_owned();
-    let read_span = move || DatasetFile::open(file).map(|file| file.span(&column));
-    context.compute.run(read_span).await
+    let file = StoredDataset::open(context, dataset).await?;
+    Ok(file.file().span(time_column(&dataset.spec)))
 }
 
 /// Reads a numeric or timestamp column of a dataset, partition by partition.
 pub async fn column(context: &Context, dataset: &DatasetManifest, name: &str) -> Result<Vec<f64>, Failure> {
-    let file = context.artifacts.open_verified(&dataset.artifact).await?;
+    let file = StoredDataset::open(context, dataset).await?.only(name);
     let (mut numbers, mut first) = (Vec::new(), 0);
     for rows in &dataset.partitions {
         let (frame, _memory) = read(context, (file.clone(), dataset), first..first + rows).await?;
@@ -179,8 +176,8 @@ pub(super) async fn is_numeric(
     dataset: &DatasetManifest,
     name: &str,
 ) -> Result<bool, Failure> {
-    let file = context.artifacts.open_verified(&dataset.artifact).await?;
-    let (frame, _memory) = read(context, (file, dataset), 0..1).await?;
+    let file = StoredDataset::open(context, dataset).await?.only(name);
+    let (frame, _memory) = read(context, (file, dataset), 0..dataset.rows.min(1)).await?;
     Ok(frame.floats(name).is_ok())
 }
 
@@ -196,13 +193,13 @@ pub fn time_column(spec: &DatasetSpec) -> &str {
 /// Reads some rows of a dataset. The lease holds the memory that they need.
 async fn read(
     context: &Context,
-    (file, dataset): (LocalArtifact, &DatasetManifest),
+    (file, dataset): (StoredDataset, &DatasetManifest),
     rows: Range<u64>,
 ) -> Result<(Frame, Lease), Failure> {
-    let data = context.compute.run(move || DatasetFile::open(file)).await?;
-    let bytes = data.memory_bytes() / dataset.rows.max(1) * (rows.end.saturating_sub(rows.start));
+    file.fetch(rows.clone()).await?;
+    let bytes = file.file().memory_bytes() / dataset.rows.max(1) * (rows.end.saturating_sub(rows.start));
     let memory = reserve(context, bytes).await?;
-    let frame = context.compute.run(move || data.range(rows)).await?;
+    let frame = context.compute.run(move || file.read(rows)).await?;
     Ok((frame, memory))
 }
 

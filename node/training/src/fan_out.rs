@@ -20,8 +20,6 @@ use super::worker;
 
 /// The number of rounds after which a task fails.
 pub(super) const ROUNDS_MAX: usize = 8;
-/// A worker that has not responded within this time is skipped in the next rounds.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The longest deadline that a peer accepts. Used for library-based training, whose duration is unknown.
 const LIBRARY_FIT_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// The pause after a round without any response.
@@ -53,9 +51,9 @@ pub(super) async fn gather(
         }
         let assignments = assign_partitions(&workers(context, &excluded), &missing);
         let mut progressed = false;
-        let requests = assignments.into_iter().map(|(node, assigned)| {
-            run_on_node(context, node, assigned, response_timeout(order), request.clone())
-        });
+        let requests = assignments
+            .into_iter()
+            .map(|(node, assigned)| run_on_node(context, node, assigned, order, &request));
         for (node, assigned, result) in join_all(requests).await {
             match result {
                 Ok(partials) => {
@@ -109,51 +107,72 @@ pub(super) fn workers(context: &Context, excluded: &[NodeId]) -> Vec<NodeId> {
     }
 }
 
-/// Assigns the partitions to the nodes round-robin. The assignment does not affect the model; this one balances the load.
+/// Gives each node an equal run of consecutive partitions, so that it fetches only that part of the file. The assignment does not
+/// affect the model.
 pub(super) fn assign_partitions(nodes: &[NodeId], partitions: &[usize]) -> BTreeMap<NodeId, Vec<usize>> {
     let mut assignments: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    for (partition, node) in partitions.iter().zip(nodes.iter().cycle()) {
-        assignments.entry(*node).or_default().push(*partition);
+    let used = nodes.len().min(partitions.len());
+    for (index, partition) in partitions.iter().enumerate() {
+        if let Some(node) = nodes.get(index * used / partitions.len()) {
+            assignments.entry(*node).or_default().push(*partition);
+        }
     }
     assignments
 }
 
-/// The timeout for one response. Library-based training has none: its duration is unknown, and another node would take as long. A
-/// broken connection reveals a lost node.
-fn response_timeout(order: &WorkerTask) -> Option<Duration> {
-    (!order.whole).then_some(RESPONSE_TIMEOUT)
-}
-
 type WorkerResult = (NodeId, Vec<usize>, Result<Vec<Partial>, Failure>);
 
+/// Computes partitions on a node, in as many requests as the message limit requires.
 async fn run_on_node(
     context: &Context,
     node: NodeId,
     assigned: Vec<usize>,
-    limit: Option<Duration>,
-    mut request: node_v1::TrainRequest,
+    order: &WorkerTask,
+    request: &node_v1::TrainRequest,
 ) -> WorkerResult {
-    request.partitions = assigned
+    let size = match node == context.groups.node() {
+        true => assigned.len().max(1),
+        false => order.request_partitions(),
+    };
+    let mut partials = Vec::with_capacity(assigned.len());
+    for first in (0..assigned.len()).step_by(size) {
+        let batch = &assigned[first..assigned.len().min(first + size)];
+        let result = run_batch(context, node, batch, order, request.clone()).await;
+        match result {
+            Ok(more) => partials.extend(more),
+            Err(failure) => return (node, assigned, Err(failure)),
+        }
+    }
+    (node, assigned, Ok(partials))
+}
+
+async fn run_batch(
+    context: &Context,
+    node: NodeId,
+    partitions: &[usize],
+    order: &WorkerTask,
+    mut request: node_v1::TrainRequest,
+) -> Result<Vec<Partial>, Failure> {
+    request.partitions = partitions
         .iter()
         .map(|partition| u32::try_from(*partition).unwrap_or(u32::MAX))
         .collect();
-    let result = async {
-        let sent = send(context, node, (request, limit.unwrap_or(LIBRARY_FIT_TIMEOUT)));
-        let reply = match limit {
-            None => sent.await?,
-            Some(limit) => timeout(limit, sent)
-                .await
-                .map_err(|_| Failure::DeadlineExceeded {
-                    what: format!("training on {node}"),
-                })??,
-        };
-        if reply.partials.len() != assigned.len() {
-            return Err(Failure::unavailable(format!("a complete response from {node}")));
-        }
-        reply.partials.into_iter().map(decode).collect()
+    // Library-based training has no timeout: its duration is unknown, and another node would take as long. A broken connection
+    // reveals a lost node.
+    let limit = (!order.whole).then(|| order.timeout(partitions).min(LIBRARY_FIT_TIMEOUT));
+    let sent = send(context, node, (request, limit.unwrap_or(LIBRARY_FIT_TIMEOUT)));
+    let reply = match limit {
+        None => sent.await?,
+        Some(limit) => timeout(limit, sent)
+            .await
+            .map_err(|_| Failure::DeadlineExceeded {
+                what: format!("training on {node}"),
+            })??,
     };
-    let result = result.await;
-    (node, assigned, result)
+    if reply.partials.len() != partitions.len() {
+        return Err(Failure::unavailable(format!("a complete response from {node}")));
+    }
+    reply.partials.into_iter().map(decode).collect()
 }
 
 async fn send(
@@ -200,6 +219,11 @@ mod tests {
         let nodes = [NodeId::new(1), NodeId::new(2), NodeId::new(4)];
         let assignments = assign_partitions(&nodes, &[0, 1, 2, 3, 5, 8, 9]);
         let mut all: Vec<usize> = assignments.values().flatten().copied().collect();
+        assert_eq!(assignments[&nodes[0]], [0, 1, 2]);
+        assert_eq!(
+            assign_partitions(&nodes, &[7]),
+            BTreeMap::from([(nodes[0], vec![7])])
+        );
         all.sort_unstable();
         assert_eq!(all, [0, 1, 2, 3, 5, 8, 9]);
         assert!(

@@ -60,6 +60,7 @@ impl Grower {
             dataset = rows_with_memory(context, order, reservation(others)).await;
         }
         let (dataset, memory) = dataset?;
+        dataset.fetch(partitions).await?;
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (0..count.min(partitions.len())).map(|thread| {
             let assigned = partitions.iter().skip(thread).step_by(count);

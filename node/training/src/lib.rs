@@ -29,6 +29,7 @@ mod reporting;
 mod scored_rows;
 mod settings;
 mod spill;
+mod stored_dataset;
 mod supervisor;
 mod time_split;
 mod tuning;
@@ -181,6 +182,7 @@ mod tests {
             text_parameters: BTreeMap::new(),
             search: None,
             run: None,
+            build: None,
         }
     }
 
@@ -226,6 +228,7 @@ mod tests {
             submitted_by: "ada".to_owned(),
             output: Vec::new(),
             erased_at: None,
+            files: covey_state::output_files::OutputFiles::default(),
         };
         assert!(same_job(existing(), &spec(3, "k_means")).is_ok());
         assert!(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use covey_ml::evaluation::EvaluationSums;
 use covey_ml::model::ModelOutputs;
 use covey_ml::quality::query_numbers;
+use covey_ml::sampling::{Sampling, WeightedRanking};
 use covey_ml::{Artifact, Column, ColumnValues, Frame, Output, classes, metrics};
 use covey_registry::scorer::{ModelScores, Scorer};
 use covey_runtime::error::Failure;
@@ -15,7 +16,7 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::registry::SignatureField;
 
 use super::scored_rows::ScoredRows;
-use super::settings::query_column;
+use super::settings::{query_column, sampling};
 
 /// Recall metrics, each with the fraction of rows that is flagged.
 const RECALLS: [(&str, f64); 3] = [
@@ -32,6 +33,9 @@ pub(super) struct Measurements {
     /// `None` for a clustering.
     label: Option<String>,
     labels: Vec<f64>,
+    sampling: Option<Sampling>,
+    /// The labels as the dataset has them; empty without sampling.
+    stored_labels: Vec<f64>,
     scores: ModelScores,
     /// The query column of each partition, for a ranking model.
     queries: Vec<Frame>,
@@ -54,12 +58,22 @@ impl Measurements {
             None => return Err(Failure::invalid("dataset.label", "the dataset has none")),
             label => label.clone(),
         };
+        let is_ranker = native(&scorer).is_some_and(|model| query_column(&model.algorithm).is_some());
+        if dataset.spec.sampling.is_some() && (is_ranker || output == Output::Cluster) {
+            let reason = format!(
+                "`{}` has negative sampling, which ranking and clustering metrics cannot correct for; build it without sampling",
+                dataset.spec.name
+            );
+            return Err(Failure::invalid("dataset", reason));
+        }
         Ok(Self {
             scorer,
             output,
             inputs: signature.iter().map(|field| field.name.clone()).collect(),
             label,
             labels: Vec::new(),
+            sampling: sampling(dataset),
+            stored_labels: Vec::new(),
             scores: ModelScores::default(),
             queries: Vec::new(),
             inertia: None,
@@ -68,7 +82,8 @@ impl Measurements {
 
     /// The memory per row: its outputs, label and prediction, and scratch space for sorting.
     pub(super) fn row_bytes(&self) -> u64 {
-        8 * (self.scorer.outputs().len() as u64 + 5)
+        let copies = if self.sampling.is_some() { 2 } else { 1 };
+        8 * copies * (self.scorer.outputs().len() as u64 + 5)
     }
 
     /// Adds the rows in `mask` that have a label. Returns their inputs, whose scores must be added next.
@@ -80,6 +95,10 @@ impl Measurements {
             }
         }
         let frame = frame.filter(&mask).map_err(invalid)?;
+        if let Some(label) = self.label.as_ref().filter(|_| self.sampling.is_some()) {
+            self.stored_labels
+                .extend_from_slice(frame.floats(label).map_err(invalid)?);
+        }
         let inputs = select(&frame, &self.inputs)?;
         if let Some(model) = native(&self.scorer) {
             if let Some(column) = query_column(&model.algorithm) {
@@ -132,9 +151,14 @@ impl Measurements {
             },
         };
         let (labels, predictions) = (&self.labels, &scores.predictions);
-        let mut measured = EvaluationSums::of(self.output, labels, &scores)
-            .map_err(invalid)?
-            .metrics();
+        let mut measured = EvaluationSums::of_sample(
+            self.output,
+            (labels.as_slice(), self.stored_labels.as_slice()),
+            &scores,
+            self.sampling,
+        )
+        .map_err(invalid)?
+        .metrics();
         measured.extend(self.inertia.map(|inertia| ("inertia".to_owned(), inertia)));
         let column = native(&self.scorer).and_then(|model| query_column(&model.algorithm));
         if let Some(column) = column.filter(|_| !labels.is_empty()) {
@@ -146,10 +170,22 @@ impl Measurements {
             && let Ok(exact) = metrics::auc(labels, predictions)
         {
             measured.insert("auc".to_owned(), exact);
-            let precision = metrics::average_precision(labels, predictions).map_err(invalid)?;
+            // Sampling one class does not bias AUC, but it biases these metrics.
+            let weight = |label: &f64| self.sampling.map_or(1.0, |sampling| sampling.weight(*label));
+            let weights: Vec<f64> = self.stored_labels.iter().map(weight).collect();
+            let weighted = self
+                .sampling
+                .map(|_| WeightedRanking::new(labels, predictions, &weights));
+            let precision = match &weighted {
+                Some(ranking) => ranking.average_precision(),
+                None => metrics::average_precision(labels, predictions).map_err(invalid)?,
+            };
             measured.insert("average_precision".to_owned(), precision);
             for (name, rate) in RECALLS {
-                let recall = metrics::recall_at(labels, predictions, rate).map_err(invalid)?;
+                let recall = match &weighted {
+                    Some(ranking) => ranking.recall_at(rate),
+                    None => metrics::recall_at(labels, predictions, rate).map_err(invalid)?,
+                };
                 measured.insert(name.to_owned(), recall);
             }
         }

@@ -1,6 +1,7 @@
 //! Determines the algorithm of a job.
 
 use covey_ml::boosting::plan::RowBytes;
+use covey_ml::sampling::Sampling;
 use covey_ml::training::holdout::TestSplit;
 use covey_ml::{Algorithm, Error};
 use covey_runtime::byte_count::ByteCount;
@@ -52,6 +53,15 @@ pub(super) fn check_dataset(
     options: &Options,
     dataset: &DatasetManifest,
 ) -> Result<(), Failure> {
+    if dataset.spec.sampling.is_some() && (!algorithm.supports_weights() || query_column(algorithm).is_some())
+    {
+        let reason = format!(
+            "`{}` has negative sampling, which {} cannot correct for; build it without sampling",
+            dataset.spec.name,
+            query_column(algorithm).map_or(algorithm.info().name, |_| "ranking")
+        );
+        return Err(Failure::invalid("dataset", reason));
+    }
     let weights = options.weight_column.as_ref();
     for (field, column) in [
         ("parameters.group_column", query_column(algorithm)),
@@ -68,6 +78,12 @@ pub(super) fn check_dataset(
             .map_err(|error| Failure::invalid("parameters", error.to_string()))?;
     }
     Ok(())
+}
+
+/// How a dataset was sampled, if it was. Its weight column follows from this and the label.
+pub(super) fn sampling(dataset: &DatasetManifest) -> Option<Sampling> {
+    let fraction = dataset.spec.sampling?.fraction();
+    Some(Sampling { fraction })
 }
 
 /// The column that identifies queries, if the algorithm ranks.

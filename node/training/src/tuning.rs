@@ -148,6 +148,7 @@ pub(super) async fn attempt(
     let _guard = context.jobs.begin(&job.id, progress);
     let chosen = &search.trials[attempt.trial as usize].parameters;
     let algorithm = algorithm(&job.spec, chosen).map_err(data_error)?;
+    let algorithm = algorithm.with_sampling(spec.algorithm.sampling());
     let algorithm = algorithm.with_test_split(spec.algorithm.test_split().cloned());
     let whole = !algorithm.is_distributed();
     let spec = TrainingSpec {
@@ -190,8 +191,11 @@ pub(super) async fn attempt(
 pub(super) fn best(spec: &JobSpec, search: &Search, trainer: &Trainer) -> Result<Trainer, Failure> {
     let chosen = search.best().map(|trial| &trial.parameters);
     let chosen = chosen.ok_or_else(|| Failure::invalid("search", "no trial could be scored"))?;
+    let sampling = trainer.spec().algorithm.sampling();
     let spec = TrainingSpec {
-        algorithm: algorithm(spec, chosen).map_err(data_error)?,
+        algorithm: algorithm(spec, chosen)
+            .map_err(data_error)?
+            .with_sampling(sampling),
         ..trainer.spec().clone()
     };
     Trainer::new(spec, trainer.partitions()).map_err(data_error)
@@ -218,6 +222,7 @@ mod tests {
             batch: None,
             text_parameters: BTreeMap::new(),
             run: None,
+            build: None,
             search: None,
         }
     }

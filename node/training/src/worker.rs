@@ -7,12 +7,10 @@ use std::borrow::Borrow as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use covey_features::frames::DatasetFile;
 use covey_ml::local::FitProgress;
 use covey_ml::training::execute::PartitionCache;
 use covey_ml::training::task::{Partial, PreparedTask, Task};
 use covey_proto::node::v1 as node_v1;
-use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
@@ -22,9 +20,10 @@ use futures::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
 
-use super::dataset_rows::TrainingRows;
+use super::dataset_rows::{PartitionCaches, TrainingRows};
 use super::fitting;
 use super::order::WorkerTask;
+use super::stored_dataset::StoredDataset;
 
 /// The maximum number of cached datasets.
 const CACHED_DATASETS_MAX: usize = 3;
@@ -57,7 +56,7 @@ struct CachedDataset {
     content: Digest,
     /// The request id under which all memory of this dataset is reserved, so that the limit for a request applies to the sum.
     request: u128,
-    file: LocalArtifact,
+    file: StoredDataset,
     /// The memory that its decoded rows need.
     decoded_bytes: u64,
     partitions: Option<Arc<TrainingRows>>,
@@ -120,7 +119,7 @@ impl WorkerState {
         };
         let (jobs, owner) = (memory(&self.context), LeaseOwner::unique(NAME));
         let reserve = || jobs.reserve(owner, purpose, bytes);
-        let mut rows = self.rows(&mut cached, dataset, whole).await?;
+        let mut rows = self.rows(&mut cached, dataset, whole)?;
         let mut extra_memory = self.reserve_evicting(reserve);
         if extra_memory.is_err() && !whole && rows.is_decoded() {
             // The rows can be reread from disk; the derived data needs the memory.
@@ -135,15 +134,13 @@ impl WorkerState {
         Ok((rows, extra_memory?))
     }
 
-    /// Fetches a dataset's file to this node.
+    /// Opens a dataset's file.
     async fn open(&self, dataset: &DatasetManifest) -> Result<CachedDataset, Failure> {
-        let file = self.context.artifacts.open_verified(&dataset.artifact).await?;
-        let opened = file.clone();
-        let decoded_bytes = move || DatasetFile::open(opened).map(|file| file.memory_bytes());
+        let file = StoredDataset::open(&self.context, dataset).await?;
         Ok(CachedDataset {
             content: dataset.content,
             request: LeaseOwner::unique(NAME).request,
-            decoded_bytes: self.context.compute.run(decoded_bytes).await?,
+            decoded_bytes: file.file().memory_bytes(),
             file,
             partitions: None,
             whole: None,
@@ -151,7 +148,7 @@ impl WorkerState {
     }
 
     /// A dataset's rows: decoded if they fit in memory, otherwise on disk.
-    async fn rows(
+    fn rows(
         &mut self,
         cached: &mut CachedDataset,
         dataset: &DatasetManifest,
@@ -165,7 +162,7 @@ impl WorkerState {
         if let Some(existing) = existing.as_ref().filter(|existing| existing.is_decoded()) {
             return Ok(Arc::clone(existing));
         }
-        let rows = match self.decode(cached, sizes).await {
+        let rows = match self.in_memory(cached, &sizes) {
             Err(Failure::TooLarge { .. } | Failure::Busy { .. }) if !whole => {
                 return match &cached.partitions {
                     Some(existing) => Ok(Arc::clone(existing)),
@@ -182,19 +179,14 @@ impl WorkerState {
         Ok(Arc::clone(slot.insert(rows)))
     }
 
-    async fn decode(&mut self, cached: &CachedDataset, sizes: Vec<u64>) -> Result<TrainingRows, Failure> {
+    fn in_memory(&mut self, cached: &CachedDataset, sizes: &[u64]) -> Result<TrainingRows, Failure> {
         let jobs = memory(&self.context);
         let owner = LeaseOwner {
             caller: NAME,
             request: cached.request,
         };
         let memory = self.reserve_evicting(|| jobs.reserve(owner, DECODING, cached.decoded_bytes))?;
-        let file = cached.file.clone();
-        let frames = move || DatasetFile::open(file)?.partitions(&sizes);
-        Ok(TrainingRows::decoded(
-            self.context.compute.run(frames).await?,
-            memory,
-        ))
+        Ok(TrainingRows::decoded(cached.file.clone(), sizes, memory))
     }
 
     fn on_disk(
@@ -256,14 +248,15 @@ pub async fn train(
         });
     }
     let frames = frames(context, &order).await?;
+    frames.fetch(&request.partitions).await?;
     let cache = frames.round_cache(context, &order.task);
     let task = context.compute.run(move || order.task.prepare()).await;
     let task = Arc::new(task.map_err(training_error)?);
     let partials = request.partitions.into_iter().map(|partition| {
-        let (frames, task, cache) = (Arc::clone(&frames), Arc::clone(&task), Arc::clone(&cache));
+        let (frames, task, cache) = (Arc::clone(&frames), Arc::clone(&task), cache.clone());
         context
             .compute
-            .run(move || compute_partial(&task, (&frames, &cache), partition))
+            .run(move || compute_partial(&task, (&frames, cache.as_ref()), partition))
     });
     // The results are in the order of the partitions.
     let partials = try_join_all(partials).await?;
@@ -298,12 +291,13 @@ pub(super) async fn rows_with_memory(
 async fn fit(context: &Context, job: &str, order: WorkerTask) -> Result<Bytes, Failure> {
     let guard = context.jobs.wait_for_slot(job, order.dataset.rows).await;
     let frames = frames(context, &order).await?;
+    frames.fetch(&[0]).await?;
     // The memory of the rows is released as soon as they have been encoded.
-    let encode = move || match frames.frames().first() {
-        Some(whole) => order.task.local_fit_input(whole),
-        None => Ok(None),
+    let encode = move || -> Result<_, Failure> {
+        let whole = frames.partition(&frames.locate(0)?)?;
+        order.task.local_fit_input(whole.borrow()).map_err(training_error)
     };
-    let fitting = context.compute.run(encode).await.map_err(training_error)?;
+    let fitting = context.compute.run(encode).await?;
     let fitting = fitting.ok_or_else(|| Failure::invalid("task", "there is nothing to fit"))?;
     let stage = fitting.algorithm.info().progress;
     guard.set_stage(stage, (0, 0));
@@ -314,11 +308,13 @@ async fn fit(context: &Context, job: &str, order: WorkerTask) -> Result<Bytes, F
 
 fn compute_partial(
     task: &PreparedTask,
-    (rows, cache): (&TrainingRows, &[Mutex<PartitionCache>]),
+    (rows, cache): (&TrainingRows, Option<&PartitionCaches>),
     partition: u32,
 ) -> Result<Bytes, Failure> {
     let range = rows.locate(partition)?;
-    let mut cache = cache[range.number].lock().unwrap_or_else(PoisonError::into_inner);
+    let temporary = Mutex::new(PartitionCache::default());
+    let cache = cache.map_or(&temporary, |cache| &cache[range.number]);
+    let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
     let rows = rows.partition(&range)?;
     encode_partial(
         &task

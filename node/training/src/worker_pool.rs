@@ -22,10 +22,8 @@ use tonic::Streaming;
 
 use super::fan_out::{ROUNDS_MAX, assign_partitions, worker_error, workers};
 use super::grower::{Grower, sum};
-use super::order::WorkerTask;
+use super::order::{RESPONSE_TIMEOUT, WorkerTask};
 
-/// A worker that has not responded within this time is replaced.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause after a round in which no worker could start.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -201,8 +199,11 @@ impl<'a> TreeWorkerPool<'a> {
             .map(|(node, assigned)| {
                 let commands = commands.clone();
                 async move {
-                    let started =
-                        timeout(RESPONSE_TIMEOUT, this.start_worker(node, &assigned, commands)).await;
+                    let started = timeout(
+                        this.order.timeout(&assigned),
+                        this.start_worker(node, &assigned, commands),
+                    )
+                    .await;
                     let started = started.unwrap_or_else(|_| Err(timeout_error(node)));
                     (node, assigned, started)
                 }

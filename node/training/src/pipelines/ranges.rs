@@ -40,7 +40,11 @@ pub(super) fn training(
 pub(super) fn holdout(pipeline: &Pipeline, training: &DatasetSpec) -> Result<DatasetSpec, Failure> {
     let (_, cutoff) = range(training)?;
     let period = (cutoff, cutoff.plus_micros(pipeline.holdout_micros));
-    Ok(with_range(training, format!("{}-holdout", training.name), period))
+    Ok(DatasetSpec {
+        // The gate's metrics and their confidence bounds need all rows.
+        sampling: None,
+        ..with_range(training, format!("{}-holdout", training.name), period)
+    })
 }
 
 fn range(spec: &DatasetSpec) -> Result<(Timestamp, Timestamp), Failure> {
@@ -78,6 +82,7 @@ mod tests {
             until: at(until),
         };
         DatasetSpec {
+            sampling: None,
             name: "flights".to_owned(),
             service: "delay".to_owned(),
             spine,
@@ -117,6 +122,15 @@ mod tests {
     fn training_and_holdout_sets_are_adjacent() {
         assert_eq!(ranges(None, None, 0), Some([(7, 900), (900, 1_000)]));
         assert_eq!(ranges(Some(500), None, 0), Some([(500, 900), (900, 1_000)]));
+    }
+
+    #[test]
+    fn only_the_training_set_is_sampled() {
+        let (pipeline, mut sampled) = (pipeline("auc", 0.0), newest(7, 400));
+        sampled.sampling = Some(covey_state::dataset::NegativeSampling::new(0.1, 0).unwrap());
+        let first = training(&pipeline, &sampled, Timestamp::from_micros(1_000), 0).unwrap();
+        assert_eq!(first.sampling, sampled.sampling);
+        assert_eq!(holdout(&pipeline, &first).unwrap().sampling, None);
     }
 
     #[test]
