@@ -37,8 +37,8 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 	@cargo nextest run $(WORKSPACE) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka test, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka and Spark tests, fuzzing, lifecycle, table and large training set tests and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -202,6 +202,18 @@ kafka-test: build python-environment ## run the Kafka tests against Tansu, or ag
 	@$(MAKE) --no-print-directory python-install
 	@cd python && $(if $(BROKERS),COVEY_TEST_KAFKA_BROKERS=$(BROKERS),../deploy/with-tansu.sh $(CACHE)/tansu/bin/tansu) \
 		$(PYTHON)/environment/bin/python -m pytest tests/test_kafka.py tests/test_kafka_formats.py
+
+# PySpark is large, so it has a directory of its own. The other packages come from the tests' environment.
+SPARK = $(PYTHON)/spark
+SPARK_WANTED = python/tests/spark-requirements.txt
+
+.PHONY: spark-test
+spark-test: build python-environment ## test the Spark data source on a local Spark cluster while executors are killed; needs Java 17
+	@deploy/prerequisites.sh --java
+	@cmp -s $(SPARK_WANTED) $(SPARK)/installed.txt || { \
+		rm -rf $(SPARK) && $(PIP) install --target $(SPARK) -r $(SPARK_WANTED) && cp $(SPARK_WANTED) $(SPARK)/installed.txt; }
+	@$(MAKE) --no-print-directory python-install
+	@cd python && PYTHONPATH=$(SPARK) $(PYTHON)/environment/bin/python -m pytest tests/spark_cluster.py
 
 LAKE_SEQUENCES ?= 10
 

@@ -6,6 +6,7 @@
 #   --python   Python's venv module
 #   --nextest  cargo-nextest
 #   --jepsen   network and clock fault injection tools, venv, Chromium, and Helm if micromamba can install it
+#   --java     Java 17 or newer, for Spark
 #   --tansu    the Tansu broker, built with Cargo
 #   --bench    etcd, Redis, libfaketime and the other benchmark baselines
 set -euo pipefail
@@ -46,6 +47,12 @@ has_openssl() { [ -n "${OPENSSL_DIR:-}${OPENSSL_LIB_DIR:-}" ] || pkg-config --ex
 # True when version $1 is at least version $2.
 at_least() { [ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n 1)" = "$2" ]; }
 
+has_java() {
+    local found
+    found="$("${JAVA_HOME:+$JAVA_HOME/bin/}java" -version 2>&1 | sed -n 's/.* version "\([0-9]*\).*/\1/p' | head -n 1 || true)"
+    [ "${found:-0}" -ge 17 ]
+}
+
 rust_found() { if has cargo; then cargo --version 2>/dev/null | cut -d ' ' -f 2 || true; fi; }
 
 rust_is_ready() {
@@ -60,6 +67,7 @@ missing_packages() {
     has_openssl || echo libssl-dev
     has pkg-config || echo pkg-config
     if [ "$against" = --python ]; then has_venv || echo python3-venv; fi
+    if [ "$against" = --java ]; then has_java || echo default-jre-headless; fi
     if [ "$against" = --bench ]; then
         has etcd || echo etcd-server
         has redis-server || echo redis-server

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
+use prost_types::{FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
 /// Root directory of the `.proto` files and their imports.
 const ROOT: &str = "proto";
@@ -37,6 +37,9 @@ const BOXED_VALUES: [&str; 11] = [
 /// would prove `Send` for the whole server again in every handler.
 const NATIVE_ASYNC: &str = "#[trait_variant::make(Send)]";
 
+/// The methods of `Features` that a node serves without the generated service.
+const ONLINE_READS: [&str; 2] = ["GetOnlineFeatures", "StreamOnlineFeatures"];
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={ROOT}");
     let mut files = Vec::new();
@@ -51,6 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("covey_descriptor.bin"), bytes)?;
     let lists = services(&served) + &streams(&served) + &boxed();
     fs::write(out.join("services.rs"), lists)?;
+    generate_other_features(&served, &out.join("others"))?;
     descriptors.file.retain(|file| file.package() != FLIGHT);
     let boxed = BOXED_VALUES
         .iter()
@@ -61,6 +65,31 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".")
         .btree_map(".")
         .compile_fds(descriptors)?;
+    Ok(())
+}
+
+/// Generates a server for `Features` without the online reads.
+fn generate_other_features(served: &FileDescriptorSet, out: &Path) -> Result<(), Box<dyn Error>> {
+    let mut services = served.file.iter().flat_map(|file| &file.service);
+    let features = services.find(|service| service.name() == "Features");
+    let mut features = features.ok_or("there is no service `Features`")?.clone();
+    features
+        .method
+        .retain(|method| !ONLINE_READS.contains(&method.name()));
+    let file = FileDescriptorProto {
+        name: Some("others.proto".to_owned()),
+        package: Some("covey.v1".to_owned()),
+        syntax: Some("proto3".to_owned()),
+        service: vec![features],
+        ..FileDescriptorProto::default()
+    };
+    fs::create_dir_all(out)?;
+    tonic_prost_build::configure()
+        .build_client(false)
+        .out_dir(out)
+        .extern_path(".covey.v1", "crate::v1")
+        .trait_attribute(".", NATIVE_ASYNC)
+        .compile_fds(FileDescriptorSet { file: vec![file] })?;
     Ok(())
 }
 

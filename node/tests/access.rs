@@ -17,4 +17,5 @@ mod operator;
 mod payments;
 mod people;
 mod pii;
+mod read_stream;
 mod registration;

@@ -104,6 +104,7 @@ async fn populate(features: &mut FeaturesClient<Channel>) {
         keep_ties: false,
     };
     let spec = v1::DatasetSpec {
+        negative_sampling: None,
         name: "late_flights".to_owned(),
         service: "delays".to_owned(),
         spine: Some(v1::Spine {
@@ -111,7 +112,10 @@ async fn populate(features: &mut FeaturesClient<Channel>) {
         }),
         label: "late".to_owned(),
     };
-    let request = v1::BuildDatasetRequest { spec: Some(spec) };
+    let request = v1::BuildDatasetRequest {
+        spec: Some(spec),
+        ..Default::default()
+    };
     let mut progress = features.build_dataset(request).await.unwrap().into_inner();
     while progress.message().await.unwrap().is_some() {}
 }

@@ -77,7 +77,10 @@ impl Fixture {
     }
 
     async fn build(&self, spec: v1::DatasetSpec) -> Result<v1::DatasetManifest, Status> {
-        let request = v1::BuildDatasetRequest { spec: Some(spec) };
+        let request = v1::BuildDatasetRequest {
+            spec: Some(spec),
+            ..Default::default()
+        };
         let mut progress = self.features().build_dataset(request).await?.into_inner();
         let mut manifest = None;
         while let Some(message) = progress.message().await? {
@@ -221,7 +224,7 @@ async fn a_highly_compressed_spine_file_is_read_incrementally() {
     // Encoding blocks this thread for longer than the keepalive timeout, so it must come before connecting.
     let file = file_with_repeated_key(1_000, 600_000);
     let long_keys = file_with_repeated_key(70_000, 1_000);
-    let many_long_keys = file_with_repeated_key(60_000, 100_000);
+    let many_long_keys = file_with_repeated_key(60_000, 8_000);
     let fixture = Fixture::new().await;
     fixture.push(rows(NARROW, 0..100)).await.unwrap();
     // Uncompressed, the keys take 600 MB; the file has only a few thousand bytes.

@@ -3,6 +3,7 @@
 mod artifacts;
 mod power_cut;
 mod replication;
+mod surplus;
 
 use std::collections::BTreeSet;
 use std::future::Future;

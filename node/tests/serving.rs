@@ -2,6 +2,7 @@
 
 mod alerts;
 mod batch;
+mod builds;
 mod catalog_visibility;
 pub(crate) mod cluster;
 mod connect;

@@ -13,6 +13,7 @@ mod features;
 pub mod inference;
 mod labels;
 mod monitoring;
+pub mod output;
 pub mod packed;
 mod pipeline;
 mod program;

@@ -11,6 +11,7 @@ pub mod diff;
 pub mod flight;
 pub mod json;
 pub mod metadata;
+pub mod online;
 pub mod openapi;
 
 /// The default client port. The peer port is one higher.

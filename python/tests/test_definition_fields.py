@@ -53,7 +53,8 @@ EFFECTIVE = {
         "consumer_group connection on_recreate"
     ),
     "SourceOptions.IcebergCatalog": "url table warehouse connection",
-    "DatasetSpec": "name service spine label",
+    "DatasetSpec": "name service spine label negative_sampling",
+    "NegativeSampling": "fraction seed",
     "Spine": "view file served",
     "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties",
     "Spine.FileSpine": "artifact timestamp",

@@ -29,6 +29,7 @@ TESTED_PAGES = {
     "docs/integrations/feast.md",
     "docs/guides/dead-letters.md",
     "docs/guides/ingest-files.md",
+    "docs/guides/large-datasets.md",
     "docs/guides/sql-queries.md",
 }
 

@@ -34,7 +34,7 @@ ROWS = 140_000
 def build(shell: Shell, rows: int, allowed: str) -> list[str]:
     """Starts a node and builds `fraud@1`. Random keys make a part of 70,000 rows larger than 8 MiB."""
     listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    shell.run(f"covey start {listen} --init outputs --allow-source {allowed} &")
+    shell.run(f"covey start {listen} --init outputs --allow-export {allowed} &")
     shell.write("definitions.yaml", DEFINITIONS)
     shell.run("covey apply -f definitions.yaml")
     generator = random.Random(1)  # noqa: S311 (test data)
@@ -97,14 +97,14 @@ def test_every_way_to_read_a_multipart_dataset_gives_the_same_rows(shell: Shell)
 
 def test_an_export_spares_other_files_and_is_named_by_an_erasure(shell: Shell, bucket: str) -> None:  # noqa: F811
     lake = shell.directory / "lake"
-    keys = build(shell, 10, f"{lake} --allow-source {bucket}")
+    keys = build(shell, 10, f"{lake} --allow-export {bucket}")
     assert "parts" not in shell.json("covey dataset show fraud")
     lake.mkdir()
     (lake / "part-00000.parquet").write_text("other")
     with covey.connect(shell.environment["COVEY_ENDPOINT"]) as client:
         with pytest.raises(covey.InvalidError, match="contains other files"):
             client.export_dataset("fraud", str(lake))
-        with pytest.raises(covey.PermissionDeniedError, match="--allow-source"):
+        with pytest.raises(covey.PermissionDeniedError, match="--allow-export"):
             client.export_dataset("fraud", str(shell.directory / "private"))
         for _ in range(2):
             client.export_dataset("fraud", f"{bucket}/fraud")

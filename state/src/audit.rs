@@ -55,6 +55,7 @@ impl Command {
             self,
             Self::PushRows { .. }
                 | Self::PushTraced(_)
+                | Self::PushColumns(_)
                 | Self::Alert(crate::alerting::AlertCommand::RecoveryPoint(..))
                 | Self::RecordLabels { .. }
                 | Self::SubmitLabels(_)

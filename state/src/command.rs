@@ -355,4 +355,10 @@ pub enum Command {
     #[n(51)] FinishGate(#[n(0)] crate::pipeline::FinishGate),
     /// Data: joins labels that are class names or corrections to predictions.
     #[n(52)] SubmitLabels(#[n(0)] crate::labels::LabelBatch),
+    /// Data: registers the result of a dataset build as a version.
+    #[n(62)] RegisterBuild(#[n(0)] Box<job::RegisterBuild>),
+    /// Data: like [`Self::FinishJob`], for a batch prediction whose result consists of several files.
+    #[n(63)] FinishPrediction(#[n(0)] Box<job::FinishPrediction>),
+    /// Data: like [`Self::PushRows`], with the rows encoded by column.
+    #[n(60)] PushColumns(#[n(0)] Box<crate::columnar_push::ColumnarPush>),
 }

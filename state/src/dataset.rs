@@ -144,6 +144,11 @@ pub struct DatasetManifest {
     #[n(15)]
     #[serde(skip)]
     pub part_rows: Option<u64>,
+    /// The part files within its output, and where they were exported.
+    #[n(20)]
+    #[cbor(skip_if = "crate::output_files::OutputFiles::is_empty")]
+    #[serde(skip)]
+    pub files: crate::output_files::OutputFiles,
 }
 
 impl DatasetManifest {

@@ -187,7 +187,7 @@ impl Graph {
             }
             (Key::Revision(_, number), Record::Revision(it)) => self.add_revision(*number, it),
             (_, Record::Dataset(it)) => self.add_dataset(it),
-            (_, Record::Job(job)) if !job.state.is_final() => self.add_job(job),
+            (_, Record::Job(job)) if !job.state.is_final() && job.spec.build.is_none() => self.add_job(job),
             (_, Record::ModelVersion(it)) => {
                 let dataset = it
                     .spec

@@ -98,7 +98,7 @@ pub(crate) fn entries(
     view: &(impl StateReader + ?Sized),
     scope: (&EntityKey, ViewId),
     newest: RowVersion,
-    visit: &mut dyn FnMut(RowVersion, HistoryEntry<'_>) -> Result<ControlFlow<()>, Fault>,
+    visit: &mut impl FnMut(RowVersion, HistoryEntry<'_>) -> Result<ControlFlow<()>, Fault>,
 ) -> Result<(), Fault> {
     let from = Key::History(scope.0.clone(), scope.1, Reverse(newest));
     scan(

@@ -337,4 +337,9 @@ pub struct Job {
     #[n(13)]
     #[serde(skip)]
     pub erased_at: Option<Timestamp>,
+    /// The part files within its output, and where they were exported.
+    #[n(20)]
+    #[cbor(skip_if = "crate::output_files::OutputFiles::is_empty")]
+    #[serde(skip)]
+    pub files: crate::output_files::OutputFiles,
 }

@@ -45,6 +45,9 @@ pub enum LifecycleCommand {
     /// Control: records that the rows of a deleted view are gone.
     #[n(5)]
     Purged(#[n(0)] ViewId),
+    /// Data: records a location that an output is about to be exported to.
+    #[n(10)]
+    RecordExport(#[n(0)] crate::output_files::OutputId, #[n(1)] String),
 }
 
 /// Objects that are declared together, in the order in which they are applied.

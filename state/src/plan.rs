@@ -16,6 +16,7 @@ mod draft;
 mod drift;
 mod erase;
 mod expire;
+mod export;
 mod fence;
 mod field;
 mod job;
@@ -169,6 +170,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted } => {
             rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted, omitted })
         }
+        Command::PushColumns(push) => rows::push_columns(draft, &request.id, push),
         Command::PushTraced(push) => rows::push_traced(draft, &request.id, push),
         Command::UpdateLetters(update) => rows::update_letters(draft, update),
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),
@@ -181,6 +183,8 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::AdvanceJob { id, epoch, step, checkpoint, loss, kept } => job::advance(draft, (id, *epoch), *step, (*kept, checkpoint), *loss),
         Command::FinishJob { id, epoch, version, metrics, output } => job::finish(draft, (id, *epoch), *version, (metrics, output)),
         Command::FailJob { id, epoch, reason } => job::fail(draft, (id, *epoch), reason),
+        Command::RegisterBuild(command) => job::register_build(draft, command),
+        Command::FinishPrediction(command) => job::finish_prediction(draft, command),
         Command::CancelJob { id } => job::cancel(draft, id),
         Command::FlushDrift { deployment, source, sequence, windows, predictions, served, details } => {
             drift::flush(draft, deployment, (*source, *sequence), (windows, details), (predictions, served.as_ref()))

@@ -28,11 +28,16 @@ impl ProducerId {
     }
 }
 
+/// Whether a producer's name has the form `NAME/UPLOAD`.
+pub fn is_upload(producer: &str) -> bool {
+    without_upload(producer) != producer
+}
+
 fn without_upload(producer: &str) -> &str {
-    let is_upload =
+    let is_suffix =
         |suffix: &str| suffix.len() == UPLOAD_DIGITS && suffix.bytes().all(|byte| byte.is_ascii_hexdigit());
     match producer.rsplit_once('/') {
-        Some((name, suffix)) if is_upload(suffix) => name,
+        Some((name, suffix)) if is_suffix(suffix) => name,
         Some(_) | None => producer,
     }
 }

@@ -3,8 +3,8 @@
 //! Invariant: every kind of record is in the match below, so that a backup omits no file that a record needs.
 
 use crate::command::Command;
-use crate::dataset::{DatasetManifest, Spine};
-use crate::job::Job;
+use crate::dataset::{DatasetManifest, DatasetSpec, Spine};
+use crate::job::{Job, JobSpec};
 use crate::record::Record;
 use crate::registry::Artifact;
 use crate::tracking::{RunChange, TrackingCommand};
@@ -88,7 +88,9 @@ impl Command {
         match self {
             Self::CreateVersion { spec, .. } => spec.artifacts.iter().collect(),
             Self::PutDataset(manifest) => dataset_files(manifest),
-            Self::SubmitJob { spec, .. } => spec.batch.iter().flat_map(|batch| &batch.file).collect(),
+            Self::SubmitJob { spec, .. } => job_inputs(spec),
+            Self::RegisterBuild(build) => dataset_files(&build.manifest),
+            Self::FinishPrediction(prediction) => vec![&prediction.output],
             Self::FinishJob { output, .. } => output.iter().collect(),
             Self::Track(TrackingCommand::ChangeRun(_, RunChange::PutFile(_, file))) => vec![file],
             // A property test catches commands missing from this match.
@@ -97,15 +99,29 @@ impl Command {
     }
 }
 
-fn dataset_files(manifest: &DatasetManifest) -> Vec<&Artifact> {
-    let spine = match &manifest.spec.spine {
+const fn spine_file(spec: &DatasetSpec) -> Option<&Artifact> {
+    match &spec.spine {
         Spine::File { artifact, .. } => Some(artifact),
         Spine::View { .. } | Spine::Served { .. } => None,
-    };
+    }
+}
+
+fn dataset_files(manifest: &DatasetManifest) -> Vec<&Artifact> {
+    let spine = spine_file(&manifest.spec);
     std::iter::once(&manifest.artifact).chain(spine).collect()
 }
 
+fn job_inputs(spec: &JobSpec) -> Vec<&Artifact> {
+    let spine = spec.build.as_ref().and_then(|build| spine_file(&build.spec));
+    let rows = spec.batch.iter().flat_map(|batch| &batch.file);
+    rows.chain(spine).collect()
+}
+
 fn job_files(job: &Job) -> Vec<&Artifact> {
-    let input = job.spec.batch.iter().flat_map(|batch| &batch.file);
+    // After a build, only its version needs the spine, so that deleting or erasing the version releases it.
+    if job.spec.build.is_some() && job.state.is_final() {
+        return Vec::new();
+    }
+    let input = job_inputs(&job.spec).into_iter();
     input.chain(&job.output).collect()
 }

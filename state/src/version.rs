@@ -145,9 +145,14 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutPipeline(pipeline) | Command::StartPipeline { pipeline, .. } if pipeline.needs_v3() => {
             true
         }
+        Command::PutDataset(manifest) if !manifest.files.is_empty() => true,
+        Command::RegisterBuild(_) | Command::FinishPrediction(_) => true,
+        Command::SubmitJob { spec, .. } if spec.build.is_some() => true,
+        Command::PutDataset(manifest) if manifest.part_rows.is_some() => true,
         Command::SubmitLabels(_) => true,
         Command::PutDeployment(spec) if spec.labels.is_some() => true,
         Command::PutMonitor(monitor) if monitor.quality.is_some() => true,
+        Command::PutDataset(manifest) if manifest.spec.sampling.is_some() => true,
         Command::PutDataset(manifest) if manifest.labels.is_some() => true,
         Command::Lifecycle(_) | Command::Rollout(_, RolloutChange::Revert { .. }) => true,
         Command::PutView(view) => view.has_renames(),
@@ -159,7 +164,7 @@ fn needs_v3(command: &Command) -> bool {
             view.storage.is_some() || view.definition.has_renames() || is_rounded
         }
         Command::PushRows { omitted, .. } => !omitted.is_empty(),
-        Command::PushTraced(_) | Command::UpdateLetters(_) => true,
+        Command::PushColumns(_) | Command::PushTraced(_) | Command::UpdateLetters(_) => true,
         Command::Source(command) => command.needs_v3(),
         Command::PutDataset(manifest) => manifest.service_revision.is_some() || manifest.spec.keep_ties,
         Command::CreateVersion { spec, .. } => {

@@ -7,6 +7,8 @@
 mod access;
 mod alerts;
 mod audit;
+mod builds;
+mod columnar_pushes;
 mod custom_jobs;
 mod dead_letters;
 mod deduplication;

@@ -50,6 +50,7 @@ pub(super) async fn compare(fleet: &Fleet, samples: &[Sample]) -> Result<Compari
         timestamp: "scheduled_departure".to_owned(),
     };
     let spec = v1::DatasetSpec {
+        negative_sampling: None,
         name: "served".to_owned(),
         service: "flight_delay".to_owned(),
         spine: Some(v1::Spine {

@@ -20,6 +20,7 @@ pub(crate) async fn build_dataset(fleet: &Fleet, spec: v1::DatasetSpec) -> Resul
         .call(|connection| {
             let request = v1::BuildDatasetRequest {
                 spec: Some(spec.clone()),
+                ..Default::default()
             };
             async move {
                 let mut progress = connection
@@ -76,6 +77,7 @@ async fn dataset_rows(fleet: &Fleet, name: &str) -> Result<u64> {
     let response = fleet
         .call(|connection| async move {
             let request = v1::ListDatasetsRequest {
+                chunks_of: None,
                 name: name.to_owned(),
             };
             connection.features().list_datasets(request).await

@@ -34,7 +34,7 @@ pub enum Dataset {
         The spine supplies the training examples. Each row is joined with the feature values known at its\n\
         timestamp. With --spine-deployment, rows keep the features that were served and use the labels\n\
         submitted with `covey label push`.")]
-    Build(Build),
+    Build(Box<Build>),
     /// Build a new version from an existing one's specification, with the current rows and feature definitions
     #[command(after_help = "Examples:\n  covey dataset rebuild flight_delay")]
     Rebuild {
@@ -80,7 +80,7 @@ pub enum Dataset {
     Export {
         /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: VersionedName,
-        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-source must permit it
+        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it
         #[arg(long, value_name = "LOCATION")]
         to: String,
     },
@@ -168,6 +168,12 @@ pub struct Build {
     /// Keep all rows of the spine view that share an entity and event time, instead of only the last
     #[arg(long, requires = "spine_view")]
     keep_ties: bool,
+    /// Keep only this fraction of the negative examples, and add a weight column. Requires a binary label
+    #[arg(long, value_name = "FRACTION", requires = "label")]
+    negative_fraction: Option<f64>,
+    /// Seed that selects the negative examples to keep [default: 0]
+    #[arg(long, value_name = "SEED", requires = "negative_fraction")]
+    sampling_seed: Option<u64>,
     /// After the build, export the part files to this empty /PATH on the node or s3://BUCKET/PATH, like `covey dataset export`
     #[arg(long, value_name = "LOCATION", conflicts_with = "no_wait")]
     export_to: Option<String>,
@@ -272,6 +278,10 @@ impl Build {
             service: self.service,
             spine,
             label: self.label.unwrap_or_default(),
+            negative_sampling: self.negative_fraction.map(|fraction| v1::NegativeSampling {
+                fraction,
+                seed: self.sampling_seed.unwrap_or(0),
+            }),
         })
     }
 }
@@ -492,6 +502,8 @@ fn card(manifest: &v1::DatasetManifest) -> Card {
         .with("stale features", manifest.stale_features.clone())
         .with("spine", spine)
         .with("label", spec.label)
+        .with("negative fraction", spec.negative_sampling.map(|it| it.fraction))
+        .with("weight column", manifest.weight_column.clone())
         .with(
             "label policy",
             crate::definition::labels::policy_json(manifest.label_policy.as_ref()),

@@ -49,6 +49,15 @@ pub enum Job {
         /// Job ID
         id: String,
     },
+    /// Have a node write a batch prediction's part files and `_manifest.json` to a directory or bucket
+    #[command(after_help = "Examples:\n  covey job export nightly --to s3://lake/scores/nightly")]
+    Export {
+        /// Job ID
+        id: String,
+        /// Empty or new /PATH on the node, or s3://BUCKET/PATH. The node's --allow-export must permit it
+        #[arg(long, value_name = "LOCATION")]
+        to: String,
+    },
     /// Cancel a job permanently
     #[command(after_help = "Examples:\n  covey job cancel 0198c1d2")]
     Cancel {
@@ -73,10 +82,13 @@ impl Job {
                     .get_job(v1::GetJobRequest { id })
                     .await?
                     .into_inner();
-                card(&job, access.output).print(access.output);
+                let files = (job.parts.as_slice(), job.exports.as_slice());
+                super::output_files::describe(card(&job, access.output), files, access.output)
+                    .print(access.output);
             }
             Self::Watch { id } => return watch(&client, &id, access.output).await,
             Self::Logs { id } => return program::logs(&client, id, access.output).await,
+            Self::Export { id, to } => return super::output_files::export_job(&client, &id, &to).await,
             Self::Cancel { id } => {
                 let job = client
                     .training()

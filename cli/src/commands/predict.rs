@@ -91,6 +91,9 @@ pub struct Predict {
     /// Run batch prediction and write the results to this feature view
     #[arg(long, value_name = "VIEW", group = "batch")]
     to_view: Option<String>,
+    /// Run batch prediction and export the result's part files to this empty /PATH on the node or s3://BUCKET/PATH
+    #[arg(long, value_name = "LOCATION", group = "batch", conflicts_with_all = ["to", "to_view", "no_wait"])]
+    export_to: Option<String>,
     /// Submit a batch prediction and print its job ID. To get the results later, rerun with --id and --to or --to-view
     #[arg(long, group = "batch", conflicts_with_all = ["to", "to_view"])]
     no_wait: bool,
@@ -105,6 +108,11 @@ impl Predict {
         if self.no_wait {
             job::print_submitted(&self.batch()?.start(&client).await?, access.output);
             return Ok(());
+        }
+        if let Some(location) = self.export_to.clone() {
+            let id = self.batch()?.start(&client).await?;
+            job::watch(&client, &id, access.output).await?;
+            return super::output_files::export_job(&client, &id, &location).await;
         }
         if self.to.is_some() || self.to_view.is_some() {
             let finished = self.batch()?.run(&client).await?;

@@ -83,6 +83,14 @@ impl TryFrom<SpineDefinition> for spine::Kind {
     }
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SamplingDefinition {
+    fraction: f64,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    seed: u64,
+}
+
 /// `kind: Dataset`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -93,12 +101,17 @@ pub(super) struct DatasetDefinition {
     service: String,
     spine: SpineDefinition,
     label: Option<String>,
+    negative_sampling: Option<SamplingDefinition>,
 }
 
 impl TryFrom<DatasetDefinition> for v1::DatasetSpec {
     type Error = String;
 
     fn try_from(dataset: DatasetDefinition) -> Result<Self, String> {
+        if let Some(SamplingDefinition { fraction, seed }) = dataset.negative_sampling {
+            covey_state::dataset::NegativeSampling::new(fraction, seed)
+                .map_err(|reason| format!("negative_sampling.fraction: {reason}"))?;
+        }
         Ok(Self {
             name: dataset.name,
             service: dataset.service,
@@ -106,6 +119,10 @@ impl TryFrom<DatasetDefinition> for v1::DatasetSpec {
                 kind: Some(dataset.spine.try_into()?),
             }),
             label: dataset.label.unwrap_or_default(),
+            negative_sampling: dataset.negative_sampling.map(|sampling| v1::NegativeSampling {
+                fraction: sampling.fraction,
+                seed: sampling.seed,
+            }),
         })
     }
 }

@@ -19,6 +19,7 @@ mod duplicates;
 pub mod encode;
 mod entity_batcher;
 mod error;
+pub mod footer;
 mod format;
 mod json_rows;
 mod missing;

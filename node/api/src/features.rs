@@ -1,12 +1,13 @@
 //! The gRPC service `Features`.
 
+mod builds;
 mod letters;
 pub(crate) mod pushes;
 mod vectors;
 
 use std::pin::Pin;
 
-use covey_auth::{PiiPolicy, spine_view};
+use covey_auth::PiiPolicy;
 use covey_features::catalog;
 use covey_features::push;
 use covey_features::scan::{Scan, ScanScope};
@@ -255,7 +256,12 @@ impl Features for FeaturesApi {
     ) -> Result<Response<Self::BuildDatasetStream>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let files = Guard::files(request.extensions())?;
-        let spec = required(request.into_inner().spec, "spec").map_err(Failure::from)?;
+        let v1::BuildDatasetRequest {
+            spec,
+            no_wait,
+            part_rows,
+        } = request.into_inner();
+        let spec = required(spec, "spec").map_err(Failure::from)?;
         let spec = DatasetSpec::try_from(spec).map_err(Failure::from)?;
         if let Spine::File { artifact, .. } = &spec.spine {
             files.check_inputs(std::slice::from_ref(artifact)).await?;
@@ -263,7 +269,12 @@ impl Features for FeaturesApi {
         let (sender, receiver) = tokio::sync::mpsc::channel(PROGRESS_MAX);
         let ctx = self.ctx.clone();
         let building = async move {
-            let last = build(&ctx, &caller, (spec, &pii_policy), &sender).await;
+            let request = builds::BuildRequest {
+                spec,
+                part_rows,
+                no_wait,
+            };
+            let last = builds::build(&ctx, &caller, (request, &pii_policy), &sender).await;
             // An error means that the caller has closed the stream and needs no response.
             let _ = sender.send(last.map_err(Status::from)).await;
         };
@@ -315,7 +326,9 @@ impl Features for FeaturesApi {
         request: Request<v1::ListDatasetsRequest>,
     ) -> Result<Response<v1::ListDatasetsReply>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let datasets = dataset::list(&self.ctx, &caller, &request.into_inner().name).await?;
+        let v1::ListDatasetsRequest { name, chunks_of } = request.into_inner();
+        let mut datasets = dataset::list(&self.ctx, &caller, &name).await?;
+        crate::outputs::omit_chunks(&mut datasets, &name, chunks_of);
         let datasets = datasets
             .into_iter()
             .map(|manifest| v1::DatasetManifest {
@@ -358,36 +371,6 @@ pub async fn scan(
         .map_or(Timestamp::MAX, Timestamp::from_micros);
     let is_hidden = |column: &str| pii_policy.hides_in_view(&request.view, column);
     Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await
-}
-
-type ProgressSender = tokio::sync::mpsc::Sender<Result<v1::BuildDatasetProgress, Status>>;
-
-/// Builds a training set and reports progress to the caller. Returns the last message.
-async fn build(
-    ctx: &Context,
-    caller: &Caller,
-    (spec, pii_policy): (DatasetSpec, &PiiPolicy),
-    sender: &ProgressSender,
-) -> Result<v1::BuildDatasetProgress, Failure> {
-    let progress = |rows_done, rows_total| {
-        // If the queue is full, this message is dropped; the next one has newer numbers.
-        let _ = sender.try_send(Ok(v1::BuildDatasetProgress {
-            rows_done,
-            rows_total,
-            ..Default::default()
-        }));
-    };
-    let view = spine_view(&spec.spine).map(str::to_owned);
-    let is_hidden = |column: &str| pii_policy.hides_column(view.as_deref(), column);
-    let (manifest, mut warnings) = dataset::build(ctx, caller, spec, &is_hidden, progress).await?;
-    warnings.extend(dataset::null_features::warnings(ctx, &manifest, &[]).await);
-    let rows = manifest.rows;
-    Ok(v1::BuildDatasetProgress {
-        rows_done: rows,
-        rows_total: rows,
-        warnings,
-        manifest: Some(masking::dataset(manifest, pii_policy)),
-    })
 }
 
 fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failure> {

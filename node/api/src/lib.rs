@@ -11,6 +11,7 @@ pub mod flight;
 mod impact;
 pub mod monitoring;
 pub mod node_peer;
+mod outputs;
 mod quality;
 pub mod registry;
 pub mod serving;

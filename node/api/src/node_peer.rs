@@ -131,6 +131,15 @@ impl NodePeer for NodePeerApi {
         Ok(Response::new(reply))
     }
 
+    async fn read_features_batch(
+        &self,
+        request: Request<node_v1::ReadFeaturesBatchRequest>,
+    ) -> Result<Response<node_v1::ReadFeaturesBatchReply>, Status> {
+        let caller = Caller::of(&request);
+        let reply = covey_features::group::serve_batch(&self.context, &caller, request.into_inner()).await?;
+        Ok(Response::new(reply))
+    }
+
     async fn read_features(
         &self,
         request: Request<node_v1::ReadFeaturesRequest>,
@@ -166,6 +175,14 @@ impl NodePeer for NodePeerApi {
         Ok(Response::new(
             covey_batch::predict_piece(&self.context, request.into_inner()).await?,
         ))
+    }
+
+    async fn wake_coordinator(
+        &self,
+        _request: Request<node_v1::WakeCoordinatorRequest>,
+    ) -> Result<Response<node_v1::WakeCoordinatorReply>, Status> {
+        self.context.jobs.wake();
+        Ok(Response::new(node_v1::WakeCoordinatorReply {}))
     }
 
     async fn tell_progress(

@@ -258,6 +258,20 @@ impl Registry for RegistryApi {
         Ok(Response::new(artifact.into()))
     }
 
+    type ExportOutputStream = BoxStream<'static, Result<v1::ExportOutputProgress, Status>>;
+
+    async fn export_output(
+        &self,
+        request: Request<v1::ExportOutputRequest>,
+    ) -> Result<Response<Self::ExportOutputStream>, Status> {
+        let (caller, files) = (Caller::of(&request), Guard::files(request.extensions())?);
+        let request = request.into_inner();
+        let export = crate::outputs::open(&self.context, &caller, &files, &request).await?;
+        let progress = export.start(&self.context, &caller, &request.location).await?;
+        let progress = tokio_stream::wrappers::ReceiverStream::new(progress);
+        Ok(Response::new(progress.map(|it| it.map_err(Status::from)).boxed()))
+    }
+
     type DownloadArtifactStream = BoxStream<'static, Result<v1::DownloadArtifactReply, Status>>;
 
     async fn download_artifact(

@@ -279,6 +279,7 @@ fn without_chunks(mut job: v1::Job) -> v1::Job {
     let batch = job.spec.as_mut().and_then(|spec| spec.batch.as_mut());
     let files = batch.into_iter().flat_map(|batch| &mut batch.file);
     files.chain(&mut job.output).for_each(|file| file.chunks.clear());
+    job.parts.clear();
     job
 }
 

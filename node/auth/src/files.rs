@@ -82,15 +82,21 @@ impl FileAccess {
 
     /// Streams a file that this node has read from the record at `owner`.
     pub async fn download_from(&self, owner: &Key, file: Artifact) -> Result<Content, Failure> {
+        self.check_download(owner, &file).await?;
+        Ok(self.context.artifacts.chunks(file.chunks).boxed())
+    }
+
+    /// Authorizes and audits a read of a file that this node has found in the record at `owner`.
+    pub async fn check_download(&self, owner: &Key, file: &Artifact) -> Result<(), Failure> {
         if self.requester.is_authenticated() {
             let record = self.record(owner).await?;
             let record = record.ok_or_else(|| Failure::not_found("file", &file.name))?;
-            match self.decide(owner, &record, &file).await? {
+            match self.decide(owner, &record, file).await? {
                 Decision::Allow(object) => self.audit_read(object),
-                Decision::Deny(object, reason) => return Err(self.deny(object, &file, &reason)),
+                Decision::Deny(object, reason) => return Err(self.deny(object, file, &reason)),
             }
         }
-        Ok(self.context.artifacts.chunks(file.chunks).boxed())
+        Ok(())
     }
 
     /// Checks that the caller may read the files that its request attaches to an object or uses as inputs.
@@ -134,7 +140,8 @@ impl FileAccess {
         self.check(Action::Read, Object::named(ObjectKind::Service, service))
     }
 
-    fn check(&self, action: Action, object: Object) -> Result<(), Failure> {
+    /// Checks a permission that the authorization table cannot derive from the request.
+    pub fn check(&self, action: Action, object: Object) -> Result<(), Failure> {
         if !self.requester.is_authenticated() {
             return Ok(());
         }

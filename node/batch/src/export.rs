@@ -3,6 +3,8 @@
 //! Versions of a model may have different features, so the log is read twice: first to determine the columns, then for the rows.
 //! Only one row group is in memory at a time.
 
+pub mod batches;
+
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;

@@ -15,7 +15,7 @@ mod partition;
 mod row_file;
 mod scheduler;
 mod task;
-mod throttle;
+pub mod throttle;
 mod worker;
 
 use covey_features::consistency::Freshness;

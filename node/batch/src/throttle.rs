@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Rows per slice. A slice takes a few milliseconds, which may delay an online request.
-pub(super) const SLICE_ROWS: usize = 64;
+pub const SLICE_ROWS: usize = 64;
 /// How often to check for in-flight online requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The maximum pause, as a multiple of the preceding work's duration.
 const PAUSE_FACTOR_MAX: u32 = 19;
 
 /// Pauses after work that took `worked`, while `is_busy` reports online requests.
-pub(super) async fn pause_while_busy(worked: Duration, is_busy: impl Fn() -> bool) {
+pub async fn pause_while_busy(worked: Duration, is_busy: impl Fn() -> bool) {
     let until = Instant::now() + worked * PAUSE_FACTOR_MAX;
     while is_busy() && Instant::now() < until {
         // sleep: replicas send no event when they are idle.

@@ -125,7 +125,7 @@ fn allowed(ctx: &Context, text: &str) -> Result<StorageLocation, Failure> {
     };
     let is_allowed = ctx
         .config
-        .allowed_sources
+        .allowed_exports
         .iter()
         .any(|root| address.is_within(root));
     match address {
@@ -133,7 +133,7 @@ fn allowed(ctx: &Context, text: &str) -> Result<StorageLocation, Failure> {
         Address::Directory(_) | Address::Topic(_) | Address::Http(_) => {
             let node = ctx.groups.node();
             let reason = format!(
-                "node {node} may not write to `{text}`; start every node with --allow-source for this location"
+                "node {node} may not write to `{text}`; start every node with --allow-export for this location"
             );
             Err(Failure::Denied { reason })
         }

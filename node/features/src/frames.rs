@@ -5,16 +5,18 @@
 use std::ops::Range;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{ArrayRef, RecordBatchReader};
-use arrow_schema::ArrowError;
-use arrow_schema::DataType as ArrowType;
+use arrow_array::{Array, ArrayRef, RecordBatchReader};
+use arrow_schema::{ArrowError, DataType as ArrowType, Schema};
 use covey_files::{inputs, written_type};
-use covey_ml::frame::{Column, Frame};
+use covey_ml::frame::strings::StringValues;
+use covey_ml::frame::{Column, ColumnValues, Frame};
 use covey_runtime::error::{BoxError, Failure};
 use covey_state::DataType;
 use covey_state::registry::FeatureKind;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
+};
 use parquet::basic::Type as PhysicalType;
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::reader::ChunkReader;
@@ -22,33 +24,72 @@ use parquet::file::statistics::Statistics;
 
 use crate::batches::Batches;
 
-/// The file of a training set, opened but not read yet.
-pub struct DatasetFile<T: ChunkReader + 'static>(ParquetRecordBatchReaderBuilder<T>);
+/// The rows that are decoded at a time.
+const BATCH_ROWS: usize = 8_192;
+
+/// The file of a training set, opened but not read yet. Clones share the metadata.
+#[derive(Clone)]
+pub struct DatasetFile<T: ChunkReader + 'static> {
+    file: T,
+    footer: ArrowReaderMetadata,
+    /// The only column to read, if not all.
+    only: Option<String>,
+}
 
 impl<T: ChunkReader + 'static> DatasetFile<T> {
     /// Opens a file and reads its metadata.
     pub fn open(file: T) -> Result<Self, Failure> {
-        let builder = ParquetRecordBatchReaderBuilder::try_new(file);
-        builder.map(Self).map_err(|error| read_error(error.into()))
+        let footer = ArrowReaderMetadata::load(&file, ArrowReaderOptions::default());
+        Ok(Self {
+            footer: footer.map_err(|error| read_error(error.into()))?,
+            file,
+            only: None,
+        })
+    }
+
+    /// Leaves all other columns out of frames, sizes and byte ranges.
+    #[must_use]
+    pub fn only(mut self, column: &str) -> Self {
+        self.only = Some(column.to_owned());
+        self
+    }
+
+    /// The file's columns.
+    pub fn schema(&self) -> &Schema {
+        self.footer.schema()
     }
 
     /// The memory that the frames will need.
     pub fn memory_bytes(&self) -> u64 {
-        let groups = self.0.metadata().row_groups().iter();
-        groups
-            .flat_map(|group| group.columns())
-            .map(column_memory_bytes)
-            .sum()
+        let groups = 0..self.footer.metadata().num_row_groups();
+        let chunks = groups.flat_map(|group| self.chunks(group));
+        chunks.map(column_memory_bytes).sum()
     }
 
-    /// One frame for each logical partition, with the sizes from the manifest.
-    pub fn partitions(self, sizes: &[u64]) -> Result<Vec<Frame>, Failure> {
-        let (rows, found) = (sizes.iter().sum::<u64>(), self.rows());
+    /// The parts of the file that hold these rows, one per row group.
+    pub fn byte_ranges(&self, rows: &Range<u64>) -> Vec<Range<u64>> {
+        let bytes = |group: usize| {
+            let ranges = self.chunks(group).map(ColumnChunkMetaData::byte_range);
+            let ranges = ranges.map(|(start, length)| start..start + length);
+            ranges.reduce(|all, next| all.start.min(next.start)..all.end.max(next.end))
+        };
+        self.row_groups(rows).0.into_iter().filter_map(bytes).collect()
+    }
+
+    /// Checks that the file has as many rows as its manifest lists.
+    pub fn check_rows(&self, rows: u64) -> Result<(), Failure> {
+        let found = self.rows();
         if rows != found {
             let source = format!("the manifest lists {rows} rows, but the file has {found}");
             return Err(Failure::internal("reading a dataset", source));
         }
-        read(self.0, sizes)
+        Ok(())
+    }
+
+    /// One frame for each logical partition, with the sizes from the manifest.
+    pub fn partitions(self, sizes: &[u64]) -> Result<Vec<Frame>, Failure> {
+        self.check_rows(sizes.iter().sum())?;
+        read(self.into_builder(), sizes)
     }
 
     /// All rows in one frame.
@@ -66,16 +107,22 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
             let reason = format!("rows {} to {} of {found} do not exist", rows.start, rows.end);
             return Err(Failure::invalid("dataset", reason));
         }
-        let size = rows.end - rows.start;
+        self.partition(rows)
+    }
+
+    /// A frame with the rows of a partition, which may be empty. Reads only their row groups.
+    pub fn partition(self, rows: Range<u64>) -> Result<Frame, Failure> {
+        let (size, (groups, skipped)) = (rows.end.saturating_sub(rows.start), self.row_groups(&rows));
         let count = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
-        let builder = self.0.with_offset(count(rows.start)).with_limit(count(size));
+        let builder = self.into_builder().with_row_groups(groups);
+        let builder = builder.with_offset(count(skipped)).with_limit(count(size));
         let mut frames = read(builder, &[size])?;
         frames.pop().ok_or_else(|| read_error("no frame was read".into()))
     }
 
     /// The smallest and the largest value of a time column, if the file has statistics.
     pub fn span(&self, column: &str) -> Option<(i64, i64)> {
-        let groups = self.0.metadata().row_groups().iter();
+        let groups = self.footer.metadata().row_groups().iter();
         let chunks = groups.flat_map(|group| group.columns());
         let column_chunks = chunks.filter(|chunk| chunk.column_path().string() == column);
         let spans = column_chunks.filter_map(|chunk| match chunk.statistics()? {
@@ -86,7 +133,42 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     }
 
     fn rows(&self) -> u64 {
-        u64::try_from(self.0.metadata().file_metadata().num_rows()).unwrap_or(0)
+        u64::try_from(self.footer.metadata().file_metadata().num_rows()).unwrap_or(0)
+    }
+
+    /// The row groups that have any of these rows, and the number of rows to skip in the first one.
+    fn row_groups(&self, rows: &Range<u64>) -> (Vec<usize>, u64) {
+        let (mut groups, mut skipped, mut start) = (Vec::new(), 0, 0);
+        for (number, group) in self.footer.metadata().row_groups().iter().enumerate() {
+            let end = start + u64::try_from(group.num_rows()).unwrap_or(0);
+            if start.max(rows.start) < end.min(rows.end) {
+                skipped += rows.start.saturating_sub(start);
+                groups.push(number);
+            }
+            start = end;
+        }
+        (groups, skipped)
+    }
+
+    /// The selected columns of a row group.
+    fn chunks(&self, group: usize) -> impl Iterator<Item = &ColumnChunkMetaData> {
+        let chunks = self.footer.metadata().row_group(group).columns().iter();
+        chunks.filter(move |chunk| {
+            self.only.is_none() || chunk.column_path().parts().first() == self.only.as_ref()
+        })
+    }
+
+    /// A reader of the selected columns, without those that no model reads.
+    fn into_builder(self) -> ParquetRecordBatchReaderBuilder<T> {
+        let Self { file, footer, only } = self;
+        let fields = footer.schema().fields().iter().enumerate();
+        let inputs = fields.filter(|(_, field)| {
+            written_type(field.data_type()).is_none_or(|own| own.feature_kind().is_some())
+                && only.as_ref().is_none_or(|name| name == field.name())
+        });
+        let mask = ProjectionMask::roots(footer.parquet_schema(), inputs.map(|(position, _)| position));
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, footer);
+        builder.with_projection(mask).with_batch_size(BATCH_ROWS)
     }
 }
 
@@ -110,17 +192,12 @@ fn read_error(error: BoxError) -> Failure {
     Failure::internal("reading a dataset", error)
 }
 
-/// Reads the next rows into frames of these sizes, in order. Columns that no model reads are left out.
+/// Reads the next rows into frames of these sizes, in order.
 fn read<T: ChunkReader + 'static>(
     builder: ParquetRecordBatchReaderBuilder<T>,
     sizes: &[u64],
 ) -> Result<Vec<Frame>, Failure> {
-    let fields = builder.schema().fields().iter().enumerate();
-    let is_input = |data_type| written_type(data_type).is_none_or(|own| own.feature_kind().is_some());
-    let inputs = fields.filter(|(_, field)| is_input(field.data_type()));
-    let mask = ProjectionMask::roots(builder.parquet_schema(), inputs.map(|(position, _)| position));
-    let reader = builder.with_projection(mask).build();
-    let reader = reader.map_err(|error| read_error(error.into()))?;
+    let reader = builder.build().map_err(|error| read_error(error.into()))?;
     let schema = reader.schema();
     let mut batches = Batches::new(reader);
     let mut frames = Vec::with_capacity(sizes.len());
@@ -149,13 +226,13 @@ fn read<T: ChunkReader + 'static>(
 /// A column of a frame that is being read.
 enum ColumnBuilder {
     Numbers(Vec<f64>),
-    Strings(Vec<Option<String>>),
+    Strings(StringValues),
 }
 
 impl ColumnBuilder {
     fn new(name: &str, data_type: &ArrowType, rows: usize) -> Result<Self, Failure> {
         match written_type(data_type).and_then(DataType::feature_kind) {
-            Some(FeatureKind::Categorical) => Ok(Self::Strings(Vec::with_capacity(rows))),
+            Some(FeatureKind::Categorical) => Ok(Self::Strings(StringValues::with_capacity(rows))),
             Some(FeatureKind::Numeric) => Ok(Self::Numbers(Vec::with_capacity(rows))),
             None => Err(read_error(format!("column `{name}` is {data_type}").into())),
         }
@@ -166,11 +243,14 @@ impl ColumnBuilder {
         match self {
             Self::Numbers(numbers) => {
                 let inputs = inputs(array)?;
-                numbers.extend(inputs.iter().map(|number| number.unwrap_or(f64::NAN)));
+                match inputs.null_count() {
+                    0 => numbers.extend_from_slice(inputs.values()),
+                    _ => numbers.extend(inputs.iter().map(|number| number.unwrap_or(f64::NAN))),
+                }
             }
             Self::Strings(strings) => {
                 let array = array.as_string::<i32>();
-                strings.extend(array.iter().map(|text| text.map(str::to_owned)));
+                strings.extend(array.iter());
             }
         }
         Ok(())
@@ -179,11 +259,56 @@ impl ColumnBuilder {
     fn finish(self, name: &str) -> Column {
         match self {
             Self::Numbers(numbers) => Column::float(name, numbers),
-            Self::Strings(strings) => Column::text(name, strings),
+            Self::Strings(mut strings) => {
+                strings.shrink_to_fit();
+                Column {
+                    name: name.to_owned(),
+                    values: ColumnValues::Text(strings),
+                }
+            }
         }
     }
 }
 
 fn frame(columns: Vec<Column>) -> Result<Frame, Failure> {
     Frame::new(columns).map_err(|error| Failure::internal("framing features", error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{Int64Array, RecordBatch};
+    use bytes::Bytes;
+    use parquet::arrow::ArrowWriter;
+
+    use super::*;
+
+    #[test]
+    fn a_range_needs_only_the_bytes_of_its_row_groups_and_columns() {
+        let batch = |first: i64| {
+            let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(first..first + 10));
+            RecordBatch::try_from_iter([("x", Arc::clone(&numbers)), ("y", numbers)]).unwrap()
+        };
+        let mut writer = ArrowWriter::try_new(Vec::new(), batch(0).schema(), None).unwrap();
+        for first in [0, 10, 20, 30] {
+            writer.write(&batch(first)).unwrap();
+            writer.flush().unwrap();
+        }
+        let bytes = writer.into_inner().unwrap();
+        let whole = DatasetFile::open(Bytes::from(bytes.clone())).unwrap().only("y");
+        for (rows, groups) in [(13..27, 2), (10..20, 1), (39..40, 1), (15..15, 0)] {
+            let ranges = whole.byte_ranges(&rows);
+            assert_eq!(ranges.len(), groups);
+            let mut fetched = vec![0; bytes.len()];
+            for range in ranges {
+                let range = range.start as usize..range.end as usize;
+                fetched[range.clone()].copy_from_slice(&bytes[range]);
+            }
+            let mut file = whole.clone();
+            file.file = Bytes::from(fetched);
+            let expected = Column::float("y", rows.clone().map(|row| row as f64).collect());
+            assert_eq!(file.partition(rows).unwrap().columns(), [expected]);
+        }
+    }
 }

@@ -5,6 +5,7 @@
 
 mod batch;
 mod bounds;
+pub mod bulk;
 pub mod column_pool;
 mod current;
 mod dead_letters;
@@ -97,6 +98,8 @@ pub enum Query {
     LetterDetails(LetterQuery),
     /// Since cluster version 3: the history rows of a view with these entities and versions.
     Rows(ViewId, Vec<(EntityKey, RowVersion)>),
+    /// Since cluster version 3: a read for a training set.
+    Bulk(bulk::BulkQuery),
 }
 
 /// A group's reply. The variant matches the query.
@@ -124,6 +127,8 @@ pub enum Reply {
     LetterDetails(DetailedLetters),
     /// See [`Query::Rows`]; `None` for a row that history does not have.
     Rows(Vec<Option<Row>>),
+    /// See [`Query::Bulk`].
+    Bulk(bulk::BulkReply),
 }
 
 /// Reads a page of a view's history as of a group's log index. Before cluster version 3, ties are neither kept nor counted.
@@ -422,6 +427,7 @@ impl Query {
             | Self::Traces(_)
             | Self::Rows(..)
             | Self::Current(_) => 0,
+            Self::Bulk(query) => query.reply_bytes(),
             Self::Nearest(nearest) => memory::estimate_table(2 * nearest.count, 2),
         }
     }
@@ -432,6 +438,7 @@ impl Query {
             Self::Vectors(reads) => reads.iter().map(|read| read.view.id).collect(),
             Self::Spine(page) | Self::History(page, _) | Self::Newest(page) => vec![page.view],
             Self::Current(view) | Self::Rows(view, _) => vec![*view],
+            Self::Bulk(query) => vec![query.view()],
             Self::Nearest(nearest) => vec![nearest.view],
             Self::Point
             | Self::Letters { .. }
@@ -455,6 +462,7 @@ impl Query {
             | Self::NewRows(_)
             | Self::Traces(_)
             | Self::Current(_)
+            | Self::Bulk(_)
             | Self::Nearest(_) => None,
         }
     }
@@ -501,6 +509,7 @@ fn execute_query(
                 |(entity, version): &(EntityKey, RowVersion)| history::find(view, (entity, *id), *version);
             Reply::Rows(rows.iter().map(find).collect::<Result<_, _>>()?)
         }
+        Query::Bulk(query) => Reply::Bulk(query.execute(view, through, reserve)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),
         Query::Nearest(nearest) => Reply::Nearest(nearest.search(view)?),

@@ -4,12 +4,14 @@
 //! each group, and assembles the responses. Online reads and training sets use the same code ([`lookup`]), so that served features
 //! equal training features.
 
+pub mod arrays;
 pub mod backfill;
 pub mod batches;
 pub mod catalog;
 pub mod consistency;
 pub mod dataset;
 pub mod dead_letters;
+pub mod export;
 pub mod frames;
 pub mod group;
 pub mod installer;
@@ -24,5 +26,6 @@ pub mod push;
 pub mod retention;
 pub mod scan;
 pub mod schema;
+pub mod snapshot;
 pub mod sources;
 mod transform;

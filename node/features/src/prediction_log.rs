@@ -36,12 +36,20 @@ pub struct PredictionLogRange {
     pub rule: LabelRule,
 }
 
+/// The day, log index and ordinal of a record, by which a log is ordered.
+pub(crate) type RecordPosition = (Timestamp, u64, u32);
+
 /// The unread part of a prediction log.
 pub struct Reader {
     range: PredictionLogRange,
     /// The key with which the next page begins; `None` after the last page.
     next: Option<Key>,
     buffered: VecDeque<ServedRows>,
+    /// The position of each buffered record, and that of the last returned one.
+    positions: VecDeque<RecordPosition>,
+    position: RecordPosition,
+    /// The first record that is not read; `None` for the end of the time range.
+    end: Option<RecordPosition>,
     classes: VersionClasses,
 }
 
@@ -125,6 +133,9 @@ impl Reader {
             next: Some(Key::Served(range.deployment.clone(), first, 0, 0)),
             range,
             buffered: VecDeque::new(),
+            positions: VecDeque::new(),
+            position: (first, 0, 0),
+            end: None,
             classes: VersionClasses::default(),
         }
     }
@@ -134,19 +145,25 @@ impl Reader {
         self.classes.loaded(version)
     }
 
-    /// Continues from the first day again.
-    pub fn rewind(&mut self) {
-        let classes = std::mem::take(&mut self.classes);
-        *self = Self {
-            classes,
-            ..Self::new(self.range.clone())
-        };
+    /// Limits a new reader to the records from `start` until before `end`; `None` stands for an end of the time range.
+    pub(crate) fn between(mut self, start: Option<RecordPosition>, end: Option<RecordPosition>) -> Self {
+        if let Some((day, index, ordinal)) = start {
+            self.next = Some(Key::Served(self.range.deployment.clone(), day, index, ordinal));
+        }
+        self.end = end;
+        self
+    }
+
+    /// The position of the record with the last returned predictions.
+    pub(crate) const fn position(&self) -> RecordPosition {
+        self.position
     }
 
     /// The next predictions, at least one; `None` at the end.
     pub async fn next(&mut self, ctx: &Context, caller: &Caller) -> Result<Option<ServedRows>, Failure> {
         loop {
             if let Some(rows) = self.buffered.pop_front() {
+                self.position = self.positions.pop_front().unwrap_or(self.position);
                 return Ok(Some(rows));
             }
             let Some(from) = self.next.take() else {
@@ -204,7 +221,7 @@ impl Reader {
             let (Key::Served(name, day, index, ordinal), Record::Served(mut rows)) = (key, record) else {
                 continue;
             };
-            if day >= self.range.until {
+            if day >= self.range.until || self.end.is_some_and(|end| (day, index, ordinal) >= end) {
                 self.next = None;
                 return;
             }
@@ -216,6 +233,7 @@ impl Reader {
             rows.retain_by_mask(&mask);
             if !rows.is_empty() {
                 self.buffered.push_back(rows);
+                self.positions.push_back((day, index, ordinal));
             }
         }
         if is_last {
@@ -269,6 +287,15 @@ mod tests {
         ]);
         assert_eq!(ids(&bounded), ["5-12", "5-20"]);
         assert_eq!(bounded.next, None, "the third day is too late");
+    }
+
+    #[test]
+    fn a_part_starts_at_its_first_record_and_excludes_its_end() {
+        let day = Timestamp::from_micros(DAY);
+        let mut part = reader(i64::MIN, i64::MAX, u64::MAX).between(Some((day, 1, 0)), Some((day, 3, 0)));
+        assert_eq!(part.next, Some(Key::Served("d".to_owned(), day, 1, 0)));
+        part.buffer_page((1..5).map(|index| record(1, index, &[1])).collect());
+        assert_eq!((ids(&part), &part.next), (vec!["1-1", "2-1"], &None));
     }
 
     #[test]

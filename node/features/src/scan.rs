@@ -3,6 +3,8 @@
 //! Invariant: no row is returned twice, and every row acknowledged before the scan began is returned unless a later row replaced
 //! it.
 
+mod narrowing;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::{mem, vec};
@@ -19,6 +21,8 @@ use futures::stream::{self, Stream};
 use super::group::{self, Bounds, Query, READING, Reply, SpinePage, SpineRow};
 use super::push::EVENT_TIME;
 use super::schema;
+
+pub(crate) use narrowing::CREATED_TIME_POSITION;
 
 /// A table ends once it reaches this size in memory, which is well within gRPC client message limits.
 const TABLE_BYTES: usize = 1 << 20;
@@ -42,6 +46,8 @@ pub struct Scan {
     groups: Vec<GroupId>,
     /// The log index at which the current group is read.
     index: Option<u64>,
+    /// The names and types of the page's columns.
+    values: Vec<(String, DataType)>,
     page: SpinePage,
     /// Rows that were read but not returned yet, and their memory.
     rows: vec::IntoIter<SpineRow>,
@@ -85,6 +91,7 @@ impl Scan {
                 after: None,
                 keep_ties: true,
             },
+            values: self::columns(&view).split_off(view.join_keys.len() + 1),
             groups: view.span.iter().collect(),
             memory: ctx.memory.requests.reserve(caller.holder(), READING, 0)?,
             ctx: ctx.clone(),
@@ -96,9 +103,12 @@ impl Scan {
         })
     }
 
-    /// See [`columns`].
+    /// The columns of each table. They equal [`columns`] unless the scan was narrowed.
     pub fn columns(&self) -> Vec<(String, DataType)> {
-        columns(&self.view)
+        let mut all = columns(&self.view);
+        all.truncate(self.view.join_keys.len() + 1);
+        all.extend(self.values.iter().cloned());
+        all
     }
 
     /// The rows, as tables of [`Self::columns`]. There is at least one table, and only that one may be empty.
@@ -164,10 +174,8 @@ impl Scan {
         let mut bytes = 0;
         while let Some(mut row) = (bytes < TABLE_BYTES).then(|| self.rows.next()).flatten() {
             bytes += row.bytes();
-            let values = mem::take(&mut row.values)
-                .into_iter()
-                .zip(&self.view.definition.columns);
-            let values = values.map(|(value, column)| value.read_as(column.data_type));
+            let values = mem::take(&mut row.values).into_iter().zip(&self.values);
+            let values = values.map(|(value, (_, data_type))| value.read_as(*data_type));
             let keys = row.entity.0.iter().map(Value::from);
             let values = keys.chain([Value::Timestamp(row.event_time)]).chain(values);
             columns

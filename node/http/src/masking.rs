@@ -77,6 +77,7 @@ pub fn dataset(manifest: DatasetManifest, pii_policy: &PiiPolicy) -> v1::Dataset
     }
     v1::DatasetManifest {
         artifact: None,
+        parts: Vec::new(),
         content_sha256: String::new(),
         personal,
         ..reply
@@ -164,6 +165,7 @@ pub fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
     }
     if hidden == HiddenInJob::Files {
         job.output.clear();
+        job.parts.clear();
         if let Some(batch) = job.spec.as_mut().and_then(|spec| spec.batch.as_mut()) {
             batch.file.clear();
         }

@@ -10,6 +10,7 @@ mod batches;
 mod columns;
 mod datasets;
 mod examples;
+mod exports;
 mod models;
 mod purge;
 mod records;
@@ -102,6 +103,8 @@ pub async fn erase(
     records::erase_predictions(ctx, caller, &target, &mut report).await?;
     let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
     batches::erase(ctx, caller, (&target, &sets), &mut report).await?;
+    let exports = exports::describe(ctx, caller, &sets).await?;
+    report.remaining.extend(exports);
     models::report_affected(ctx, caller, (&target, &sets), &mut report).await?;
     let nodes = purge::purge_cluster(ctx, caller, &report.positions).await;
     let erased = report.erased.into_iter();

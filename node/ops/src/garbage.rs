@@ -28,7 +28,7 @@ const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(60);
 type ChunkTimes = BTreeMap<Digest, SystemTime>;
 
 /// The number of passes per grace period.
-const PASSES_PER_GRACE: u32 = 24;
+pub(crate) const PASSES_PER_GRACE: u32 = 24;
 
 /// Periodically removes unreferenced chunks. Runs as long as the node does.
 pub async fn run(ctx: Context) {
@@ -145,7 +145,7 @@ fn exclude_needed(record: &Record, removable: &mut ChunkTimes) {
         removable.remove(digest);
     }
     if let Record::Job(job) = record
-        && job.spec.batch.is_some()
+        && job.spec.has_parts()
         && !job.state.is_final()
     {
         // Its partitions are stored before its checkpoint references them, and may equal those of an earlier job.
@@ -189,6 +189,7 @@ mod tests {
         let finished = BatchCheckpoint {
             partitions: [(0, partition)].into(),
             failed_attempts: None,
+            failure: None,
         };
         let batch = BatchPrediction {
             deployment: "live".to_owned(),
@@ -215,6 +216,7 @@ mod tests {
                 text_parameters: BTreeMap::new(),
                 search: None,
                 run: None,
+                build: None,
             },
             state,
             epoch: 1,
@@ -228,6 +230,7 @@ mod tests {
             submitted_by: "ada".to_owned(),
             output: vec![file("result")],
             erased_at: None,
+            files: covey_state::output_files::OutputFiles::default(),
         }
     }
 

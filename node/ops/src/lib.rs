@@ -6,3 +6,4 @@ pub mod doctor;
 pub mod erasure;
 pub mod garbage;
 pub mod signals;
+pub mod surplus;

@@ -5,6 +5,7 @@
 //! members of that record's group.
 
 mod copies;
+mod footer;
 mod garbage;
 mod local_file;
 mod output;
@@ -38,7 +39,7 @@ use crate::peers::Peers;
 pub use copies::{Check, WriteKind};
 pub use local_file::{CHUNK_CACHE_BYTES, LocalArtifact};
 pub use output::{Output, assemble, check_output_size};
-pub use partitions::{BatchCheckpoint, FinishedPartition};
+pub use partitions::{BatchCheckpoint, FinishedPartition, RecordedFailure};
 pub use scrub::run_scrubber;
 pub use upload::Upload;
 

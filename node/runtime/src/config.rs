@@ -121,6 +121,8 @@ pub struct Config {
     pub allow_job_images: bool,
     /// The locations that ingestion sources may read.
     pub allowed_sources: Vec<Address>,
+    /// The locations that exports may write to.
+    pub allowed_exports: Vec<Address>,
     /// The credentials of ingestion sources.
     pub connections: Connections,
     /// This node's certificate and trusted CA, or `None` without TLS.
@@ -155,10 +157,15 @@ impl Config {
         } else {
             MinTlsVersion::Tls13
         };
-        let allowed_sources = options.allow_source.iter().map(|location| location.parse());
-        let allowed_sources = allowed_sources.collect::<Result<_, String>>();
+        let addresses = |field, locations: &[String]| {
+            let parsed = locations.iter().map(|location| location.parse());
+            parsed
+                .collect::<Result<_, String>>()
+                .map_err(|reason| Failure::invalid(field, reason))
+        };
         let config = Self {
-            allowed_sources: allowed_sources.map_err(|reason| Failure::invalid("allow-source", reason))?,
+            allowed_sources: addresses("allow-source", &options.allow_source)?,
+            allowed_exports: addresses("allow-export", &options.allow_export)?,
             connections: Connections::open(options.connections.as_deref())?,
             key: KeySource::choose(options.key_file, options.key_command, &data_dir)?,
             data_dir,

@@ -145,6 +145,9 @@ pub enum Failure {
         /// Its status, whose code is forwarded.
         status: Box<Status>,
     },
+    /// A job that the request waited for failed with this status.
+    #[error("{}", .0.message())]
+    Job(Box<Status>),
     /// An internal error.
     #[error("{what} failed")]
     Internal {
@@ -275,6 +278,7 @@ impl Failure {
             | Self::Invalid { .. }
             | Self::Unauthenticated { .. }
             | Self::Denied { .. }
+            | Self::Job(_)
             | Self::NotFound { .. }
             | Self::TooLarge { .. }
             | Self::Internal { .. } => false,
@@ -322,7 +326,7 @@ impl Failure {
             Self::Storage(error) if error.is_corruption() => (Code::DataLoss, "storage"),
             // A full disk, a full queue or a snapshot installation: either it resolves, or the node stops and others take over.
             Self::Storage(_) => (Code::Unavailable, "unavailable"),
-            Self::Peer { status, .. } => (status.code(), peer_name(status)),
+            Self::Peer { status, .. } | Self::Job(status) => (status.code(), peer_name(status)),
             Self::Cluster(_) | Self::Internal { .. } => (Code::Internal, "internal"),
         }
     }
@@ -360,6 +364,9 @@ impl From<Fault> for Failure {
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Self {
         let (code, name) = failure.code();
+        if let Failure::Job(status) = failure {
+            return *status;
+        }
         let text = format_timestamps(&chain(&failure));
         let mut status = match (&failure, failure.field()) {
             (Failure::Busy { retry_after, .. }, _) => retry::busy(text, *retry_after),

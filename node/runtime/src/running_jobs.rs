@@ -5,15 +5,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use covey_proto::node::v1::WakeCoordinatorRequest;
 use covey_proto::v1;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use crate::context::Context;
 use crate::error::Failure;
 
 /// The maximum number of concurrent library-based trainings per node.
 const CONCURRENT_FITS_MAX: usize = 1;
+/// The time limit for waking another node's coordinator.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The jobs in progress on one node. Clones share them.
 #[derive(Clone)]
@@ -21,6 +26,7 @@ pub struct RunningJobs {
     entries: Arc<Mutex<Entries>>,
     permits: Arc<Semaphore>,
     stopped: CancellationToken,
+    submitted: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -49,6 +55,7 @@ impl Default for RunningJobs {
             entries: Arc::default(),
             permits: Arc::new(Semaphore::new(CONCURRENT_FITS_MAX)),
             stopped: CancellationToken::new(),
+            submitted: Arc::default(),
         }
     }
 }
@@ -57,6 +64,16 @@ impl RunningJobs {
     /// Aborts running trainings at shutdown. Another node, or this one after a restart, reruns them.
     pub fn stop(&self) {
         self.stopped.cancel();
+    }
+
+    /// Makes this node's coordinator of dataset builds and batch predictions look for new jobs.
+    pub fn wake(&self) {
+        self.submitted.notify_one();
+    }
+
+    /// Returns after a call of [`Self::wake`], including an earlier one.
+    pub async fn woken(&self) {
+        self.submitted.notified().await;
     }
 
     /// Whether the node is stopping.
@@ -150,6 +167,20 @@ impl ProgressGuard {
 impl Drop for ProgressGuard {
     fn drop(&mut self) {
         self.jobs.entries().open.remove(&self.number);
+    }
+}
+
+/// Notifies the leader of a new job's group. If that fails, the leader finds the job at its next poll.
+pub fn wake_coordinator(context: &Context, job: &str) {
+    let (groups, group) = (&context.groups, context.groups.group_of_name(job));
+    let leader = groups.leader(group);
+    for node in leader.map_or_else(|| groups.members(group), |leader| vec![leader]) {
+        if node == groups.node() {
+            context.jobs.wake();
+        } else if let Ok(mut peer) = context.peers.node_peer(node) {
+            let wake = async move { peer.wake_coordinator(WakeCoordinatorRequest {}).await.is_ok() };
+            tokio::spawn(tokio::time::timeout(WAKE_TIMEOUT, wake));
+        }
     }
 }
 

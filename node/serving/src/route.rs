@@ -305,6 +305,7 @@ fn is_retryable(failure: &Failure) -> bool {
         | Failure::Partial { .. }
         | Failure::Cluster(_)
         | Failure::Unauthenticated { .. }
+        | Failure::Job(_)
         | Failure::Denied { .. }
         | Failure::Internal { .. } => false,
     }
@@ -326,6 +327,7 @@ fn keep_most_informative(last: &mut Option<Failure>, failure: Failure) {
         | Failure::Cluster(_)
         | Failure::Peer { .. }
         | Failure::Unauthenticated { .. }
+        | Failure::Job(_)
         | Failure::Denied { .. }
         | Failure::Internal { .. } => 0,
     };

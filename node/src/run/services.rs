@@ -98,6 +98,8 @@ fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
     root.run("backfill", move || covey_features::backfill::run(ctx.clone()));
     let ctx = context.clone();
     root.run("garbage collection", move || covey_ops::garbage::run(ctx.clone()));
+    let ctx = context.clone();
+    root.run("surplus artifacts", move || covey_ops::surplus::run(ctx.clone()));
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("schema installer", move || {
         covey_features::installer::run(ctx.clone(), stop.clone())
@@ -176,6 +178,7 @@ pub(super) async fn public_routes(
         .add_service(sized!(GrpcInferenceServiceServer::new(inference.clone())));
     let services = services
         .into_axum_router()
+        .merge(FeaturesApi::online_routes(context.clone()))
         .merge(inference.routes())
         .merge(covey_mlflow::routes(context.clone()))
         .merge(covey_feast::routes(context.clone()));

@@ -100,7 +100,7 @@ pub(crate) async fn check(nodes: &Nodes, admin: &Client, scientist: &Client) {
     );
     let jobs = scientist
         .training()
-        .list_jobs(v1::ListJobsRequest {})
+        .list_jobs(v1::ListJobsRequest::default())
         .await
         .unwrap();
     let jobs = jobs.into_inner().jobs;

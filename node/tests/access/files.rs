@@ -178,7 +178,10 @@ async fn another_teams_file_cannot_be_attached_copied_or_used_as_an_input() {
         }),
         ..Default::default()
     };
-    let request = v1::BuildDatasetRequest { spec: Some(spec) };
+    let request = v1::BuildDatasetRequest {
+        spec: Some(spec),
+        ..Default::default()
+    };
     assert_denied(team.features().build_dataset(request).await);
 
     let curator = Account::new(&nodes, &admin.client, "curator", "curator").await;

@@ -31,6 +31,9 @@ const EMPTY: &[u8] = &[0; 5];
 /// Calls that nodes make to each other before they belong to a group.
 const DISCOVERY_CALLS: [&str; 2] = ["covey.v1.Cluster/Meet", "covey.v1.Cluster/GetStatus"];
 
+/// The call that returns its denials as messages.
+const READ_STREAM: &str = "covey.v1.Features/StreamOnlineFeatures";
+
 /// An HTTP method that no route has.
 const UNKNOWN_METHOD: &str = "BREW";
 
@@ -115,6 +118,11 @@ fn request(protocol: Protocol, name: &str, token: Option<&str>) -> Request<Body>
             .header("grpc-encoding", "made-up")
             .body(Body::new(http_body_util::Full::new("{}".into()))),
         Protocol::Http => request.method(method).body(Body::empty()),
+        // This call authorizes each request after it has opened. The request names no service, so it reads nothing.
+        Protocol::Grpc if name == READ_STREAM => request
+            .method("POST")
+            .header("content-type", "application/grpc")
+            .body(Body::new(http_body_util::Full::new(EMPTY.into()))),
         Protocol::Grpc => request
             .method("POST")
             .header("content-type", "application/grpc")
@@ -138,6 +146,9 @@ async fn send_call(
     let Ok(response) = pending.await else {
         return AuthOutcome::ConnectionFailed;
     };
+    if name == READ_STREAM && !response.headers().contains_key("grpc-status") {
+        return first_outcome(response.into_body()).await;
+    }
     let grpc = response
         .headers()
         .get("grpc-status")
@@ -150,6 +161,20 @@ async fn send_call(
         (Protocol::Json | Protocol::Http | Protocol::Ui, 401, None) => AuthOutcome::Unauthenticated,
         (Protocol::Json | Protocol::Http | Protocol::Ui, 403, None) => AuthOutcome::Denied,
         other => panic!("{name} returned {other:?}"),
+    }
+}
+
+/// The outcome of the only request on a read stream.
+async fn first_outcome(body: Body) -> AuthOutcome {
+    let message = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
+    let response: v1::StreamOnlineFeaturesReply = prost::Message::decode(&message[EMPTY.len()..]).unwrap();
+    let Some(v1::stream_online_features_reply::Result::Error(error)) = response.result else {
+        panic!("a request without a service succeeded");
+    };
+    match tonic::Code::from_i32(error.code) {
+        tonic::Code::PermissionDenied => AuthOutcome::Denied,
+        tonic::Code::NotFound => AuthOutcome::Allowed,
+        _ => panic!("{READ_STREAM} returned {error:?}"),
     }
 }
 

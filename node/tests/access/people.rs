@@ -83,7 +83,7 @@ pub(crate) async fn declare(admin: &Client) {
 }
 
 /// Pushes all people, plus one row that is rejected for its income.
-async fn push(admin: &Client) {
+pub(crate) async fn push(admin: &Client) {
     let names = names();
     let spent = |number: i64| (number * 37 % 100) as f64;
     let rows = |names: &[String], income: &dyn Fn(i64) -> f64| {
@@ -128,6 +128,7 @@ pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
         keep_ties: false,
     };
     let spec = v1::DatasetSpec {
+        negative_sampling: None,
         name: name.to_owned(),
         service: "risk".to_owned(),
         spine: Some(v1::Spine {
@@ -135,7 +136,10 @@ pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
         }),
         label: "late".to_owned(),
     };
-    let request = v1::BuildDatasetRequest { spec: Some(spec) };
+    let request = v1::BuildDatasetRequest {
+        spec: Some(spec),
+        ..Default::default()
+    };
     let mut messages = client
         .features()
         .build_dataset(request)

@@ -65,6 +65,12 @@ async fn exposes_pii(caller: &Client, call: &str) -> bool {
     }
 }
 
+async fn streamed_features_expose_pii(caller: &Client) -> bool {
+    let stream = caller.feature_stream().await.unwrap();
+    let reply = stream.get(super::read_stream::request("risk", 1)).await;
+    has_values(reply.unwrap().features, INCOME)
+}
+
 /// Checks feature store responses.
 async fn features_expose_pii(caller: &Client, call: &str) -> bool {
     match call {
@@ -83,6 +89,7 @@ async fn features_expose_pii(caller: &Client, call: &str) -> bool {
             assert_eq!(packed_features_expose_pii(caller).await, exposed);
             exposed
         }
+        "covey.v1.Features/StreamOnlineFeatures" => streamed_features_expose_pii(caller).await,
         "covey.v1.Features/ProfileView" => {
             let view = "people".to_owned();
             let profile = caller
@@ -122,6 +129,7 @@ async fn features_expose_pii(caller: &Client, call: &str) -> bool {
         }
         "covey.v1.Features/ListDatasets" => {
             let request = v1::ListDatasetsRequest {
+                chunks_of: None,
                 name: "history".to_owned(),
             };
             let reply = caller.features().list_datasets(request).await.unwrap();
@@ -148,6 +156,7 @@ async fn flight_exposes_pii(caller: &Client) -> bool {
     let ticket = flight::TicketRows {
         view: "people".to_owned(),
         history: true,
+        ..flight::TicketRows::default()
     };
     let ticket = prost::Message::encode_to_vec(&ticket).into();
     let mut messages = caller
@@ -233,7 +242,7 @@ async fn jobs_expose_pii(caller: &Client, call: &str) -> bool {
             exposes_files(&jobs.into_inner().message().await.unwrap().unwrap())
         }
         "covey.v1.Training/ListJobs" => {
-            let jobs = caller.training().list_jobs(v1::ListJobsRequest {}).await;
+            let jobs = caller.training().list_jobs(v1::ListJobsRequest::default()).await;
             let jobs = jobs.unwrap().into_inner().jobs;
             exposes_files(jobs.iter().find(|job| job.id == "scores").unwrap())
         }

@@ -149,6 +149,7 @@ async fn build_and_read(
     (spine, label): (Kind, &str),
 ) -> RecordBatch {
     let spec = v1::DatasetSpec {
+        negative_sampling: None,
         name: "trades".to_owned(),
         service: "risk".to_owned(),
         spine: Some(v1::Spine { kind: Some(spine) }),

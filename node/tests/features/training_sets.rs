@@ -42,6 +42,7 @@ pub(crate) fn training_set() -> v1::DatasetSpec {
         keep_ties: false,
     };
     v1::DatasetSpec {
+        negative_sampling: None,
         name: "late_flights".to_owned(),
         service: "delays".to_owned(),
         spine: Some(v1::Spine {
@@ -56,7 +57,10 @@ pub(crate) async fn build(
     spec: v1::DatasetSpec,
 ) -> Result<v1::DatasetManifest, Status> {
     let mut progress = features
-        .build_dataset(v1::BuildDatasetRequest { spec: Some(spec) })
+        .build_dataset(v1::BuildDatasetRequest {
+            spec: Some(spec),
+            ..Default::default()
+        })
         .await?
         .into_inner();
     let mut manifest = None;
@@ -105,6 +109,7 @@ async fn a_training_set_matches_online_reads_and_rebuilds_to_identical_bytes() {
     );
     let listed = features
         .list_datasets(v1::ListDatasetsRequest {
+            chunks_of: None,
             name: "late_flights".to_owned(),
         })
         .await

@@ -212,6 +212,7 @@ pub(crate) fn view_dataset() -> v1::DatasetSpec {
 
 fn spec(name: &str, service: &str, kind: Kind) -> v1::DatasetSpec {
     v1::DatasetSpec {
+        negative_sampling: None,
         name: name.to_owned(),
         service: service.to_owned(),
         spine: Some(v1::Spine { kind: Some(kind) }),

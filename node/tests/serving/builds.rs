@@ -68,7 +68,10 @@ async fn versions(cluster: &Cluster, node: usize) -> usize {
     let name = "history".to_owned();
     let listed = cluster
         .features(node)
-        .list_datasets(v1::ListDatasetsRequest { name })
+        .list_datasets(v1::ListDatasetsRequest {
+            name,
+            ..Default::default()
+        })
         .await;
     listed.unwrap().into_inner().datasets.len()
 }

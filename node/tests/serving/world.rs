@@ -161,6 +161,7 @@ pub(crate) async fn build(cluster: &Cluster, days: i64) {
         keep_ties: false,
     };
     let spec = v1::DatasetSpec {
+        negative_sampling: None,
         name: "history".to_owned(),
         service: "delay".to_owned(),
         spine: Some(v1::Spine {
@@ -168,7 +169,10 @@ pub(crate) async fn build(cluster: &Cluster, days: i64) {
         }),
         label: "late".to_owned(),
     };
-    let request = v1::BuildDatasetRequest { spec: Some(spec) };
+    let request = v1::BuildDatasetRequest {
+        spec: Some(spec),
+        ..Default::default()
+    };
     let mut progress = cluster
         .features(0)
         .build_dataset(request)

@@ -57,6 +57,7 @@ impl TrainingFixture {
             keep_ties: false,
         };
         let spec = v1::DatasetSpec {
+            negative_sampling: None,
             name: name.to_owned(),
             service: "wind_only".to_owned(),
             spine: Some(v1::Spine {
@@ -66,7 +67,10 @@ impl TrainingFixture {
         };
         let mut progress = self
             .features()
-            .build_dataset(v1::BuildDatasetRequest { spec: Some(spec) })
+            .build_dataset(v1::BuildDatasetRequest {
+                spec: Some(spec),
+                ..Default::default()
+            })
             .await
             .unwrap()
             .into_inner();

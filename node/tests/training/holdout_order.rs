@@ -49,6 +49,7 @@ async fn build(fixture: &TrainingFixture, name: &str) {
         timestamp: "at".to_owned(),
     };
     let spec = Some(v1::DatasetSpec {
+        negative_sampling: None,
         name: name.to_owned(),
         service: "wind_only".to_owned(),
         spine: Some(v1::Spine {
@@ -58,7 +59,10 @@ async fn build(fixture: &TrainingFixture, name: &str) {
     });
     let built = fixture
         .features()
-        .build_dataset(v1::BuildDatasetRequest { spec })
+        .build_dataset(v1::BuildDatasetRequest {
+            spec,
+            ..Default::default()
+        })
         .await;
     let mut progress = built.unwrap().into_inner();
     while progress.message().await.unwrap().is_some() {}

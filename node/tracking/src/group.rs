@@ -62,7 +62,7 @@ where
     T: Send + 'static,
     Q: Fn(&dyn StateReader) -> Result<T, Fault> + Clone + Send + 'static,
 {
-    if context.groups.serves(group, consistency).await {
+    if context.groups.serves(group, consistency) {
         let local_query = query.clone();
         let read = async {
             let (view, _) = context.groups.view(group, consistency, caller.deadline).await?;

@@ -26,6 +26,7 @@ pub const PII_HANDLING: &[(&str, PiiHandling)] = &[
     ("covey.v1.Cluster/ReadLog", ENTIRE_GROUP),
     ("covey.v1.Features/GetCatalog", DECLARED),
     ("covey.v1.Features/GetOnlineFeatures", Masked),
+    ("covey.v1.Features/StreamOnlineFeatures", Masked),
     ("covey.v1.Features/ListDeadLetters", Masked),
     ("covey.v1.Features/ProfileView", Masked),
     ("covey.v1.Features/FindNearest", Masked),
@@ -34,6 +35,7 @@ pub const PII_HANDLING: &[(&str, PiiHandling)] = &[
     ("arrow.flight.protocol.FlightService/GetFlightInfo", DECLARED),
     ("arrow.flight.protocol.FlightService/GetSchema", DECLARED),
     ("arrow.flight.protocol.FlightService/DoGet", Masked),
+    ("arrow.flight.protocol.FlightService/DoExchange", Masked),
     (
         "arrow.flight.protocol.FlightService/DoPut",
         Elsewhere("the rows that the caller has sent"),

@@ -202,6 +202,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Features/BeginLoad", &[to(Alter, View, "view")]),
     row("covey.v1.Features/EndLoad", &[to(Alter, View, "view")]),
     row("covey.v1.Features/GetOnlineFeatures", &[to(Read, Service, "service")]),
+    row("covey.v1.Features/StreamOnlineFeatures", &[to(Read, Service, "service")]),
     row("covey.v1.Features/ListDeadLetters", &[to(Read, View, "view")]),
     row("covey.v1.Features/ReplayDeadLetters", &[to(Write, View, "view")]),
     row("covey.v1.Features/DiscardDeadLetters", &[to(Alter, View, "view")]),
@@ -252,6 +253,8 @@ const ROWS: &[Row] = &[
     row("covey.v1.Registry/UploadArtifact", &[all(Write, Artifact)]),
     // The node also checks the object that owns the file, here and wherever a request names a file.
     row("covey.v1.Registry/DownloadArtifact", &[all(Read, Artifact)]),
+    // Exports are written with the nodes' external credentials.
+    row("covey.v1.Registry/ExportOutput", &[all(Read, Artifact), all(Alter, Cluster)]),
 
     row("covey.v1.Training/SubmitJob", &[
         to(Write, Job, "id"),
@@ -298,9 +301,21 @@ const ROWS: &[Row] = &[
     row("covey.v1.Sources/RemoveSource", &[all(Alter, Cluster)]),
 
     row("arrow.flight.protocol.FlightService/ListFlights", &[all(Describe, View)]),
+    // For a command, the node also checks the object that it names.
     row("arrow.flight.protocol.FlightService/GetFlightInfo", &[all(Describe, View)]),
     row("arrow.flight.protocol.FlightService/GetSchema", &[all(Describe, View)]),
-    row("arrow.flight.protocol.FlightService/DoGet", &[to(Read, View, "ticket.view")]),
+    row("arrow.flight.protocol.FlightService/DoGet", &[
+        each(Read, View, "ticket.view"),
+        each(Read, Deployment, "ticket.predictions"),
+        // The node also checks the object that owns the file.
+        all(Read, Artifact).when("ticket.dataset"),
+        all(Read, Artifact).when("ticket.job"),
+    ]),
+    // Only the first message has the ticket, so the service reauthorizes it for every batch.
+    row("arrow.flight.protocol.FlightService/DoExchange", &[
+        each(Read, Service, "flight_descriptor.cmd.join"),
+        each(Predict, Deployment, "flight_descriptor.cmd.score"),
+    ]),
     // Only the first message names the view, so the service reauthorizes it for every batch.
     row("arrow.flight.protocol.FlightService/DoPut", &[each(Write, View, "flight_descriptor.path")]),
 

@@ -217,6 +217,7 @@ fn built_in_roles_allow_the_intended_calls() {
         ("covey.v1.Features/BuildDataset", "admin engineer scientist"),
         ("covey.v1.Training/SubmitJob", "admin"),
         ("covey.v1.Training/GetJobLog", "admin engineer"),
+        ("covey.v1.Registry/ExportOutput", "admin"),
         ("covey.v1.Registry/SetAlias", "admin engineer"),
         ("covey.v1.Cluster/SetNodeState", "admin operator"),
         ("covey.v1.Cluster/Join", "admin operator node"),

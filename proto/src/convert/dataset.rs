@@ -1,6 +1,6 @@
 //! Training sets: their specifications and manifests.
 
-use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::dataset::{DatasetManifest, DatasetSpec, NegativeSampling, Spine};
 use covey_state::labels::LabelRule;
 use covey_state::read::Cutoff;
 use covey_state::{GroupId, Timestamp};
@@ -77,6 +77,12 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
 
     fn try_from(spec: v1::DatasetSpec) -> Result<Self, InvalidField> {
         let spine = required(spec.spine, "spine")?;
+        let sampling = spec
+            .negative_sampling
+            .map(|it| NegativeSampling::new(it.fraction, it.seed));
+        let sampling = sampling
+            .transpose()
+            .map_err(|reason| InvalidField::new("negative_sampling.fraction", reason))?;
         Ok(Self {
             name: spec.name,
             service: spec.service,
@@ -85,6 +91,7 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
                 .try_into()
                 .map_err(|error: InvalidField| error.within("spine"))?,
             label: non_empty(spec.label),
+            sampling,
         })
     }
 }
@@ -100,6 +107,10 @@ impl From<DatasetSpec> for v1::DatasetSpec {
             service: spec.service,
             spine: Some(spine),
             label: spec.label.unwrap_or_default(),
+            negative_sampling: spec.sampling.map(|sampling| v1::NegativeSampling {
+                fraction: sampling.fraction(),
+                seed: sampling.seed,
+            }),
         }
     }
 }
@@ -135,6 +146,8 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
             masked: manifest.masked,
             service_revision: Some(manifest.service_revision).filter(|number| *number > 0),
             erased_at: manifest.erased_at_micros.map(Timestamp::from_micros),
+            files: super::output::files(manifest.parts, manifest.exports)?,
+            part_rows: Some(manifest.part_rows).filter(|rows| *rows > 0),
             labels: manifest.label_policy.map(|policy| LabelRule {
                 policy: Some(policy.into()),
                 cutoff: Timestamp::from_micros(manifest.label_cutoff_micros),
@@ -145,6 +158,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
 
 impl From<DatasetManifest> for v1::DatasetManifest {
     fn from(manifest: DatasetManifest) -> Self {
+        let weight_column = manifest.weight_column().unwrap_or_default().to_owned();
         let positions = manifest.log_indexes.into_iter();
         Self {
             spec: Some(manifest.spec.into()),
@@ -157,6 +171,8 @@ impl From<DatasetManifest> for v1::DatasetManifest {
                 .collect(),
             view_versions: manifest.view_versions,
             artifact: Some(manifest.artifact.into()),
+            parts: manifest.files.parts.into_iter().map(Into::into).collect(),
+            exports: manifest.files.exports,
             rows: manifest.rows,
             columns: manifest.columns,
             partitions: manifest.partitions,
@@ -165,9 +181,11 @@ impl From<DatasetManifest> for v1::DatasetManifest {
             before: manifest.cutoff == Cutoff::Before,
             masked: manifest.masked,
             personal: Vec::new(),
+            weight_column,
             service_revision: manifest.service_revision.unwrap_or(0),
             stale_features: Vec::new(),
             erased_at_micros: manifest.erased_at.map(Timestamp::micros),
+            part_rows: manifest.part_rows.unwrap_or(0),
             label_cutoff_micros: manifest.labels.as_ref().map_or(0, |rule| rule.cutoff.micros()),
             label_policy: manifest.labels.and_then(|rule| rule.policy).map(Into::into),
         }
@@ -193,6 +211,7 @@ mod tests {
 
     fn manifest(spine: Spine) -> DatasetManifest {
         let spec = DatasetSpec {
+            sampling: None,
             name: "d".to_owned(),
             service: "s".to_owned(),
             spine,
@@ -200,6 +219,7 @@ mod tests {
             keep_ties: false,
         };
         DatasetManifest {
+            part_rows: Some(2),
             spec,
             version: 3,
             log_indexes: [(GroupId::new(2), 9)].into(),
@@ -213,6 +233,7 @@ mod tests {
             cutoff: Cutoff::Before,
             masked: vec!["temp".to_owned()],
             erased_at: Some(Timestamp::from_micros(12)),
+            files: covey_state::output_files::OutputFiles::default(),
             service_revision: None,
             labels: None,
         }

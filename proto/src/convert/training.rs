@@ -109,6 +109,7 @@ impl TryFrom<v1::JobSpec> for JobSpec {
             text_parameters: spec.text_parameters,
             search: spec.search.map(SearchSpec::try_from).transpose()?,
             run: spec.run.map(Program::try_from).transpose()?.map(Box::new),
+            build: None,
         })
     }
 }
@@ -143,6 +144,11 @@ impl From<Job> for v1::Job {
         };
         Self {
             id: job.id,
+            build: job.spec.build.as_ref().map(|build| v1::DatasetBuild {
+                service: build.spec.service.clone(),
+                rows: build.rows,
+                warnings: build.warnings.clone(),
+            }),
             spec: Some(job.spec.into()),
             state: state.into(),
             reason,
@@ -158,6 +164,8 @@ impl From<Job> for v1::Job {
             progress: None,
             warnings: Vec::new(),
             output: job.output.into_iter().map(v1::Artifact::from).collect(),
+            parts: job.files.parts.into_iter().map(Into::into).collect(),
+            exports: job.files.exports,
             erased_at_micros: job.erased_at.map(Timestamp::micros),
         }
     }
@@ -183,6 +191,7 @@ mod tests {
                 alias,
                 batch: None,
                 run: None,
+                build: None,
                 text_parameters: [("objective".to_owned(), "regression".to_owned())].into(),
                 search: Some(SearchSpec {
                     method: SearchMethod::Halving,

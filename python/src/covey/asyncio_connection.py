@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 import grpc
@@ -11,9 +12,10 @@ import grpc.aio
 
 from . import errors, retry
 from .access import Access
-from .effects import Call, CallEach, GetCache, GetTimeout, Plan, Send, Sleep, Watch
+from .effects import Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
 T = TypeVar("T")
+Intercept = Callable[[Call[Any]], Awaitable[Any]]
 
 
 class AsyncConnection:
@@ -39,8 +41,16 @@ class AsyncConnection:
         for channel in self._channels:
             await channel.close()
 
-    async def run(self, plan: Plan[T]) -> T:
-        """Executes a plan and returns its result."""
+    @property
+    def channel(self) -> grpc.aio.Channel:
+        """The channel to the node that requests currently go to."""
+        return self._channels[self._node]
+
+    async def run(self, plan: Plan[T], intercept: Intercept | None = None) -> T:
+        """Executes a plan and returns its result.
+
+        `intercept` may serve a unary call in another way, or return `None` to have it sent as usual.
+        """
         if self._is_closed:
             raise errors.StateError("the client is closed", "create a new client with covey.connect")
         result: Any = None
@@ -52,29 +62,34 @@ class AsyncConnection:
                 response: T = done.value
                 return response
             try:
-                result, step = await self._perform(effect), plan.send
+                result, step = await self._perform(effect, intercept), plan.send
             except errors.Error as error:
                 result, step = error, plan.throw
 
-    async def _perform(self, effect: object) -> Any:
+    async def _perform(self, effect: object, intercept: Intercept | None) -> Any:
         match effect:
             case Call():
-                return await self._call(effect)
+                return await self._call(effect, intercept)
             case CallEach():
-                return await self._call_each(effect)
+                return await self._call_each(effect, intercept)
             case Watch():
                 return await self._watch(effect)
             case Send():
                 return await self._send(effect)
             case Sleep():
                 return await asyncio.sleep(effect.seconds)
+            case GetAccess():
+                return self.access
             case GetCache():
                 return self._cache
             case GetTimeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is not an effect")
 
-    async def _call(self, rpc: Call[T]) -> T:
+    async def _call(self, rpc: Call[T], intercept: Intercept | None = None) -> T:
+        response: T | None = await intercept(rpc) if intercept else None
+        if response is not None:
+            return response
         attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
             call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
@@ -91,13 +106,13 @@ class AsyncConnection:
             else:
                 return rpc.method.decode(reply)
 
-    async def _call_each(self, batch: CallEach[T]) -> None:
+    async def _call_each(self, batch: CallEach[T], intercept: Intercept | None) -> None:
         pending: deque[asyncio.Task[T]] = deque()
         try:
             for rpc in batch.calls:
                 if len(pending) == batch.in_flight:
                     batch.on_response(await pending.popleft())
-                pending.append(asyncio.create_task(self._call(rpc)))
+                pending.append(asyncio.create_task(self._call(rpc, intercept)))
                 # Yield so that this request is sent before the next one is built.
                 await asyncio.sleep(0)
             while pending:

@@ -16,6 +16,7 @@ from . import (
     api,
     applying,
     batches,
+    builds,
     datasets,
     dead_letters,
     effects,
@@ -26,6 +27,7 @@ from . import (
     models,
     monitoring,
     objects,
+    outputs,
     pipelines,
     quality,
     reports,
@@ -39,6 +41,7 @@ from .asyncio_connection import AsyncConnection
 from .connection import Connection
 from .effects import Plan
 from .errors import DeadlineError, UnavailableError, UnsupportedError
+from .feature_stream import AsyncFeatureStream, FeatureStream
 from .wire import access_pb2 as access
 
 if TYPE_CHECKING:
@@ -107,6 +110,12 @@ class Client:
     dataset = _blocking(datasets.dataset)
     build_dataset = _blocking(datasets.build_dataset)
     rebuild_dataset = _blocking(datasets.rebuild_dataset)
+    submit_dataset = _blocking(builds.submit_dataset)
+    scan_dataset = _blocking(outputs.scan_dataset)
+    download_dataset = _blocking(outputs.download_dataset)
+    export_dataset = _blocking(outputs.export_dataset)
+    scan_predictions = _blocking(outputs.scan_predictions)
+    export_predictions = _blocking(outputs.export_predictions)
     train = _blocking(training.train)
     evaluate = _blocking(training.evaluate)
     wait_for_job = _blocking(jobs.wait_for_job)
@@ -127,12 +136,17 @@ class Client:
     report = _blocking(reports.report)
     predict = _blocking(serving.predict)
     predict_all = _blocking(batches.predict_all)
+    submit_predictions = _blocking(builds.submit_predictions)
     label = _blocking(labeling.label)
     performance = _blocking(quality.performance)
     calibration = _blocking(quality.calibration)
     drift = _blocking(monitoring.drift)
     drift_alerts = _blocking(monitoring.drift_alerts)
     drift_distribution = _blocking(monitoring.drift_distribution)
+
+    def feature_stream(self) -> FeatureStream:
+        """Returns a stream for many small online reads, which cost the node less CPU time than `features`."""
+        return FeatureStream(self._connection)
 
     def close(self) -> None:
         """Closes the connections and stops the client's local node, unless it was started with `stays`."""
@@ -176,6 +190,12 @@ class AsyncClient:
     dataset = _async(datasets.dataset)
     build_dataset = _async(datasets.build_dataset)
     rebuild_dataset = _async(datasets.rebuild_dataset)
+    submit_dataset = _async(builds.submit_dataset)
+    scan_dataset = _async(outputs.scan_dataset)
+    download_dataset = _async(outputs.download_dataset)
+    export_dataset = _async(outputs.export_dataset)
+    scan_predictions = _async(outputs.scan_predictions)
+    export_predictions = _async(outputs.export_predictions)
     train = _async(training.train)
     evaluate = _async(training.evaluate)
     wait_for_job = _async(jobs.wait_for_job)
@@ -196,12 +216,17 @@ class AsyncClient:
     report = _async(reports.report)
     predict = _async(serving.predict)
     predict_all = _async(batches.predict_all)
+    submit_predictions = _async(builds.submit_predictions)
     label = _async(labeling.label)
     performance = _async(quality.performance)
     calibration = _async(quality.calibration)
     drift = _async(monitoring.drift)
     drift_alerts = _async(monitoring.drift_alerts)
     drift_distribution = _async(monitoring.drift_distribution)
+
+    def feature_stream(self) -> AsyncFeatureStream:
+        """Returns a stream for many small online reads, which cost the node less CPU time than `features`."""
+        return AsyncFeatureStream(self._connection)
 
     async def close(self) -> None:
         """Closes the connections."""

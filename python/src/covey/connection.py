@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain, islice
 from typing import Any, TypeVar
@@ -12,9 +13,10 @@ import grpc
 
 from . import errors, retry
 from .access import Access
-from .effects import Call, CallEach, GetCache, GetTimeout, Plan, Send, Sleep, Watch
+from .effects import Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
 T = TypeVar("T")
+Intercept = Callable[[Call[Any]], Any]
 
 
 class Connection:
@@ -40,8 +42,16 @@ class Connection:
         for channel in self._channels:
             channel.close()
 
-    def run(self, plan: Plan[T]) -> T:
-        """Executes a plan and returns its result."""
+    @property
+    def channel(self) -> grpc.Channel:
+        """The channel to the node that requests currently go to."""
+        return self._channels[self._node]
+
+    def run(self, plan: Plan[T], intercept: Intercept | None = None) -> T:
+        """Executes a plan and returns its result.
+
+        `intercept` may serve a unary call in another way, or return `None` to have it sent as usual.
+        """
         if self._is_closed:
             raise errors.StateError("the client is closed", "create a new client with covey.connect")
         result: Any = None
@@ -53,29 +63,34 @@ class Connection:
                 response: T = done.value
                 return response
             try:
-                result, step = self._perform(effect), plan.send
+                result, step = self._perform(effect, intercept), plan.send
             except errors.Error as error:
                 result, step = error, plan.throw
 
-    def _perform(self, effect: object) -> Any:
+    def _perform(self, effect: object, intercept: Intercept | None) -> Any:
         match effect:
             case Call():
-                return self._call(effect)
+                return self._call(effect, intercept)
             case CallEach():
-                return self._call_each(effect)
+                return self._call_each(effect, intercept)
             case Watch():
                 return self._watch(effect)
             case Send():
                 return self._send(effect)
             case Sleep():
                 return time.sleep(effect.seconds)
+            case GetAccess():
+                return self.access
             case GetCache():
                 return self._cache
             case GetTimeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is not an effect")
 
-    def _call(self, rpc: Call[T]) -> T:
+    def _call(self, rpc: Call[T], intercept: Intercept | None = None) -> T:
+        response: T | None = intercept(rpc) if intercept else None
+        if response is not None:
+            return response
         attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
             call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
@@ -92,13 +107,13 @@ class Connection:
             else:
                 return rpc.method.decode(reply)
 
-    def _call_each(self, batch: CallEach[T]) -> None:
+    def _call_each(self, batch: CallEach[T], intercept: Intercept | None) -> None:
         rpcs = iter(batch.calls)
         first = list(islice(rpcs, 2))
         if len(first) < 2:
             # One request needs no thread of its own.
             for rpc in first:
-                batch.on_response(self._call(rpc))
+                batch.on_response(self._call(rpc, intercept))
             return
         pending: deque[Future[T]] = deque()
         with ThreadPoolExecutor(batch.in_flight) as threads:
@@ -106,7 +121,7 @@ class Connection:
                 for rpc in chain(first, rpcs):
                     if len(pending) == batch.in_flight:
                         batch.on_response(pending.popleft().result())
-                    pending.append(threads.submit(self._call, rpc))
+                    pending.append(threads.submit(self._call, rpc, intercept))
                 while pending:
                     batch.on_response(pending.popleft().result())
             finally:

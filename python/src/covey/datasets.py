@@ -9,6 +9,7 @@ import pyarrow.parquet as pq
 
 from . import api, artifacts, effects
 from .declared import EVENT_TIME, invalidate_schemas, service_inputs
+from .definitions.data import NegativeSampling
 from .effects import Plan
 from .errors import (
     InvalidError,
@@ -40,6 +41,8 @@ class TrainingSet(Frame):
         # The features that were added, removed or redefined since the build.
         self.stale_features = list(manifest.stale_features)
         self.label = manifest.spec.label or None
+        # With negative sampling, the column with the row weights.
+        self.weight_column = manifest.weight_column or None
         # The column with the time of each example.
         self.timestamp = (
             manifest.spec.spine.view.timestamp or manifest.spec.spine.file.timestamp or EVENT_TIME
@@ -94,6 +97,7 @@ def build_dataset(
     service: str,
     label: str | None = None,
     timestamp: str = EVENT_TIME,
+    negative_sampling: NegativeSampling | None = None,
     progress: bool | ProgressCallback = True,
 ) -> Plan[TrainingSet]:
     """Joins examples with a service's features as of their timestamps, into a new training set version.
@@ -105,9 +109,12 @@ def build_dataset(
         service: The feature service to join.
         label: The label column.
         timestamp: The column with the time of each example.
+        negative_sampling: Keeps only a fraction of the negative examples, and adds a weight column.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
     spec = yield from upload_examples(name, rows, service, label, timestamp)
+    if negative_sampling:
+        spec.negative_sampling.CopyFrom(negative_sampling.wire())
     return (yield from dataset(name, (yield from build(spec, progress_callback(progress)))))
 
 

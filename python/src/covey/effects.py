@@ -9,9 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
+
+if TYPE_CHECKING:
+    from .access import Access
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -83,6 +86,11 @@ class Sleep:
 
 
 @dataclass(frozen=True)
+class GetAccess:
+    """Returns the client's endpoints and credentials."""
+
+
+@dataclass(frozen=True)
 class GetCache:
     """Returns the state that the client keeps between operations."""
 
@@ -123,6 +131,12 @@ def send(method: Method[R], messages: Iterator[Message]) -> Plan[R]:
 def sleep(seconds: float) -> Plan[None]:
     """Waits."""
     yield Sleep(seconds)
+
+
+def access() -> Plan[Access]:
+    """Returns the client's endpoints and credentials."""
+    found: Access = yield GetAccess()
+    return found
 
 
 def get_cache() -> Plan[dict[str, Any]]:

@@ -79,7 +79,7 @@ def export_dataset(name: str, location: str, version: int | None = None) -> Plan
 
     Args:
         name: The training set name.
-        location: An empty or new `/path` or `s3://bucket/path` that `--allow-source` permits.
+        location: An empty or new `/path` or `s3://bucket/path` that `--allow-export` permits.
         version: The version number. Defaults to the newest.
     """
     yield from _export(registry.ExportOutputRequest(dataset=name, version=version or 0, location=location))
@@ -90,7 +90,7 @@ def export_predictions(job: str, location: str) -> Plan[None]:
 
     Args:
         job: The ID of a batch prediction that has succeeded.
-        location: An empty or new `/path` or `s3://bucket/path` that `--allow-source` permits.
+        location: An empty or new `/path` or `s3://bucket/path` that `--allow-export` permits.
     """
     yield from _export(registry.ExportOutputRequest(job=job, location=location))
 

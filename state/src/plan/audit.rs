@@ -317,6 +317,8 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
             return numbered(&|number| Key::PipelineRun(pipeline.name.clone(), number));
         }
         Command::AdvancePipeline { name, number, .. } => Key::PipelineRun(name.clone(), *number),
+        Command::RegisterBuild(build) => Key::Job(build.id.clone()),
+        Command::FinishPrediction(prediction) => Key::Job(prediction.id.clone()),
         Command::FinishGate(gate) => Key::PipelineRun(gate.name.clone(), gate.number),
         Command::Access(command) => return access_target_key(command),
         Command::Alert(command) => Key::AlertRule(command.rule()?.clone()),
@@ -326,11 +328,13 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Note(change) => Key::Notes(change.model.clone(), change.version),
         Command::Erase(Erasure::Dataset { name, version }) => Key::Dataset(name.clone(), *version),
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
+        Command::Lifecycle(LifecycleCommand::RecordExport(output, _)) => output.key(),
         Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),
         Command::InstallSchema(_)
         | Command::Lifecycle(_)
         | Command::PushRows { .. }
         | Command::PushTraced(_)
+        | Command::PushColumns(_)
         | Command::UpdateLetters(_)
         | Command::FlushDrift { .. }
         | Command::ReportDrift { .. }

@@ -64,6 +64,7 @@ pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> PlanRes
         submitted_by: draft.by.to_owned(),
         output: Vec::new(),
         erased_at: None,
+        files: crate::output_files::OutputFiles::default(),
     };
     // Lets schedulers determine a job's kind without reading the job.
     let open = match (&spec.run, &spec.batch, &spec.build) {

@@ -28,6 +28,7 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &LifecycleCommand) -> PlanR
             groups,
         } => backfill::report(draft, (view, *schema_version), *rows, *groups),
         LifecycleCommand::Delete(object) => deletion::delete(draft, object),
+        LifecycleCommand::RecordExport(output, location) => super::export::record(draft, output, location),
         LifecycleCommand::Purged(view) => deletion::mark_purged(draft, *view),
     }
 }

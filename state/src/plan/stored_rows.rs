@@ -28,6 +28,7 @@ pub(super) fn count(draft: &mut Draft<'_>, request: &Request, output: &CommandOu
         Command::PushRows {
             view, schema_version, ..
         } => (*view, *schema_version, refused.len()),
+        Command::PushColumns(push) => (push.view, push.schema_version, refused.len()),
         // Clients send this command only to replay dead letters, which creates no new ones.
         Command::PushTraced(push) => (push.view, push.schema_version, 0),
         _ => return Ok(()),

@@ -247,6 +247,7 @@ pub(crate) fn dataset() -> DatasetManifest {
     let artifact = artifact("part.parquet");
     DatasetManifest {
         spec: DatasetSpec {
+            sampling: None,
             name: "fraud-set".to_owned(),
             service: "fraud".to_owned(),
             spine: Spine::View {
@@ -270,8 +271,10 @@ pub(crate) fn dataset() -> DatasetManifest {
         cutoff: Cutoff::UpTo,
         masked: Vec::new(),
         erased_at: None,
+        files: covey_state::output_files::OutputFiles::default(),
         service_revision: None,
         labels: None,
+        part_rows: None,
     }
 }
 

@@ -209,7 +209,7 @@ pub(super) async fn list_objects(client: &Client, kinds: &BTreeSet<Kind>) -> Res
         );
     }
     if includes(Kind::Training) {
-        let request = v1::ListJobsRequest {};
+        let request = v1::ListJobsRequest::default();
         let jobs = client.training().list_jobs(request).await?.into_inner().jobs;
         existing.extend(
             jobs.into_iter()

@@ -229,6 +229,9 @@ fn is_downloaded(parts: &[v1::Artifact], path: &Path) -> Result<bool, CliError> 
     if !std::fs::metadata(path).is_ok_and(|metadata| metadata.len() == bytes) {
         return Ok(false);
     }
+    if let [whole] = parts {
+        return artifact::has_digest(path, &whole.sha256);
+    }
     let expected = parts.iter().map(|part| &part.sha256);
     Ok(expected.eq(&artifact::digests(path)?))
 }

@@ -5,7 +5,7 @@ use covey_proto::v1;
 use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
-use covey_state::producer::SOURCE_PREFIX;
+use covey_state::producer::{SOURCE_PREFIX, is_upload};
 use tonic::{Code, Status};
 
 /// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must
@@ -49,7 +49,7 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
             let reason = format!("names that begin with `{SOURCE_PREFIX}` are reserved");
             return Err(Failure::invalid("producer", reason));
         }
-        (false, _) if load > 0 => {
+        (false, _) if load > 0 && !is_upload(&producer) => {
             let reason = format!(
                 "`{producer}` cannot be combined with a load, whose rows might be deduplicated against an earlier load"
             );

@@ -86,6 +86,14 @@ impl FileAccess {
     /// the input rows, so the rules of the training set apply too.
     async fn decide_job(&self, job: &Job) -> Result<Decision, Failure> {
         let (object, spec) = (Object::named(ObjectKind::Job, &job.id), &job.spec);
+        // The only file of a running build is its uploaded spine, which follows the rule of the training set.
+        if spec.build.is_some() {
+            let dataset = Object::named(ObjectKind::Dataset, &spec.dataset);
+            return Ok(match self.may(Action::Read, &dataset) {
+                true => Decision::Allow(dataset),
+                false => self.unreadable(dataset),
+            });
+        }
         let may_submit = spec.batch.as_ref().is_some_and(|batch| {
             let deployment = Object::named(ObjectKind::Deployment, &batch.deployment);
             self.may(Action::Write, &object) && self.may(Action::Predict, &deployment)

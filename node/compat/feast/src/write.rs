@@ -75,6 +75,7 @@ pub(super) async fn write(
         rows,
         load: None,
         id: PushId::Unique(caller.request_id),
+        bulk: false,
     };
     let outcome = push::push(ctx, caller, push).await?;
     match outcome.rejected.first() {

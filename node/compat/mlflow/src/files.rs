@@ -87,7 +87,7 @@ pub(super) async fn upload(
         .chars()
         .take(FILE_BYTES_MAX)
         .collect();
-    let mut upload = Upload::for_run(context.artifacts.clone(), &name);
+    let mut upload = Upload::new(context.artifacts.clone(), &name);
     let mut parts = body.into_data_stream();
     while let Some(part) = parts.next().await {
         upload.push(part.map_err(body_failure)?).await?;

@@ -289,6 +289,7 @@ impl Replay<'_> {
             copies: decoded.letters.iter().map(copy).collect(),
             rows: decoded.columns.into_table()?,
             load: None,
+            bulk: false,
             id: PushId::Unique(Uuid::new_v4().as_u128()),
         };
         let summary = push::push_traced(self.ctx, self.caller, push, Trace::Replay(replayed)).await?;

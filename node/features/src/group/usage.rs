@@ -57,6 +57,9 @@ impl UsageRecorder {
         } else if let Some(view) = self.scanned_view(query) {
             let account = accounts.get_or_create(view);
             account.record_time(elapsed);
+            if let Reply::Bulk(reply) = reply {
+                account.record_bytes(reply.bytes());
+            }
             if let Reply::Spine(page) = reply {
                 account.record_values(page.rows.iter().flat_map(|row| &row.values));
             }
@@ -68,6 +71,7 @@ impl UsageRecorder {
         let id = match query {
             Query::Spine(page) | Query::History(page, _) | Query::Newest(page) => page.view,
             Query::Nearest(nearest) => nearest.view,
+            Query::Bulk(query) => query.view(),
             Query::Point
             | Query::Vectors(_)
             | Query::Letters { .. }

@@ -5,6 +5,7 @@
 mod append;
 mod cursor;
 mod follow;
+mod gathered;
 mod ingest;
 mod rows;
 mod sorter;

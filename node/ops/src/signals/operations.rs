@@ -76,7 +76,7 @@ pub(super) async fn failed_jobs(context: &Context, scope: Scope<'_>) -> Result<R
         }
     }
     let mut readings = Readings::default();
-    for kind in ["training", "batch", "custom"] {
+    for kind in ["training", "batch", "custom", "dataset"] {
         let count = failed.iter().filter(|(_, _, found)| *found == kind).count();
         readings.sample(SignalGauge::FailedJobs, &[kind], count as f64);
     }
@@ -93,6 +93,7 @@ const fn kind_of(spec: &JobSpec) -> &'static str {
     match (&spec.batch, &spec.run) {
         (Some(_), _) => "batch",
         (None, Some(_)) => "custom",
+        (None, None) if spec.build.is_some() => "dataset",
         (None, None) => "training",
     }
 }

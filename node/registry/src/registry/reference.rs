@@ -150,7 +150,9 @@ async fn read<T: Send + 'static>(
     mut state: T,
     visit: fn(&mut T, &Frame, &PartitionSpan) -> Result<(), Failure>,
 ) -> Result<T, Failure> {
-    let file = context.artifacts.open_verified(&dataset.artifact).await?;
+    let file = context
+        .artifacts
+        .open_lazy(std::slice::from_ref(&dataset.artifact))?;
     let largest = dataset.partitions.iter().max().map_or(1, |rows| *rows as usize);
     let (rows, size) = (dataset.rows as usize, largest.clamp(1, PART_ROWS_MAX));
     let sizes: Vec<usize> = (0..rows)

@@ -37,6 +37,8 @@ impl fmt::Display for Config {
         writeln!(f, "allow-job-images = {}", self.allow_job_images)?;
         let sources: Vec<String> = self.allowed_sources.iter().map(Address::to_string).collect();
         writeln!(f, "allow-source = {sources:?}")?;
+        let exports: Vec<String> = self.allowed_exports.iter().map(Address::to_string).collect();
+        writeln!(f, "allow-export = {exports:?}")?;
         writeln!(
             f,
             "connections = {:?}",

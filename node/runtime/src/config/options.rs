@@ -91,6 +91,9 @@ pub struct Options {
     /// or table catalog. May be repeated. Use the same values on every node
     #[arg(long, env = "COVEY_ALLOW_SOURCE", value_name = "PLACE", value_delimiter = ' ')]
     pub allow_source: Vec<String>,
+    /// Location that training sets and batch predictions may be exported to: a directory or s3://BUCKET/PATH. May be repeated
+    #[arg(long, env = "COVEY_ALLOW_EXPORT", value_name = "PLACE", value_delimiter = ' ')]
+    pub allow_export: Vec<String>,
     /// File that defines named connections: credentials for Kafka brokers, schema registries and table catalogs. A source selects
     /// one with `connection`. Use the same file on every node
     #[arg(long, env = "COVEY_CONNECTIONS", value_name = "FILE")]
@@ -235,6 +238,9 @@ impl Options {
             allow_source: Some(self.allow_source)
                 .filter(|given| !given.is_empty())
                 .unwrap_or(file.allow_source),
+            allow_export: Some(self.allow_export)
+                .filter(|given| !given.is_empty())
+                .unwrap_or(file.allow_export),
             connections: self.connections.or(file.connections),
             tls_ca: self.tls_ca.or(file.tls_ca),
             tls_cert: self.tls_cert.or(file.tls_cert),

@@ -61,6 +61,7 @@ impl From<&Failure> for Reason {
             | Failure::NotFound { .. }
             | Failure::Partial { .. }
             | Failure::Unauthenticated { .. }
+            | Failure::Job(_)
             | Failure::Denied { .. }
             | Failure::TooLarge { .. } => Self::Other,
         }

@@ -42,7 +42,7 @@ pub enum SignalGauge {
     SourcePending,
     /// Rollbacks of a deployment in the last day. Labels: deployment.
     Rollbacks,
-    /// Jobs that failed in the last day: training, batch or custom. Labels: kind.
+    /// Jobs that failed in the last day: training, batch, custom or dataset. Labels: kind.
     FailedJobs,
     /// 1 if the last finished run of a pipeline failed. Labels: pipeline.
     PipelineFailed,
@@ -172,7 +172,7 @@ impl SignalGauge {
                 "Rollbacks of a deployment in the last day.",
                 &["deployment"]),
             Self::FailedJobs => gauge("covey_recent_failed_jobs",
-                "Jobs that failed in the last day: training, batch or custom.",
+                "Jobs that failed in the last day: training, batch, custom or dataset.",
                 &["kind"]),
             Self::PipelineFailed => gauge("covey_pipeline_failed",
                 "1 if the last finished run of a pipeline failed.",

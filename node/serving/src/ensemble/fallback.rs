@@ -135,6 +135,7 @@ fn triggers_fallback(failure: &Failure) -> bool {
         | Failure::NotFound { .. }
         | Failure::TooLarge { .. }
         | Failure::Unauthenticated { .. }
+        | Failure::Job(_)
         | Failure::Denied { .. }
         | Failure::Partial { .. } => false,
     }

@@ -50,8 +50,10 @@ impl TrackedRun {
     /// Converts a job or pipeline run record; `None` for others.
     pub(super) fn from_record(record: &Record) -> Option<Self> {
         match record {
-            // A custom job logs its own runs.
-            Record::Job(job) if job.spec.run.is_none() => Some(Self::from_job(job)),
+            // A custom job logs its own runs, and a dataset build has no model.
+            Record::Job(job) if job.spec.run.is_none() && job.spec.build.is_none() => {
+                Some(Self::from_job(job))
+            }
             Record::PipelineRun(run) => Some(Self::from_pipeline_run(run)),
             _ => None,
         }
@@ -329,6 +331,7 @@ mod tests {
                 text_parameters: BTreeMap::new(),
                 search: None,
                 run: None,
+                build: None,
             },
             state,
             epoch: 1,
@@ -342,6 +345,7 @@ mod tests {
             submitted_by: "ada".to_owned(),
             output: Vec::new(),
             erased_at: None,
+            files: covey_state::output_files::OutputFiles::default(),
         }
     }
 

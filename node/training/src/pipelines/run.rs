@@ -362,6 +362,7 @@ pub fn build_job_spec(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
         text_parameters: pipeline.text_parameters.clone(),
         search: None,
         run: None,
+        build: None,
     };
     let Some(mut program) = pipeline.run.clone() else {
         return training;

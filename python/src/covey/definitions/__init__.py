@@ -18,7 +18,7 @@ from .catalog import (
     Selection,
     Source,
 )
-from .data import Dataset, Gate, Pipeline, Schedule, Search, Spine, Training
+from .data import Dataset, Gate, NegativeSampling, Pipeline, Schedule, Search, Spine, Training
 from .labels import LabelPolicy, Quality
 from .monitor import DriftReference, Monitor
 from .rights import Grant, Limits, Role, RoleBinding
@@ -73,6 +73,7 @@ __all__ = [
     "Model",
     "Monitor",
     "Namespace",
+    "NegativeSampling",
     "Pipeline",
     "Quality",
     "Role",

@@ -56,6 +56,21 @@ class Spine(Normalized):
         return features.Spine(view=view_spine)
 
 
+@dataclass(frozen=True)
+class NegativeSampling(Normalized):
+    """Keeps all positive examples and `fraction` of the negative ones, and adds a weight column.
+
+    The label must be binary. `seed` selects the sample.
+    """
+
+    fraction: float
+    seed: int = 0
+
+    def wire(self) -> features.NegativeSampling:
+        """Converts this definition to its protobuf message."""
+        return features.NegativeSampling(fraction=self.fraction, seed=self.seed)
+
+
 @dataclass(frozen=True, kw_only=True)
 class Dataset(Normalized):
     """A training set: a point-in-time join of examples with a service's features, plus a label."""
@@ -64,11 +79,16 @@ class Dataset(Normalized):
     service: str
     spine: Spine
     label: str | None = None
+    negative_sampling: NegativeSampling | None = None
 
     def wire(self) -> features.DatasetSpec:
         """Converts this definition to its protobuf message."""
         return features.DatasetSpec(
-            name=self.name, service=self.service, spine=self.spine.wire(), label=self.label or ""
+            name=self.name,
+            service=self.service,
+            spine=self.spine.wire(),
+            label=self.label or "",
+            negative_sampling=self.negative_sampling.wire() if self.negative_sampling else None,
         )
 
 

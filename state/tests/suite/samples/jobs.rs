@@ -21,6 +21,7 @@ pub(crate) fn job() -> JobSpec {
         text_parameters: BTreeMap::new(),
         search: None,
         run: None,
+        build: None,
     }
 }
 

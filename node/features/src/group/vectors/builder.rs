@@ -7,7 +7,7 @@ use covey_state::read::{self, RowStatus};
 use covey_state::{DataType, Fault, Row, Timestamp, Value};
 
 use super::{FeatureStatus, ViewRead, ViewValues};
-use crate::group::ReserveMemory;
+use crate::group::{ReserveMemory, column_pool};
 
 /// Memory for strings is reserved in steps of this many bytes.
 const RESERVE_STEP_BYTES: u64 = 1 << 20;
@@ -33,7 +33,7 @@ impl<'a> ViewValuesBuilder<'a> {
         Self {
             request,
             kept_since,
-            values: ViewValues::not_found(request.sources.len(), request.rows.len()),
+            values: column_pool::not_found(request.sources.len(), request.rows.len()),
             unreserved_bytes: 0,
             reserve,
         }
