@@ -235,7 +235,7 @@ async fn query_replicas(
         replies.push(match local.next().expect("every query has a reply") {
             Ok(reply) => (reply, *point),
             Err(Failure::Storage(error)) => {
-                ctx.groups.on_local_read_error(*group, &error);
+                ctx.groups.on_local_read_error(caller, *group, &error);
                 Box::pin(query_remote(ctx, caller, (*group, *bounds, &**query), None)).await?
             }
             Err(failure) => return Err(failure),

@@ -215,7 +215,7 @@ pub async fn admit(
 }
 
 /// The span of a request in the log. That of an online read has the debug level, because formatting its fields is a significant
-/// part of a small read.
+/// part of a small read. Its warnings and errors are logged in [`Caller::log_span`].
 fn request_span(call: &Call, id: &str, by: &str) -> Span {
     let method = call.method.as_str();
     match call.is_online_read {

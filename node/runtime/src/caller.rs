@@ -10,6 +10,7 @@ use covey_state::access::{Action, Method, Object};
 use covey_state::audit::Origin;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
+use tracing::Span;
 use uuid::Uuid;
 
 use crate::error::Failure;
@@ -198,6 +199,17 @@ impl Caller {
         self.trace.as_ref().map(|trace| trace.step(name, rows))
     }
 
+    /// The span in which to log a warning or an error, so that the line has the request ID. An online read has no span of its
+    /// own by default, so this creates one.
+    pub fn log_span(&self) -> Span {
+        let current = Span::current();
+        if !current.is_none() {
+            return current;
+        }
+        let id = format!("{:032x}", self.request_id);
+        tracing::error_span!("request", %id, by = %self.by)
+    }
+
     /// The time until the deadline.
     pub fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
@@ -229,5 +241,40 @@ impl Caller {
             }
         }
         request
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, Write};
+
+    use super::*;
+
+    #[derive(Clone, Default)]
+    struct CapturedLog(Arc<Mutex<Vec<u8>>>);
+
+    impl Write for CapturedLog {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().unwrap().write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn errors_have_the_request_id_once_whether_or_not_its_span_is_enabled() {
+        let (caller, log) = (Caller::internal("ada"), CapturedLog::default());
+        let (id, writer) = (format!("{:032x}", caller.request_id), log.clone());
+        let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
+        tracing::subscriber::with_default(subscriber.finish(), || {
+            let fail = || caller.log_span().in_scope(|| tracing::error!("failed"));
+            tracing::debug_span!("request", %id).in_scope(fail);
+            tracing::info_span!("request", %id).in_scope(fail);
+        });
+        let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+        let counts: Vec<usize> = text.lines().map(|line| line.matches(&id).count()).collect();
+        assert_eq!(counts, [1, 1], "{text}");
     }
 }

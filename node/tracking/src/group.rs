@@ -78,7 +78,7 @@ where
             result.map_err(Failure::from)
         };
         match read.await {
-            Err(Failure::Storage(error)) => context.groups.on_local_read_error(group, &error),
+            Err(Failure::Storage(error)) => context.groups.on_local_read_error(caller, group, &error),
             result => return result,
         }
     }

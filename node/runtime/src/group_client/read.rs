@@ -62,7 +62,7 @@ impl GroupClient {
             let (local, local_keys) = (self.view(group, consistency, caller.deadline), keys.clone());
             let read = async { read_blocking(move |view| view.get_many(&local_keys), local.await?.0).await };
             match read.await {
-                Err(Failure::Storage(error)) => self.on_local_read_error(group, &error),
+                Err(Failure::Storage(error)) => self.on_local_read_error(caller, group, &error),
                 result => return result,
             }
         }
@@ -89,7 +89,7 @@ impl GroupClient {
                 read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await
             };
             match read.await {
-                Err(Failure::Storage(error)) => self.on_local_read_error(group, &error),
+                Err(Failure::Storage(error)) => self.on_local_read_error(caller, group, &error),
                 result => return result,
             }
         }
@@ -189,7 +189,8 @@ pub fn collect(
 
 impl GroupClient {
     /// Handles a local storage error: the read goes to another member, and a corrupt replica is rebuilt.
-    pub fn on_local_read_error(&self, group: GroupId, error: &covey_storage::Error) {
+    pub fn on_local_read_error(&self, caller: &Caller, group: GroupId, error: &covey_storage::Error) {
+        let _span = caller.log_span().entered();
         let reason = chain(error);
         tracing::error!(%group, error = reason, "group cannot be read on this node; trying another member");
         if error.is_corruption() {
