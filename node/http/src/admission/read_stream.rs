@@ -1,12 +1,13 @@
 //! Serves a stream of online reads. Each request is authenticated, authorized, rate limited and counted like a unary one.
 //!
-//! Requests that have already arrived run concurrently on the stream's task, so they share consistency waits, and their
+//! Requests that have already arrived start together on the stream's task, so they share consistency waits, and their
 //! responses share a write.
 //!
 //! Invariants: every request that was started gets one response, in request order; its memory is reserved until the connection has
 //! taken that response.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,9 +22,9 @@ use covey_proto::v1;
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::error::Failure;
 use covey_runtime::trace::Protocol;
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesOrdered};
+use futures::{FutureExt as _, StreamExt as _};
 use hyper::body::Frame;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -96,6 +97,19 @@ struct Session {
 type Completed = (Result<Vec<u8>, Status>, Caller);
 
 impl Session {
+    /// Starts a request, and moves it to its own task if it has to wait. The response body is not polled while the client is not
+    /// reading, so a request left there would keep its turn for a CPU, block other callers and miss its deadline.
+    async fn start(self: Arc<Self>, message: StreamMessage) -> Completed {
+        let mut request: BoxFuture<'static, Completed> = Box::pin(self.run(message));
+        if let Poll::Ready(completed) = poll_fn(|context| Poll::Ready(request.as_mut().poll(context))).await {
+            return completed;
+        }
+        // Dropping the handle cancels the request.
+        let (task, handle) = request.remote_handle();
+        tokio::spawn(task);
+        handle.await
+    }
+
     /// Runs one request until its deadline, and counts it.
     async fn run(self: Arc<Self>, message: StreamMessage) -> Completed {
         let started = Instant::now();
@@ -226,7 +240,7 @@ impl Responses {
                 match requests.poll_next_unpin(context) {
                     Poll::Pending => return,
                     Poll::Ready(Some(Ok(message))) => {
-                        let request = Arc::clone(&self.session).run(message);
+                        let request = Arc::clone(&self.session).start(message);
                         self.in_flight.push_back(Box::pin(request));
                     }
                     Poll::Ready(Some(Err(failure))) => break Status::from(failure),
