@@ -1,6 +1,7 @@
 //! `DoExchange`: responds to each of the client's record batches with its features or predictions.
 //!
-//! Invariants: one batch is in memory at a time; every batch is authorized; an exchange changes nothing, so it can be repeated.
+//! Invariants: one batch is in memory at a time; every batch is authorized and masked by the current rules; an exchange changes
+//! nothing, so it can be repeated.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -111,6 +112,10 @@ impl Exchange {
         if rows.len() > READ_ROWS_MAX {
             let reason = format!("{} rows in one batch, the limit is {READ_ROWS_MAX}", rows.len());
             return Err(Failure::invalid("rows", reason));
+        }
+        // A permission may have been revoked, or a column marked, since the last batch.
+        if let Some(guard) = &self.guard {
+            self.session.pii_policy = guard.own_pii_policy();
         }
         let (session, step) = (&self.session, &self.step);
         let table = match &self.work {

@@ -158,8 +158,8 @@ impl Guard {
         guard.map_or_else(PiiPolicy::unrestricted, |guard| guard.own_pii_policy())
     }
 
-    /// The PII policy of this guard's request.
-    pub(super) fn own_pii_policy(&self) -> PiiPolicy {
+    /// The PII policy of this guard's request, by the current rules and `pii` marks.
+    pub fn own_pii_policy(&self) -> PiiPolicy {
         PiiPolicy::for_request(&self.authorizer, &self.requester, self.caller.request_id)
     }
 
