@@ -7,6 +7,7 @@
 //! since; anything that may still hold the entities' data is reported.
 
 mod batches;
+mod builds;
 mod columns;
 mod datasets;
 mod examples;
@@ -101,6 +102,9 @@ pub async fn erase(
     // Nodes buffer their newest predictions for a few seconds.
     covey_drift::flush_cluster(ctx, caller, "").await?;
     records::erase_predictions(ctx, caller, &target, &mut report).await?;
+    // Listed before the training sets, so that a build that ends in between is found as one or the other.
+    let running = builds::describe(ctx, caller, &target).await?;
+    report.remaining.extend(running);
     let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
     batches::erase(ctx, caller, (&target, &sets), &mut report).await?;
     let exports = exports::describe(ctx, caller, &sets).await?;

@@ -88,9 +88,17 @@ pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure
         exclude_needed(record, &mut removable);
         Ok(())
     };
-    for_each_record(ctx, caller, &files::scan_start_keys(), keep).await?;
+    for_each_record(ctx, caller, &jobs_first(), keep).await?;
     // A chunk that was stored again meanwhile stays.
     ctx.artifacts.remove_local(removable.into_iter().collect()).await
+}
+
+/// The start keys of all records with files. A build registers its version before it ends, so a scan in this order sees its chunks
+/// in at least one of the two records.
+fn jobs_first() -> Vec<Key> {
+    let mut starts = files::scan_start_keys();
+    starts.sort_by_key(|start| !matches!(start, Key::Job(_)));
+    starts
 }
 
 /// Visits every current record of these kinds. `starts` has the first possible key of each kind.

@@ -12,7 +12,8 @@ use covey_state::output_files::Part;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, GroupId};
 use covey_storage::artifacts::CHUNK_BYTES;
-use parquet::file::reader::{ChunkReader as _, Length as _};
+use parquet::errors::Result as ParquetResult;
+use parquet::file::reader::{ChunkReader, Length};
 use sha2::{Digest as _, Sha256};
 
 use super::{FILE_BYTES_MAX, LocalArtifact, Upload};
@@ -53,23 +54,34 @@ pub async fn assemble(
 ) -> Result<Output, Failure> {
     let sizes: Vec<u64> = inputs.iter().map(|input| input.bytes).collect();
     check_output_size(name, sizes.iter().sum())?;
-    let mut files = Vec::new();
-    for run in runs(&sizes) {
-        files.push(match &inputs[run] {
-            [only] => only.clone(),
-            several => concatenate(ctx, group, name, several).await?,
-        });
-    }
-    let [only] = files.as_slice() else {
+    let runs = runs(&sizes);
+    if runs.len() != 1 {
+        let mut files = Vec::new();
+        for run in runs {
+            files.push(match &inputs[run] {
+                [only] => (only.clone(), only.bytes),
+                several => {
+                    // No record would list an unpadded last chunk, so erasing the output would leave its rows on disk.
+                    let upload = concatenate(ctx, group, name, several).await?;
+                    let file = upload.finish_padded().await?;
+                    let stored_bytes = file.bytes.next_multiple_of(CHUNK_BYTES as u64);
+                    (file, stored_bytes)
+                }
+            });
+        }
         return join(ctx, group, name, &files).await;
+    }
+    let only = match inputs.as_slice() {
+        [only] => only.clone(),
+        several => concatenate(ctx, group, name, several).await?.finish().await?,
     };
-    let file = ctx.artifacts.open_multipart(&files).await?;
+    let file = ctx.artifacts.open_multipart(std::slice::from_ref(&only)).await?;
     let count = move || MergedFooter::default().add(&file, 0);
     Ok(Output {
         rows: ctx.compute.run(count).await?,
         artifact: Artifact {
             name: name.to_owned(),
-            ..only.clone()
+            ..only
         },
         parts: Vec::new(),
     })
@@ -93,13 +105,13 @@ fn runs(sizes: &[u64]) -> Vec<Range<usize>> {
     runs
 }
 
-/// Copies the row groups of small files into one file.
+/// Copies the row groups of small files into one unfinished upload.
 async fn concatenate(
     ctx: &Context,
     group: GroupId,
     name: &str,
     inputs: &[Artifact],
-) -> Result<Artifact, Failure> {
+) -> Result<Upload, Failure> {
     let mut upload = Upload::for_group(ctx.artifacts.clone(), name, group);
     let mut joined = ParquetConcatenator::default();
     for input in inputs {
@@ -110,16 +122,29 @@ async fn concatenate(
         upload.push(bytes).await?;
     }
     upload.push(joined.finish()?).await?;
-    upload.finish().await
+    Ok(upload)
 }
 
-/// Lists the chunks of `files` and of their merged footer. Only the padded last chunks and the footer are written.
-async fn join(ctx: &Context, group: GroupId, name: &str, files: &[Artifact]) -> Result<Output, Failure> {
+/// Lists the chunks of `files` and of their merged footer. Only the padded last chunks and the footer are written. Each file comes
+/// with the total size of its stored chunks.
+async fn join(
+    ctx: &Context,
+    group: GroupId,
+    name: &str,
+    files: &[(Artifact, u64)],
+) -> Result<Output, Failure> {
     let (mut chunks, mut parts) = (Vec::new(), Vec::new());
     let mut whole = WholeFile::default();
-    for file in files {
+    for (file, stored_bytes) in files {
         let first_chunk = chunks.len() as u64;
-        let local = ctx.artifacts.open_multipart(std::slice::from_ref(file)).await?;
+        let stored = [Artifact {
+            bytes: *stored_bytes,
+            ..file.clone()
+        }];
+        let local = Unpadded {
+            stored: ctx.artifacts.open_multipart(&stored).await?,
+            bytes: file.bytes,
+        };
         let add = move || whole.add(&local).map(|added| (whole, added));
         let (rest, (rows, padded)) = ctx.compute.run(add).await?;
         whole = rest;
@@ -151,6 +176,30 @@ async fn join(ctx: &Context, group: GroupId, name: &str, files: &[Artifact]) -> 
     })
 }
 
+/// A part without the zeros that may follow it in its last chunk.
+struct Unpadded {
+    stored: LocalArtifact,
+    bytes: u64,
+}
+
+impl Length for Unpadded {
+    fn len(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl ChunkReader for Unpadded {
+    type T = <LocalArtifact as ChunkReader>::T;
+
+    fn get_read(&self, start: u64) -> ParquetResult<Self::T> {
+        self.stored.get_read(start)
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> ParquetResult<Bytes> {
+        self.stored.get_bytes(start, length)
+    }
+}
+
 /// The size, hash and footer of the padded parts so far.
 #[derive(Default)]
 struct WholeFile {
@@ -161,7 +210,7 @@ struct WholeFile {
 
 impl WholeFile {
     /// Adds a part. Returns its number of rows, and its last chunk with padding unless that chunk is full.
-    fn add(&mut self, file: &LocalArtifact) -> Result<(u64, Option<Bytes>), EncodeError> {
+    fn add(&mut self, file: &Unpadded) -> Result<(u64, Option<Bytes>), EncodeError> {
         let rows = self.footer.add(file, self.bytes)?;
         let mut padded = None;
         for start in (0..file.len()).step_by(CHUNK_BYTES) {

@@ -88,6 +88,14 @@ impl Upload {
         })
     }
 
+    /// Like [`Self::finish`], but fills the last chunk with zeros. The manifest's size and digest exclude them.
+    pub(super) async fn finish_padded(mut self) -> Result<Artifact, Failure> {
+        if !self.tail.is_empty() {
+            self.tail.resize(CHUNK_BYTES, 0);
+        }
+        self.finish().await
+    }
+
     /// Starts to store a chunk, after waiting for a free slot.
     async fn send(&mut self, chunk: Bytes) -> Result<(), Failure> {
         while self.storing.len() >= CHUNK_CONCURRENCY {
