@@ -7,6 +7,8 @@ import pandas as pd
 import pytest
 
 import covey
+from covey import api, datasets, effects
+from covey.wire import features_pb2, training_pb2
 
 COUNT = 5_000
 ROWS = pd.DataFrame(
@@ -40,3 +42,24 @@ def test_invalid_options_are_rejected_before_anything_is_submitted(client: covey
         client.submit_dataset("parted", part_rows=0)
     with pytest.raises(covey.InvalidError, match="`service`"):
         client.submit_dataset("parted", ROWS)
+
+
+def test_a_build_is_followed_through_another_node_only_if_it_has_a_job() -> None:
+    spec, lost = features_pb2.DatasetSpec(name="parted"), covey.UnavailableError("node is down", "retry")
+    plan = datasets.build(spec, lambda *_: None)
+    next(plan).on_message(features_pb2.BuildDatasetProgress(job="parted-build-1"))
+    assert plan.throw(lost).method == api.WATCH_JOB
+    assert isinstance(plan.throw(lost), effects.Sleep)
+    # Only unary calls fail over.
+    request = training_pb2.GetJobRequest(id="parted-build-1").SerializeToString()
+    assert next(plan) == effects.Call(api.GET_JOB, request)
+    watch = plan.send(training_pb2.Job(state=training_pb2.JOB_STATE_RUNNING))
+    watch.on_message(training_pb2.Job(state=training_pb2.JOB_STATE_SUCCEEDED, version=3))
+    with pytest.raises(StopIteration) as done:
+        next(plan)
+    assert done.value.value == 3
+
+    plan = datasets.build(spec, lambda *_: None)
+    next(plan)
+    with pytest.raises(covey.UnavailableError):
+        plan.throw(lost)

@@ -23,7 +23,9 @@ from .frame import Frame
 from .moments import timestamp_column
 from .progress import ProgressCallback, clear_progress, progress_callback
 from .tables import Rows, cast_table, require_columns, to_parquet, to_table
+from .waiting import wait_for_success
 from .wire import features_pb2 as features
+from .wire import training_pb2 as training
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -182,20 +184,28 @@ def versions(name: str, *, chunks_of: int | None = None) -> Plan[list[features.D
 
 
 def build(spec: features.DatasetSpec, on_progress: ProgressCallback) -> Plan[int]:
-    """Builds a new version, and returns its number."""
-    built: list[features.BuildDatasetProgress] = []
+    """Builds a new version, and returns its number. Follows the job on another node if this one fails."""
+    last = features.BuildDatasetProgress()
 
     def on_update(progress: features.BuildDatasetProgress) -> None:
+        nonlocal last
+        last = progress
         on_progress(f"building dataset {spec.name}", progress.rows_done, progress.rows_total)
-        if progress.HasField("manifest"):
-            built.append(progress)
 
     try:
         yield from effects.watch(api.BUILD_DATASET, features.BuildDatasetRequest(spec=spec), on_update)
+    except UnavailableError:
+        if not last.job:
+            raise
     finally:
         clear_progress(on_progress)
-    if not built:
+    if last.HasField("manifest"):
+        version, warnings = last.manifest.version, last.warnings
+    elif last.job:
+        finished = yield from wait_for_success(training.Job(id=last.job), on_progress)
+        version, warnings = finished.version, finished.build.warnings
+    else:
         raise UnavailableError(f"the build of dataset `{spec.name}` ended without a result", "build it again")
-    for warning in built[-1].warnings:
+    for warning in warnings:
         warn(warning)
-    return built[-1].manifest.version
+    return version

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from . import api, effects, training
+from . import api, effects
 from .aliases import wait_until_served
 from .effects import Plan
 from .progress import ProgressCallback, progress_callback
 from .records import Record, label_metrics, to_record
+from .waiting import wait_for_success
 from .wire import training_pb2
 
 
@@ -23,7 +24,7 @@ def wait_for_job(job: str, *, progress: bool | ProgressCallback = True) -> Plan[
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
     found = yield from effects.call(api.GET_JOB, training_pb2.GetJobRequest(id=job))
-    finished = yield from training.wait_for_success(found, progress_callback(progress))
+    finished = yield from wait_for_success(found, progress_callback(progress))
     yield from wait_until_served(finished.spec.model, finished.spec.alias, finished.version)
     return _describe(finished)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -11,16 +10,13 @@ from .datasets import TrainingSet, parse_reference
 from .definitions.data import Search, numeric_parameters, string_parameters
 from .display import Card
 from .effects import Plan
-from .errors import InvalidError, StateError, UnavailableError, warn
+from .errors import InvalidError, warn
 from .models import Logged
-from .progress import ProgressCallback, clear_progress, progress_callback
+from .progress import ProgressCallback, progress_callback
+from .waiting import wait_for_success
 from .wire import training_pb2 as training
 
-# How long to keep polling a job while no node can report its state, and the delay between attempts.
-_UNAVAILABLE_SECONDS_MAX = 60.0
-_RETRY_SECONDS = 0.5
 _HOLDOUT = "holdout_"
-_TERMINAL_STATES = (training.JOB_STATE_SUCCEEDED, training.JOB_STATE_FAILED, training.JOB_STATE_CANCELLED)
 
 
 @dataclass(frozen=True)
@@ -176,37 +172,3 @@ def run_job(job: str, spec: training.JobSpec, on_progress: ProgressCallback) -> 
     for warning in submitted.warnings:
         warn(warning)
     return (yield from wait_for_success(submitted, on_progress))
-
-
-def wait_for_success(job: training.Job, on_progress: ProgressCallback) -> Plan[training.Job]:
-    """Waits for a job to end. Raises `StateError` if it failed or was cancelled."""
-    try:
-        finished = yield from _wait_for_job(job, on_progress)
-    finally:
-        clear_progress(on_progress)
-    if finished.state != training.JOB_STATE_SUCCEEDED:
-        is_cancelled = finished.state == training.JOB_STATE_CANCELLED
-        outcome = "was cancelled" if is_cancelled else f"failed: {finished.reason}"
-        raise StateError(f"job `{finished.id}` {outcome}", "fix the reported problem, and retry")
-    return finished
-
-
-def _wait_for_job(job: training.Job, on_progress: ProgressCallback) -> Plan[training.Job]:
-    """Waits for a job to end and returns it. The job continues if the queried node becomes unavailable."""
-    last, updated_at = job, time.monotonic()
-
-    def on_update(job: training.Job) -> None:
-        nonlocal last, updated_at
-        last, updated_at = job, time.monotonic()
-        progress = job.progress
-        on_progress(f"job {job.id}: {progress.stage or 'waiting'}", progress.done, progress.total)
-
-    while last.state not in _TERMINAL_STATES:
-        try:
-            yield from effects.watch(api.WATCH_JOB, training.GetJobRequest(id=job.id), on_update)
-        except UnavailableError:
-            if time.monotonic() - updated_at > _UNAVAILABLE_SECONDS_MAX:
-                raise
-        if last.state not in _TERMINAL_STATES:
-            yield from effects.sleep(_RETRY_SECONDS)
-    return last
