@@ -63,24 +63,27 @@ impl Block {
             Vec::with_capacity(rows.len()),
         );
         packing::write_varint(rows.len() as u64, &mut out);
-        let fields: [fn(i64, &Row) -> i64; 6] = [
-            |_, row| row.event_time.micros(),
-            |_, row| row.created_time.micros().wrapping_sub(row.event_time.micros()),
-            |_, row| row.log_index.cast_signed(),
-            |index, row| i64::from(row.ordinal) - index,
-            |_, row| i64::from(row.schema_version),
-            |_, row| row.values.len() as i64,
-        ];
-        for field in fields {
-            numbers.clear();
-            numbers.extend((0..).zip(rows).map(|(index, row)| field(index, row)));
-            packing::write(&numbers, &mut out);
-        }
-        let producer = |row: &Row| {
-            row.producer
-                .map_or(Value::Null, |id| Value::Int64(i64::from_le_bytes(id.0)))
+        let mut field = Field {
+            rows,
+            numbers: &mut numbers,
+            out: &mut out,
         };
-        column::write(rows.iter().map(producer).collect::<Vec<_>>().iter(), &mut out);
+        field.write(|_, row| row.event_time.micros());
+        field.write(|_, row| row.created_time.micros().wrapping_sub(row.event_time.micros()));
+        field.write(|_, row| row.log_index.cast_signed());
+        field.write(|index, row| i64::from(row.ordinal) - index);
+        field.write(|_, row| i64::from(row.schema_version));
+        field.write(|_, row| row.values.len() as i64);
+        if rows.iter().all(|row| row.producer.is_none()) {
+            // A constant column has the same bytes for any length.
+            column::write([&Value::Null].into_iter(), &mut out);
+        } else {
+            let producer = |row: &Row| {
+                row.producer
+                    .map_or(Value::Null, |id| Value::Int64(i64::from_le_bytes(id.0)))
+            };
+            column::write(rows.iter().map(producer).collect::<Vec<_>>().iter(), &mut out);
+        }
         let columns = rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
         packing::write_varint(columns as u64, &mut out);
         for position in 0..columns {
@@ -90,6 +93,26 @@ impl Block {
             column::write(values, &mut out);
         }
         Self(out)
+    }
+}
+
+/// Writes one integer field of rows after another.
+struct Field<'a> {
+    rows: &'a [Row],
+    numbers: &'a mut Vec<i64>,
+    out: &'a mut Vec<u8>,
+}
+
+impl Field<'_> {
+    fn write(&mut self, field: impl Fn(i64, &Row) -> i64) {
+        self.numbers.clear();
+        self.numbers.extend(
+            self.rows
+                .iter()
+                .enumerate()
+                .map(|(index, row)| field(index as i64, row)),
+        );
+        packing::write(self.numbers, self.out);
     }
 }
 
@@ -174,7 +197,7 @@ impl<'a> BlockReader<'a> {
     /// All rows, oldest first.
     pub fn rows(&self) -> Result<Vec<Row>, MalformedBlock> {
         let fields = self.fields(Columns::All)?;
-        let mut rows = vec![Row::default(); self.rows];
+        let mut rows: Vec<Row> = std::iter::repeat_with(Row::default).take(self.rows).collect();
         for (index, row) in rows.iter_mut().enumerate() {
             fields.fill(index, row)?;
         }
@@ -212,7 +235,7 @@ impl<'a> BlockReader<'a> {
 }
 
 impl Fields<'_> {
-    #[inline]
+    #[inline(always)]
     fn version(&self, index: usize) -> RowVersion {
         let event_time = self.event_times.get(index);
         RowVersion {
@@ -224,26 +247,30 @@ impl Fields<'_> {
     }
 
     /// Overwrites the fields and the requested columns of `row`.
-    #[inline]
+    #[inline(always)]
     fn fill(&self, index: usize, row: &mut Row) -> Result<(), MalformedBlock> {
         let version = self.version(index);
         (row.event_time, row.created_time) = (version.event_time, version.created_time);
         (row.log_index, row.ordinal) = (version.log_index, version.ordinal);
         row.schema_version = self.schema_versions.get(index) as u32;
-        row.producer = match self.producers.get(index)? {
-            Value::Int64(id) => Some(ProducerId(id.to_le_bytes())),
-            _ => None,
-        };
+        row.producer = self
+            .producers
+            .integer(index)
+            .map(|id| ProducerId(id.to_le_bytes()));
         let length = usize::try_from(self.lengths.get(index)).ok();
         let length = length
             .filter(|length| *length <= self.width)
             .ok_or(MalformedBlock)?;
         if row.values.len() != length {
-            row.values.resize(length, Value::Null);
+            row.values.resize_with(length, || Value::Null);
         }
         for (position, column) in &self.columns {
             if let Some(value) = row.values.get_mut(*position) {
-                *value = column.get(index)?;
+                column.get(
+                    index,
+                    #[inline(always)]
+                    |decoded| value.overwrite(decoded),
+                )?;
             }
         }
         Ok(())

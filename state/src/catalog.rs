@@ -11,7 +11,7 @@ use crate::load::Loads;
 use crate::slot::Span;
 use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
-use crate::window::{Aggregate, Hop};
+use crate::window::{Aggregate, DAY, Hop};
 
 /// The owner and tags of a catalog object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
@@ -289,6 +289,12 @@ impl InstalledView {
         let retention = self.definition.retention_micros;
         let since = retention.map(|retention| now.plus_micros(-retention));
         since.max(self.kept_since)
+    }
+
+    /// The start of the oldest day that every replica still stores. A decision must not depend on earlier rows.
+    pub(crate) fn stored_since(&self, now: Timestamp) -> Timestamp {
+        self.retained_since(now)
+            .map_or(Timestamp::MIN, |since| since.floor_to(DAY))
     }
 }
 

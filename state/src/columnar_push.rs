@@ -57,38 +57,88 @@ pub struct ColumnarPush {
 #[cbor(transparent)]
 pub struct PackedRows(#[cbor(n(0), with = "minicbor::bytes")] pub Vec<u8>);
 
+/// Rows of equal length that can be read by column.
+pub trait RowSource {
+    /// The numbers of rows, key parts and columns.
+    fn shape(&self) -> (usize, usize, usize);
+    /// One part of a row's key.
+    fn key(&self, row: usize, part: usize) -> &Value;
+    /// A row's event time and created time.
+    fn times(&self, row: usize) -> (Timestamp, Timestamp);
+    /// Each row's value in a column.
+    fn column(&self, position: usize) -> impl Iterator<Item = &Value>;
+}
+
+impl RowSource for [IncomingRow] {
+    fn shape(&self) -> (usize, usize, usize) {
+        self.first()
+            .map_or((0, 0, 0), |row| (self.len(), row.key.len(), row.values.len()))
+    }
+
+    fn key(&self, row: usize, part: usize) -> &Value {
+        &self[row].key[part]
+    }
+
+    fn times(&self, row: usize) -> (Timestamp, Timestamp) {
+        (self[row].event_time, self[row].created_time)
+    }
+
+    fn column(&self, position: usize) -> impl Iterator<Item = &Value> {
+        self.iter().map(move |row| &row.values[position])
+    }
+}
+
 impl PackedRows {
-    /// Encodes rows. Returns `None` if there are none, if they differ in length, or if they exceed a limit of [`Self::unpack`].
+    /// Like [`Self::encode`]; also returns `None` if the rows differ in length.
     pub fn new(rows: &[IncomingRow], copies: &[u32]) -> Option<Self> {
-        let (parts, columns) = rows.first().map(|row| (row.key.len(), row.values.len()))?;
+        let (_, parts, columns) = rows.shape();
         let is_regular = |row: &IncomingRow| row.key.len() == parts && row.values.len() == columns;
-        let row_bytes = |row: &IncomingRow| content_bytes(&row.key) + content_bytes(&row.values);
-        let fits = rows.len() <= ROWS_MAX
-            && copies.len() <= rows.len()
+        rows.iter().all(is_regular).then(|| Self::encode(rows, copies))?
+    }
+
+    /// Encodes rows. Returns `None` if there are none, or if they exceed a limit of [`Self::unpack`].
+    pub fn encode(rows: &(impl RowSource + ?Sized), copies: &[u32]) -> Option<Self> {
+        let (count, parts, columns) = rows.shape();
+        let fits = (1..=ROWS_MAX).contains(&count)
+            && copies.len() <= count
             && parts.max(columns) <= WIDTH_MAX
-            && rows.len() * (parts + columns) <= VALUES_MAX
-            && rows.iter().all(is_regular)
-            && rows.iter().map(row_bytes).sum::<usize>() <= CONTENT_BYTES_MAX;
+            && count * (parts + columns) <= VALUES_MAX;
         if !fits {
             return None;
         }
-        let runs: Vec<&[IncomingRow]> = rows.chunk_by(IncomingRow::has_same_key).collect();
-        let mut out = Vec::new();
-        for count in [rows.len(), runs.len(), parts, columns, copies.len()] {
+        let has_previous_key =
+            |row: usize| (0..parts).all(|part| rows.key(row - 1, part).same_bits(rows.key(row, part)));
+        let starts: Vec<usize> = (0..count)
+            .filter(|row| *row == 0 || !has_previous_key(*row))
+            .collect();
+        let runs = || {
+            starts
+                .iter()
+                .zip(starts[1..].iter().chain([&count]))
+                .map(|(start, end)| (*start, end - start))
+        };
+        let (mut out, mut bytes) = (Vec::new(), 0);
+        for count in [count, starts.len(), parts, columns, copies.len()] {
             packing::write_varint(count as u64, &mut out);
         }
-        write_integers(runs.iter().map(|run| run.len() as i64), &mut out);
+        write_integers(runs().map(|(_, length)| length as i64), &mut out);
         for part in 0..parts {
-            column::write(runs.iter().map(|run| &run[0].key[part]), &mut out);
+            column::write(starts.iter().map(|row| rows.key(*row, part)), &mut out);
+            bytes += runs()
+                .map(|(row, length)| length * rows.key(row, part).content_bytes())
+                .sum::<usize>();
         }
-        let delay = |row: &IncomingRow| row.created_time.micros().wrapping_sub(row.event_time.micros());
-        write_integers(rows.iter().map(|row| row.event_time.micros()), &mut out);
-        write_integers(rows.iter().map(delay), &mut out);
+        let times = (0..count).map(|row| rows.times(row));
+        let times =
+            times.map(|(event, created)| (event.micros(), created.micros().wrapping_sub(event.micros())));
+        let (times, delays): (Vec<i64>, Vec<i64>) = times.unzip();
+        packing::write(&times, &mut out);
+        packing::write(&delays, &mut out);
         write_integers(copies.iter().map(|copy| i64::from(*copy)), &mut out);
         for position in 0..columns {
-            column::write(rows.iter().map(|row| &row.values[position]), &mut out);
+            bytes += column::write(rows.column(position), &mut out);
         }
-        Some(Self(out))
+        (bytes <= CONTENT_BYTES_MAX).then_some(Self(out))
     }
 
     /// Decodes the rows and their copy numbers.
@@ -113,13 +163,11 @@ impl PackedRows {
         for run in 0..runs {
             let length = usize::try_from(lengths.get(run)).map_err(|_| MalformedBlock)?;
             require((1..=count - rows.len()).contains(&length))?;
-            let key = values_at(&keys, run, &mut budget)?;
-            spend(&mut budget, content_bytes(&key).saturating_mul(length - 1))?;
-            for key in std::iter::repeat_n(key, length) {
+            for _ in 0..length {
                 let index = rows.len();
                 let micros = times.get(index);
                 rows.push(IncomingRow {
-                    key,
+                    key: values_at(&keys, run, &mut budget)?,
                     event_time: Timestamp::from_micros(micros),
                     created_time: Timestamp::from_micros(micros.wrapping_add(delays.get(index))),
                     values: values_at(&columns, index, &mut budget)?,
@@ -157,13 +205,17 @@ fn read_columns<'a>(
 }
 
 /// One row of the columns. Its content is subtracted from `budget`, because a dictionary entry may be repeated any number of times.
+#[inline]
 fn values_at(columns: &[Column<'_>], index: usize, budget: &mut usize) -> Result<Vec<Value>, MalformedBlock> {
     let mut values = Vec::with_capacity(columns.len());
     for column in columns {
-        let value = column.get(index)?;
-        spend(budget, value.content_bytes())?;
-        values.push(value);
+        column.get(
+            index,
+            #[inline(always)]
+            |value| values.push(value),
+        )?;
     }
+    spend(budget, content_bytes(&values))?;
     Ok(values)
 }
 

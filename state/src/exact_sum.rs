@@ -38,21 +38,25 @@ impl<'de> Deserialize<'de> for ExactSum {
 
 impl ExactSum {
     /// Adds one finite number.
+    #[inline]
     pub fn add(&mut self, number: f64) {
         let mut carry = number;
         let mut len = 0;
         let parts = self.parts.as_mut_slice();
         for position in 0..parts.len() {
             let (high, low) = two_sum(carry, parts[position]);
-            if low != 0.0 {
-                parts[len] = low;
-                len += 1;
-            }
+            // A branch on the rounding error would be unpredictable.
+            parts[len] = low;
+            len += usize::from(low != 0.0);
             carry = high;
         }
-        self.parts.truncate(len);
-        if carry != 0.0 {
-            self.parts.push(carry);
+        match parts.get_mut(len) {
+            Some(last) => {
+                *last = carry;
+                self.parts.truncate(len + usize::from(carry != 0.0));
+            }
+            None if carry != 0.0 => self.parts.push(carry),
+            None => {}
         }
     }
 

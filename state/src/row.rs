@@ -95,6 +95,15 @@ impl RowVersion {
 }
 
 impl Row {
+    /// A copy with the first `columns` values.
+    #[inline]
+    pub(crate) fn truncated(&self, columns: usize) -> Self {
+        let kept = &self.values[..columns.min(self.values.len())];
+        let mut values = Vec::with_capacity(kept.len());
+        kept.iter().for_each(|value| value.copy_to(&mut values));
+        Self { values, ..*self }
+    }
+
     /// Approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         let content: usize = self.values.iter().map(Value::content_bytes).sum();

@@ -108,6 +108,7 @@ impl ColumnTile {
         (self.count > 0).then(|| self.sum.value() / self.count as f64)
     }
 
+    #[inline]
     fn observe(&mut self, version: RowVersion, number: f64) {
         self.count += 1;
         self.sum.add(number);

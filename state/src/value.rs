@@ -271,6 +271,30 @@ impl Value {
         }
     }
 
+    /// Assigns `value`. Unlike `=`, it makes no call to drop a number.
+    #[inline(always)]
+    pub(crate) fn overwrite(&mut self, value: Self) {
+        match (self, value) {
+            (Self::Int64(old), Self::Int64(new)) => *old = new,
+            (Self::Float64(old), Self::Float64(new)) => *old = new,
+            (Self::Bool(old), Self::Bool(new)) => *old = new,
+            (old, new) => *old = new,
+        }
+    }
+
+    /// Appends a copy to `values`. For numbers this is several times faster than pushing a clone, which is built on the stack.
+    #[inline(always)]
+    pub(crate) fn copy_to(&self, values: &mut Vec<Self>) {
+        match self {
+            Self::Null => values.push(Self::Null),
+            Self::Bool(flag) => values.push(Self::Bool(*flag)),
+            Self::Int64(number) => values.push(Self::Int64(*number)),
+            Self::Float64(number) => values.push(Self::Float64(*number)),
+            Self::Timestamp(at) => values.push(Self::Timestamp(*at)),
+            other => values.push(other.clone()),
+        }
+    }
+
     /// Whether there is no value.
     pub const fn is_null(&self) -> bool {
         matches!(self, Self::Null)

@@ -1,8 +1,7 @@
 //! Windows over event time: the aggregates, the hops that their tiles have, and the parts that a window is computed from.
 //!
 //! A window of length `w` as of `t` covers event times from `floor(t - w)` to `t`, where `floor` rounds down to the window's
-//! step. It uses whole tiles for the middle, and raw rows for the head (so that nothing after `t` leaks in) and for the tail if
-//! the step is finer than a tile. (This is Chronon's sawtooth window; the state is exact, so tiles and rows give the same bits.)
+//! step. This is Chronon's sawtooth window.
 
 pub mod condition;
 
@@ -272,7 +271,7 @@ impl Aggregate {
             .any(|condition| condition.rounded.is_some())
     }
 
-    /// The hop size of its tiles.
+    /// Its default step, which is the width of its tiles before cluster version 3.
     pub const fn hop(&self) -> Hop {
         if self.window_micros >= 12 * DAY {
             Hop::Day
@@ -283,29 +282,21 @@ impl Aggregate {
         }
     }
 
-    /// The event time ranges that make up the window as of `at`.
+    /// The event times of the window as of `at`.
     pub fn span(&self, at: Timestamp) -> Span {
-        let hop = self.hop();
-        let step = self.step_micros.unwrap_or(hop.micros());
+        let step = self.step_micros.unwrap_or(self.hop().micros());
         Span {
-            hop,
             tail: at.plus_micros(-self.window_micros).floor_to(step),
-            head: at.floor_to(hop.micros()),
             at,
         }
     }
 }
 
-/// The event times that make up a window: rows from `tail` until the next tile begins, tiles until `head`, and rows from
-/// there until `at`.
+/// The event times of a window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Span {
-    /// The width of its tiles.
-    pub hop: Hop,
-    /// The window's start: a tile boundary, unless its step is finer.
+    /// The window's start, a multiple of its step.
     pub tail: Timestamp,
-    /// Start of the hop that `at` falls into; its rows are read one by one.
-    pub head: Timestamp,
     /// The window's end.
     pub at: Timestamp,
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Float64Type, Int64Type, UInt64Type};
+use arrow_array::types::{Float64Type, Int64Type, TimestampMicrosecondType, UInt64Type};
 use arrow_array::{
-    Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Float32Array, Float64Array, Int32Array,
-    Int64Array, ListArray, StringArray, TimestampMicrosecondArray,
+    Array, ArrayRef, ArrowPrimitiveType, BinaryArray, BooleanArray, Date32Array, Float32Array, Float64Array,
+    Int32Array, ListArray, PrimitiveArray, StringArray,
 };
-use arrow_buffer::{NullBuffer, OffsetBuffer};
+use arrow_buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow_cast::cast;
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 use arrow_schema::ArrowError;
@@ -112,8 +112,8 @@ pub fn arrow_array(name: &str, data_type: DataType, values: &[Value]) -> Result<
     }
     Ok(match data_type {
         DataType::Bool => Arc::new(map_bits(values, |bits| bits != 0).collect::<BooleanArray>()),
-        DataType::Int64 => Arc::new(map_bits(values, u64::cast_signed).collect::<Int64Array>()),
-        DataType::Float64 => Arc::new(map_bits(values, f64::from_bits).collect::<Float64Array>()),
+        DataType::Int64 => Arc::new(numbers::<Int64Type>(values, u64::cast_signed)),
+        DataType::Float64 => Arc::new(numbers::<Float64Type>(values, f64::from_bits)),
         DataType::String => {
             let strings = values.iter().map(|value| match value.content() {
                 Content::Text(text) => Some(text),
@@ -137,7 +137,7 @@ pub fn arrow_array(name: &str, data_type: DataType, values: &[Value]) -> Result<
         DataType::Vector(_) => list_array(name, DataType::Float32, values)?,
         DataType::List(element) => list_array(name, element.data_type(), values)?,
         DataType::Timestamp => {
-            let times: TimestampMicrosecondArray = map_bits(values, u64::cast_signed).collect();
+            let times = numbers::<TimestampMicrosecondType>(values, u64::cast_signed);
             Arc::new(times.with_timezone(UTC))
         }
     })
@@ -180,7 +180,18 @@ pub fn inputs(array: &dyn Array) -> Result<Float64Array, ArrowError> {
     Ok(numbers.as_primitive::<Float64Type>().clone())
 }
 
-fn map_bits<T>(values: &[Value], read: fn(u64) -> T) -> impl Iterator<Item = Option<T>> {
+/// The values of a numeric column.
+fn numbers<T: ArrowPrimitiveType>(values: &[Value], read: impl Fn(u64) -> T::Native) -> PrimitiveArray<T> {
+    let numbers: Vec<T::Native> = map_bits(values, read).map(Option::unwrap_or_default).collect();
+    let present = || BooleanBuffer::collect_bool(values.len(), |row| !values[row].is_null());
+    let nulls = values
+        .iter()
+        .any(Value::is_null)
+        .then(|| NullBuffer::new(present()));
+    PrimitiveArray::new(numbers.into(), nulls)
+}
+
+fn map_bits<T>(values: &[Value], read: impl Fn(u64) -> T) -> impl Iterator<Item = Option<T>> {
     values.iter().map(move |value| match value.content() {
         Content::Bits(bits) => Some(read(bits)),
         Content::Null | Content::Text(_) | Content::Bytes(_) => None,
@@ -233,6 +244,43 @@ pub fn cells(array: &dyn Array, target: Option<DataType>) -> Result<Vec<Cell>, A
         Some(_) => cells,
         None => cells.into_iter().map(as_text).collect(),
     })
+}
+
+/// Appends a column without nulls that needs no conversion to `target`, as [`cells`] would read it. Returns whether it is one.
+pub(crate) fn append_unconverted(
+    array: &dyn Array,
+    target: Option<DataType>,
+    values: &mut Vec<Value>,
+) -> bool {
+    match (array.data_type(), target) {
+        _ if array.null_count() > 0 => return false,
+        (ArrowType::Boolean, Some(DataType::Bool)) => {
+            values.extend(array.as_boolean().values().iter().map(Value::Bool))
+        }
+        (ArrowType::Int64, Some(DataType::Int64)) => {
+            values.extend(
+                array
+                    .as_primitive::<Int64Type>()
+                    .values()
+                    .iter()
+                    .copied()
+                    .map(Value::Int64),
+            );
+        }
+        (ArrowType::Float64, Some(DataType::Float64)) => {
+            let numbers = array.as_primitive::<Float64Type>().values();
+            if !numbers.iter().all(|number| number.is_finite()) {
+                return false;
+            }
+            values.extend(numbers.iter().copied().map(Value::Float64));
+        }
+        (ArrowType::Timestamp(TimeUnit::Microsecond, _), Some(DataType::Timestamp)) => {
+            let times = array.as_primitive::<TimestampMicrosecondType>().values().iter();
+            values.extend(times.map(|micros| Value::Timestamp(Timestamp::from_micros(*micros))));
+        }
+        _ => return false,
+    }
+    true
 }
 
 /// Like [`cells`], but returns an error for each value that fits no type.

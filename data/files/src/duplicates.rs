@@ -3,9 +3,8 @@
 //! Invariant: a row is sent only after its duplicates in earlier batches have been acknowledged, because a node may treat the
 //! second copy as present only if it has the first.
 
-use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher, BuildHasherDefault, Hasher};
+use std::hash::BuildHasher;
 
 use covey_state::value::Content;
 use covey_state::{DataType, Value};
@@ -13,11 +12,28 @@ use covey_state::{DataType, Value};
 use crate::batch::Batch;
 use crate::row_filter::{CREATED_TIME, EVENT_TIME};
 
-/// Counts duplicate rows by content hash, using 16 bytes per distinct row.
+/// The number of rows whose slots are loaded together, so that their cache misses overlap.
+const PRELOADED_ROWS: usize = 64;
+
+/// Counts duplicate rows by content hash, using 20 to 40 bytes per distinct row.
 #[derive(Debug, Default)]
 pub struct DuplicateCounter {
     hasher: RandomState,
-    counts: HashMap<u64, u32, BuildHasherDefault<Prehashed>>,
+    /// A hash table with linear probing. Its length is a power of two.
+    slots: Vec<Slot>,
+    /// The number of occupied slots.
+    occupied: usize,
+    /// The number of batches so far.
+    batches: u32,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Slot {
+    hash: u64,
+    /// 0 if the slot is free.
+    count: u32,
+    /// The batch that first had the row.
+    batch: u32,
 }
 
 /// The copy numbers of a batch's rows within the whole file.
@@ -33,16 +49,49 @@ impl DuplicateCounter {
     /// Numbers the rows of the next batch.
     pub fn number(&mut self, batch: &Batch) -> CopyNumbers {
         let hashes = self.hashes(batch);
-        let repeats_earlier = hashes.iter().any(|hash| self.counts.contains_key(hash));
-        let copies = hashes.into_iter().map(|hash| {
-            let count = self.counts.entry(hash).or_default();
-            *count += 1;
-            *count
-        });
-        CopyNumbers {
-            copies: copies.collect(),
-            repeats_earlier,
+        self.reserve(hashes.len());
+        self.batches = self.batches.wrapping_add(1);
+        let mut numbers = CopyNumbers::default();
+        for hashes in hashes.chunks(PRELOADED_ROWS) {
+            let counts = hashes.iter().map(|hash| self.slots[self.home(*hash)].count);
+            std::hint::black_box(counts.fold(0, |all, count| all | count));
+            for &hash in hashes {
+                let (batch, slot) = (self.batches, self.slot(hash));
+                if slot.count == 0 {
+                    (slot.hash, slot.batch) = (hash, batch);
+                }
+                slot.count += 1;
+                numbers.copies.push(slot.count);
+                numbers.repeats_earlier |= slot.batch != batch;
+                self.occupied += usize::from(numbers.copies.last() == Some(&1));
+            }
         }
+        numbers
+    }
+
+    /// Grows the table so that it is at most four fifths full after `added` more rows.
+    fn reserve(&mut self, added: usize) {
+        let length = ((self.occupied + added) * 5 / 4 + 2).next_power_of_two();
+        if length > self.slots.len() {
+            let previous = std::mem::replace(&mut self.slots, vec![Slot::default(); length]);
+            for slot in previous.into_iter().filter(|slot| slot.count > 0) {
+                *self.slot(slot.hash) = slot;
+            }
+        }
+    }
+
+    /// The first slot to probe. Using the high bits keeps the order of the slots when the table grows.
+    fn home(&self, hash: u64) -> usize {
+        (hash >> (u64::BITS - self.slots.len().ilog2())) as usize
+    }
+
+    /// The slot with this hash, or the free one where it belongs.
+    fn slot(&mut self, hash: u64) -> &mut Slot {
+        let mut index = self.home(hash);
+        while self.slots[index].count > 0 && self.slots[index].hash != hash {
+            index = (index + 1) & (self.slots.len() - 1);
+        }
+        &mut self.slots[index]
     }
 
     /// Hashes the content of each row. Rows are equal regardless of the order of columns, and a missing column equals a null.
@@ -69,7 +118,7 @@ impl DuplicateCounter {
             Content::Bytes(bytes) => self.hasher.hash_one(bytes),
         };
         let tag = value.data_type().map_or(0, DataType::tag);
-        mix(mix(bits ^ seed).wrapping_add(mix(seed.wrapping_add(tag.into()))))
+        mix(mix(bits ^ seed).wrapping_add(u64::from(tag).wrapping_mul(seed | 1)))
     }
 }
 
@@ -78,26 +127,6 @@ const fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)
-}
-
-/// A hasher for keys that are random hashes already.
-#[derive(Debug, Default)]
-struct Prehashed(u64);
-
-impl Hasher for Prehashed {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes
-            .iter()
-            .fold(self.0, |hash, byte| mix(hash ^ u64::from(*byte)));
-    }
-
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
 }
 
 #[cfg(test)]

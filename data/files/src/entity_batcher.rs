@@ -15,6 +15,7 @@ use covey_state::slot::slot_of_entity;
 use crate::batch::Batch;
 
 pub use lane::Lane;
+use lane::SourceColumn;
 
 /// The maximum number of lanes.
 pub const LANES_MAX: usize = 128;
@@ -117,6 +118,12 @@ impl<T: Clone> EntityBatcher<T> {
         for (row, number) in numbers.iter().enumerate() {
             rows[*number].push(row);
         }
+        let columns: Vec<SourceColumn> = added
+            .batch
+            .columns
+            .iter()
+            .map(|it| SourceColumn::new(it))
+            .collect();
         let mut errors = vec![Vec::new(); self.lane_count];
         for cell in added.batch.bad_cells.drain(..) {
             errors[numbers[cell.row]].push(cell);
@@ -130,7 +137,7 @@ impl<T: Clone> EntityBatcher<T> {
             if !lane.is_empty() && !lane.has_capacity(rows[number].len()) {
                 release(lane);
             }
-            lane.append(&mut added, &rows[number], errors);
+            lane.append((&mut added, &columns), &rows[number], errors);
             if !lane.has_capacity(0) {
                 release(lane);
             }

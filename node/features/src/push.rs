@@ -8,6 +8,7 @@ mod columns;
 mod commands;
 mod limit;
 mod mapping;
+mod packing;
 mod routing;
 mod trace;
 mod warnings;

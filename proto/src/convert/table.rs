@@ -1,9 +1,10 @@
 //! Tables: rows of named columns.
 
-use covey_state::Value;
+use covey_state::{Timestamp, Value};
 
 use super::InvalidField;
 use crate::v1;
+use crate::v1::value::Kind;
 
 /// Returns a table's column names and values. Does not check for equal lengths or unique names.
 pub fn from_wire(table: v1::Table) -> Result<(Vec<String>, Vec<Vec<Value>>), InvalidField> {
@@ -19,7 +20,19 @@ pub fn from_wire(table: v1::Table) -> Result<(Vec<String>, Vec<Vec<Value>>), Inv
 /// Like [`from_wire`], but keeps non-finite numbers, for callers that validate each value themselves.
 pub fn from_wire_unchecked(table: v1::Table) -> (Vec<String>, Vec<Vec<Value>>) {
     let column = |column: v1::TableColumn| {
-        let values = column.values.into_iter().map(super::value_unchecked).collect();
+        let mut values = Vec::with_capacity(column.values.len());
+        // Pushing each common kind separately builds the value at its destination.
+        for value in column.values {
+            match value.kind {
+                Some(Kind::Int64Value(number)) => values.push(Value::Int64(number)),
+                Some(Kind::Float64Value(number)) => values.push(Value::Float64(number)),
+                Some(Kind::BoolValue(flag)) => values.push(Value::Bool(flag)),
+                Some(Kind::TimestampMicros(micros)) => {
+                    values.push(Value::Timestamp(Timestamp::from_micros(micros)))
+                }
+                kind => values.push(super::value_unchecked(v1::Value { kind })),
+            }
+        }
         (column.name, values)
     };
     table.columns.into_iter().map(column).unzip()

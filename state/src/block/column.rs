@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use super::MalformedBlock;
 use super::packing::{self, Integers};
+use crate::id::Timestamp;
 use crate::value::{Content, DataType, Value};
 
 /// The divisor of each scale.
@@ -19,13 +20,18 @@ const POWERS: [f64; 10] = [1.0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 const UNSCALED: u8 = 0x7f;
 /// The type tag of null.
 const NULL: u8 = 0;
+const BOOL: u8 = DataType::Bool.tag();
+const INT64: u8 = DataType::Int64.tag();
+const FLOAT64: u8 = DataType::Float64.tag();
+const FLOAT32: u8 = DataType::Float32.tag();
+const TIMESTAMP: u8 = DataType::Timestamp.tag();
 
-/// Appends `values` to `out`. The reader must know how many there are.
-pub fn write<'a>(values: impl Iterator<Item = &'a Value> + Clone, out: &mut Vec<u8>) {
-    let scale = scale_of(values.clone());
-    let power = POWERS.get(usize::from(scale)).copied();
-    let (mut dictionary, mut ends, mut heap) = (BTreeMap::new(), Vec::new(), Vec::new());
+/// Appends `values` to `out`, and returns their [`Value::content_bytes`]. The reader must know how many there are.
+pub fn write<'a>(values: impl Iterator<Item = &'a Value>, out: &mut Vec<u8>) -> usize {
+    let (mut dictionary, mut ends, mut heap, mut content_bytes) =
+        (BTreeMap::new(), Vec::new(), Vec::new(), 0);
     let mut entry = |bytes: &'a [u8]| {
+        content_bytes += bytes.len();
         *dictionary.entry(bytes).or_insert_with(|| {
             heap.extend_from_slice(bytes);
             ends.push(heap.len() as i64);
@@ -35,46 +41,73 @@ pub fn write<'a>(values: impl Iterator<Item = &'a Value> + Clone, out: &mut Vec<
     let count = values.size_hint().0;
     let (mut tags, mut payloads) = (Vec::with_capacity(count), Vec::with_capacity(count));
     for value in values {
-        tags.push(i64::from(value.data_type().map_or(NULL, DataType::tag)));
-        payloads.push(match (value, power) {
-            (Value::Float64(number), Some(power)) => mantissa(*number, power),
-            (Value::Float32(number), Some(power)) => mantissa(f64::from(*number), power),
-            (Value::Int32(number) | Value::Date(number), _) => i64::from(*number),
-            _ => match value.content() {
-                Content::Null => 0,
-                Content::Bits(bits) => bits.cast_signed(),
-                Content::Text(text) => entry(text.as_bytes()),
-                Content::Bytes(bytes) => entry(bytes),
-            },
-        });
+        let (tag, payload) = match value {
+            Value::Int64(number) => (INT64, *number),
+            Value::Float64(number) => (FLOAT64, number.to_bits().cast_signed()),
+            Value::Bool(flag) => (BOOL, i64::from(*flag)),
+            _ => {
+                let payload = match (value, value.content()) {
+                    (Value::Int32(number) | Value::Date(number), _) => i64::from(*number),
+                    (_, Content::Null) => 0,
+                    (_, Content::Bits(bits)) => bits.cast_signed(),
+                    (_, Content::Text(text)) => entry(text.as_bytes()),
+                    (_, Content::Bytes(bytes)) => entry(bytes),
+                };
+                (value.data_type().map_or(NULL, DataType::tag), payload)
+            }
+        };
+        tags.push(tag);
+        payloads.push(payload);
     }
-    // Nulls repeat another payload, so that they do not widen the range.
-    if let Some(first) = tags.iter().position(|tag| *tag != 0).map(|index| payloads[index]) {
-        let nulls = payloads.iter_mut().zip(&tags).filter(|(_, tag)| **tag == 0);
-        nulls.for_each(|(payload, _)| *payload = first);
-    }
-    out.push(scale);
-    packing::write(&tags, out);
+    out.push(scale_floats(&tags, &mut payloads));
+    write_tags(&tags, &mut payloads, out);
     packing::write(&payloads, out);
     packing::write_varint(ends.len() as u64, out);
     if !ends.is_empty() {
         packing::write(&ends, out);
         out.extend_from_slice(&heap);
     }
+    content_bytes
 }
 
-/// The smallest scale at which every float is restored bit for bit.
-fn scale_of<'a>(values: impl Iterator<Item = &'a Value> + Clone) -> u8 {
-    let is_exact = |value: &Value, power: f64| match value {
-        Value::Float64(number) => unscale(mantissa(*number, power), power).to_bits() == number.to_bits(),
-        Value::Float32(number) => {
-            (unscale(mantissa(f64::from(*number), power), power) as f32).to_bits() == number.to_bits()
+/// Writes the tags. Nulls repeat another payload, so that they do not widen the range.
+fn write_tags(tags: &[u8], payloads: &mut [i64], out: &mut Vec<u8>) {
+    let first = tags.first().copied().unwrap_or(NULL);
+    if tags.iter().fold(0, |others, tag| others | (tag ^ first)) == 0 {
+        return packing::write(&[first.into()], out);
+    }
+    let filler = tags
+        .iter()
+        .position(|tag| *tag != NULL)
+        .map_or(0, |index| payloads[index]);
+    let nulls = payloads.iter_mut().zip(tags).filter(|(_, tag)| **tag == NULL);
+    nulls.for_each(|(payload, _)| *payload = filler);
+    packing::write(&tags.iter().copied().map(i64::from).collect::<Vec<_>>(), out);
+}
+
+/// Replaces the bits of floats with mantissas at the smallest scale that restores them all, and returns that scale.
+fn scale_floats(tags: &[u8], payloads: &mut Vec<i64>) -> u8 {
+    if !tags.contains(&FLOAT64) && !tags.contains(&FLOAT32) {
+        return 0;
+    }
+    let mut scaled = Vec::with_capacity(payloads.len());
+    for (scale, power) in (0..).zip(POWERS) {
+        scaled.clear();
+        scaled.extend(tags.iter().zip(&*payloads).map_while(|(tag, bits)| {
+            match *tag {
+                FLOAT64 => Some(mantissa(f64::from_bits(bits.cast_unsigned()), power))
+                    .filter(|it| unscale(*it, power).to_bits().cast_signed() == *bits),
+                FLOAT32 => Some(mantissa(f32::from_bits(*bits as u32).into(), power))
+                    .filter(|it| i64::from((unscale(*it, power) as f32).to_bits()) == *bits),
+                _ => Some(*bits),
+            }
+        }));
+        if scaled.len() == payloads.len() {
+            *payloads = scaled;
+            return scale;
         }
-        _ => true,
-    };
-    let mut scales = (0..).zip(POWERS);
-    let found = scales.find(|(_, power)| values.clone().all(|value| is_exact(value, *power)));
-    found.map_or(UNSCALED, |(scale, _)| scale)
+    }
+    UNSCALED
 }
 
 #[inline]
@@ -126,16 +159,32 @@ impl<'a> Column<'a> {
         })
     }
 
-    /// The value at `index`, which must be less than their count.
-    #[inline]
-    pub fn get(&self, index: usize) -> Result<Value, MalformedBlock> {
+    /// Passes the value at `index`, which must be less than their count, to `store`. Building common values at their destination
+    /// takes a fraction of the time of returning them.
+    #[inline(always)]
+    pub fn get(&self, index: usize, store: impl FnOnce(Value)) -> Result<(), MalformedBlock> {
         let tag = u8::try_from(self.tags.get(index)).map_err(|_| MalformedBlock)?;
-        if tag == NULL {
-            return Ok(Value::Null);
-        }
         let payload = self.payloads.get(index);
+        match (tag, self.power) {
+            (NULL, _) => store(Value::Null),
+            (INT64, _) => store(Value::Int64(payload)),
+            (BOOL, _) => store(Value::Bool(payload != 0)),
+            (TIMESTAMP, _) => store(Value::Timestamp(Timestamp::from_micros(payload))),
+            (FLOAT64, Some(power)) => store(Value::Float64(unscale(payload, power))),
+            (FLOAT64, None) => store(Value::Float64(f64::from_bits(payload.cast_unsigned()))),
+            _ => store(self.other(tag, payload)?),
+        }
+        Ok(())
+    }
+
+    /// The payload at `index` in a column of integers; `None` for null.
+    #[inline]
+    pub(super) fn integer(&self, index: usize) -> Option<i64> {
+        (self.tags.get(index) != i64::from(NULL)).then(|| self.payloads.get(index))
+    }
+
+    fn other(&self, tag: u8, payload: i64) -> Result<Value, MalformedBlock> {
         match (DataType::from_tag(tag), self.power) {
-            (Some(DataType::Float64), Some(power)) => Ok(Value::Float64(unscale(payload, power))),
             (Some(DataType::Float32), Some(power)) => Ok(Value::Float32(unscale(payload, power) as f32)),
             (data_type, _) => data_type
                 .and_then(|data_type| Value::from_bits(data_type, payload.cast_unsigned()))

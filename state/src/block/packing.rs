@@ -11,9 +11,16 @@ use super::MalformedBlock;
 
 /// Appends `numbers` to `out`. The reader must know how many there are.
 pub fn write(numbers: &[i64], out: &mut Vec<u8>) {
-    let base = numbers.iter().copied().min().unwrap_or(0);
-    let offsets = || numbers.iter().map(|number| number.abs_diff(base));
-    let largest = offsets().max().unwrap_or(0);
+    let first = numbers.first().copied().unwrap_or(0);
+    let (base, last) = numbers
+        .iter()
+        .fold((first, first), |(min, max), it| (min.min(*it), max.max(*it)));
+    let offsets = || {
+        numbers
+            .iter()
+            .map(|number| number.wrapping_sub(base).cast_unsigned())
+    };
+    let largest = last.abs_diff(base);
     let mut step = largest;
     for offset in offsets() {
         if step <= 1 {
@@ -28,16 +35,26 @@ pub fn write(numbers: &[i64], out: &mut Vec<u8>) {
         return;
     }
     write_varint(step, out);
-    let (mut buffer, mut bits) = (0_u128, 0);
-    for offset in offsets() {
-        buffer |= u128::from(if step == 1 { offset } else { offset / step }) << bits;
+    out.reserve(numbers.len() * width as usize / 8 + 8);
+    match step {
+        1 => write_bits(offsets(), width, out),
+        _ => write_bits(offsets().map(|offset| offset / step), width, out),
+    }
+}
+
+#[inline]
+fn write_bits(numbers: impl Iterator<Item = u64>, width: u32, out: &mut Vec<u8>) {
+    let (mut word, mut bits) = (0_u64, 0);
+    for number in numbers {
+        word |= number << bits;
         bits += width;
         if bits >= u64::BITS {
-            out.extend_from_slice(&(buffer as u64).to_le_bytes());
-            (buffer, bits) = (buffer >> u64::BITS, bits - u64::BITS);
+            out.extend_from_slice(&word.to_le_bytes());
+            bits -= u64::BITS;
+            word = number.checked_shr(width - bits).unwrap_or(0);
         }
     }
-    out.extend_from_slice(&buffer.to_le_bytes()[..bits.div_ceil(8) as usize]);
+    out.extend_from_slice(&word.to_le_bytes()[..bits.div_ceil(8) as usize]);
 }
 
 const fn gcd(mut one: u64, mut other: u64) -> u64 {
@@ -108,7 +125,7 @@ impl<'a> Integers<'a> {
     }
 
     /// The integer at `index`, which must be less than their count.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, index: usize) -> i64 {
         if self.width == 0 {
             return self.base;

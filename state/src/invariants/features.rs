@@ -52,6 +52,10 @@ pub(super) fn latest_is_newest_history(view: &MemoryState) -> Result<(), String>
     for (entity, id, row) in &history {
         newest.entry((entity, *id)).or_insert(row);
     }
+    let is_retained = retention_filter(view);
+    for rows in [&mut latest, &mut newest] {
+        rows.retain(|(_, id), row| is_retained(*id, row.event_time));
+    }
     ensure(latest == newest, || {
         format!("current rows {latest:?}, newest of history {newest:?}")
     })
@@ -112,7 +116,11 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
 pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
     let heads = heads(view);
     let mut in_history: BTreeMap<(&EntityKey, ViewId, EntityKey), RowVersion> = BTreeMap::new();
-    for (entity, id, row) in history(view)? {
+    let is_retained = retention_filter(view);
+    for (entity, id, row) in history(view)?
+        .into_iter()
+        .filter(|(_, id, row)| is_retained(*id, row.event_time))
+    {
         let version = row.version();
         let positions = heads.get(&id).map(|head| head.stored().event_positions());
         let Some(event) = positions.filter(|positions| !positions.is_empty()) else {
@@ -131,6 +139,7 @@ pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
                 .get(id)
                 .is_none_or(|head| !head.definition.event_key.is_empty())
             && let Some(version) = versions.current().filter(|version| !version.deleted)
+            && is_retained(*id, version.row.event_time)
         {
             current.insert((entity, *id, event.clone()), version.row);
         }
@@ -167,6 +176,16 @@ fn details_match(expected: &Details, stored: &Details) -> bool {
     squares.all(|(a, b)| variance(a) == variance(b))
         && distinct.all(|(a, b)| a == b)
         && ranked.all(|(a, b)| a == b)
+}
+
+/// Returns whether every replica still stores an event time of a view.
+fn retention_filter(view: &MemoryState) -> impl Fn(ViewId, Timestamp) -> bool {
+    let now = match view.get(&Key::Clock) {
+        Ok(Some(Record::Clock(clock))) => clock.now,
+        _ => Timestamp::MIN,
+    };
+    let heads = heads(view);
+    move |id, at| heads.get(&id).is_none_or(|head| head.stored_since(now) <= at)
 }
 
 /// The newest schema of each view.

@@ -163,7 +163,7 @@ fn store(
     }
     let valid = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX);
     let order = (incoming.deleted, provenance.is_some_and(Provenance::is_ordered));
-    let mut event_changes = events::resolve_versions(draft, (&schema, &identity), &mut batch, order)?;
+    let mut event_changes = events::resolve_versions(draft, (&schema, head, &identity), &mut batch, order)?;
     if let Some(Provenance::Source(_)) = provenance {
         letters::put_read_receipts(draft, receipts, &event_changes.confirmed);
     }
@@ -178,7 +178,7 @@ fn store(
     }
     draft.reserve(3 * batch.entities.len());
     let newest: Vec<_> = current.iter().map(|row| row.as_ref().map(Row::version)).collect();
-    put_current(draft, &schema, (keys, current), (&batch, &event_changes))?;
+    put_current(draft, head, (keys, current), (&batch, &event_changes))?;
     put_history(draft, head, (batch, &newest), &event_changes)?;
     if has_new_letters {
         let letters = Expiry::DeadLetters(view, draft.position.index);
@@ -317,9 +317,9 @@ fn put_current(
         let removed = removed.filter(was_removed);
         if let Some(removed) = removed {
             remaining = None;
-            let scope = (&batch.entities[entity], schema);
+            let (scope, oldest) = ((&batch.entities[entity], schema), events::oldest(draft, schema));
             events::visit_remaining(draft.view(), scope, Timestamp::MAX, removed, &mut |row| {
-                remaining = Some(row.clone());
+                remaining = (row.event_time >= oldest).then(|| row.clone());
                 ControlFlow::Break(())
             })?;
         }

@@ -24,8 +24,8 @@ use crate::window::DAY;
 const SAMPLE_PERIOD: u64 = 16;
 /// Fewer rows than this stay single.
 const BLOCK_ROWS_MIN: usize = 4;
-/// A block ends after this much row memory, so that reading one wide row stays cheap.
-const BLOCK_BYTES_MAX: usize = 256 << 10;
+/// A block ends after this much row memory, so that rewriting it for one wide row stays cheap.
+const BLOCK_BYTES_MAX: usize = 32 << 10;
 /// A block with more encoded bytes is not rewritten only to add newer rows.
 const EXTENDED_BYTES_MAX: usize = 4 << 10;
 /// A block expires with its newest row, so it spans at most this fraction of the view's retention, or one day.
@@ -78,9 +78,7 @@ impl Sealer {
         Self {
             view: head.id,
             span: block_span(&head.definition),
-            oldest: head
-                .retained_since(now)
-                .map_or(Timestamp::MIN, |since| since.floor_to(DAY)),
+            oldest: head.stored_since(now),
         }
     }
 
@@ -90,13 +88,13 @@ impl Sealer {
         &self,
         draft: &mut Draft<'_>,
         (entity, newest): (&EntityKey, Option<RowVersion>),
-        added: Vec<Row>,
+        mut added: Vec<Row>,
         removed: BTreeSet<RowVersion>,
     ) -> Result<(), Fault> {
-        let is_appended = removed.is_empty() && added.first().map(Row::version) > newest;
+        // This must not depend on `removed`, which lacks the expired rows that this replica has deleted.
+        let is_appended = added.first().map(Row::version) > newest;
         if is_appended && (newest.is_none() || !is_due(&added)) {
-            self.write(draft, entity, &BTreeSet::new(), added);
-            return Ok(());
+            self.write(draft, entity, &BTreeSet::new(), std::mem::take(&mut added));
         }
         let mut pending = Pending { added, removed };
         while let Some(top) = pending

@@ -110,6 +110,8 @@ impl<'a> Sweep<'a> {
         let mut later_budget = ROWS_PER_TILE_READ * self.read_times.len();
         let mut earlier_budget = ROWS_PER_TILE_READ * (1 + self.earlier_starts_max());
         let (mut bytes, mut outcome) = (0, Scanned::Everything);
+        let width = plan.columns.last().map_or(0, |last| last + 1);
+        self.rows.reserve(2 * self.read_times.len() + 16);
         let (scope, columns) = ((entity, plan.installed.id), Columns::Only(&plan.columns));
         view.history(scope, last.newest(), columns, &mut |row| {
             let (budget, exceeded) = match row.event_time > first.newest() {
@@ -124,8 +126,9 @@ impl<'a> Sweep<'a> {
             if !(as_of.includes(row) && last.sees(row)) {
                 return ControlFlow::Continue(());
             }
-            bytes += row.bytes();
-            self.rows.push(row.clone());
+            let kept = row.truncated(width);
+            bytes += kept.bytes();
+            self.rows.push(kept);
             // The oldest row needed is the one current at the first read time, or the one before its windows.
             match row.event_time < start && first.sees(row) {
                 true => ControlFlow::Break(()),

@@ -270,8 +270,12 @@ impl<'a> Source<'a> {
     }
 
     /// The value to aggregate; `None` if the row has none or does not meet the conditions.
+    #[inline]
     pub(super) fn value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
         let value = row.values.get(self.position).filter(|value| !value.is_null())?;
+        if self.conditions.is_empty() {
+            return Some(value);
+        }
         let mut conditions = self.conditions.iter().zip(&self.condition_positions);
         // A row of an earlier schema version may lack the column.
         let is_met = |(condition, position): (&Condition, &usize)| {

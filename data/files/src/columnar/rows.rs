@@ -164,6 +164,9 @@ impl ParquetRowReader {
             .map(|&row| RowLocation { row, line: row + 1 });
         batch.locations.extend(locations);
         for (selected, values) in self.columns.iter().zip(&mut batch.columns) {
+            if selected.append_unconverted(&records, values)? {
+                continue;
+            }
             let cells = selected.read(&records, parser)?;
             values.reserve(cells.len());
             for (row, cell) in (first_row..).zip(cells) {
@@ -214,6 +217,18 @@ impl SelectedColumn {
             }
         }
         Ok(Some(Self { name, target, column }))
+    }
+
+    /// See [`array::append_unconverted`].
+    fn append_unconverted(
+        &self,
+        records: &RecordBatch,
+        values: &mut Vec<Value>,
+    ) -> Result<bool, FileReadError> {
+        let is_plain = self.column.default.is_none() && !self.column.is_nested;
+        let stored = self.column.stored.as_ref().filter(|_| is_plain);
+        let array = stored.map(|stored| stored.extract(records)).transpose()?;
+        Ok(array.is_some_and(|(array, _)| array::append_unconverted(&array, self.target, values)))
     }
 
     fn read(&self, records: &RecordBatch, parser: &mut CellParser) -> Result<Vec<Cell>, FileReadError> {

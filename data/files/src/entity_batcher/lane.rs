@@ -1,7 +1,7 @@
 //! The rows that wait in one lane, in a compact form without an allocation per value.
 
 use covey_state::value::Content;
-use covey_state::{DataType, Value};
+use covey_state::{DataType, Timestamp, Value};
 
 use super::TaggedBatch;
 use crate::batch::{BadCell, BadRow, Batch};
@@ -24,6 +24,14 @@ pub struct Lane<T> {
     /// The tag of each input batch, with the position after its last row.
     tags: Vec<(usize, T)>,
     content_bytes: usize,
+}
+
+/// A batch's column in compact form. Lanes take their rows from it, because scattered reads of whole values miss the CPU cache.
+#[derive(Debug)]
+pub(super) struct SourceColumn {
+    column: CompactColumn,
+    /// Where each value's content ends; empty if there is none.
+    ends: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -74,7 +82,12 @@ impl<T: Clone> Lane<T> {
     }
 
     /// Appends the `rows` of a batch, which are ascending, with their cell `errors`. Takes their raw cells.
-    pub(super) fn append(&mut self, from: &mut TaggedBatch<T>, rows: &[usize], errors: Vec<BadCell>) {
+    pub(super) fn append(
+        &mut self,
+        (from, columns): (&mut TaggedBatch<T>, &[SourceColumn]),
+        rows: &[usize],
+        errors: Vec<BadCell>,
+    ) {
         if rows.is_empty() {
             return;
         }
@@ -83,9 +96,9 @@ impl<T: Clone> Lane<T> {
             self.content_bytes += size_of::<BadCell>() + cell.reason.len();
             self.batch.bad_cells.push(cell);
         }
-        for (column, values) in self.columns.iter_mut().zip(&from.batch.columns) {
+        for (column, source) in self.columns.iter_mut().zip(columns) {
             let before = column.content.len();
-            rows.iter().for_each(|row| column.push(&values[*row]));
+            column.extend(source, rows);
             self.content_bytes += column.content.len() - before;
         }
         for row in rows {
@@ -104,23 +117,78 @@ impl<T: Clone> Lane<T> {
     }
 }
 
-impl CompactColumn {
-    fn push(&mut self, value: &Value) {
+impl SourceColumn {
+    pub(super) fn new(values: &[Value]) -> Self {
+        let mut content = Vec::new();
         let mut store = |bytes: &[u8]| {
-            self.content.extend_from_slice(bytes);
+            content.extend_from_slice(bytes);
             bytes.len() as u64
         };
-        let word = match value.content() {
+        let words = values.iter().map(|value| match value.content() {
             Content::Null => 0,
             Content::Bits(bits) => bits,
             Content::Text(text) => store(text.as_bytes()),
             Content::Bytes(bytes) => store(bytes),
-        };
-        self.words.push(word);
-        self.types.push(value.data_type().map_or(NULL, DataType::tag));
+        });
+        let words = words.collect();
+        let types = values
+            .iter()
+            .map(|value| value.data_type().map_or(NULL, DataType::tag))
+            .collect();
+        let lengths = values
+            .iter()
+            .take_while(|_| !content.is_empty())
+            .map(Value::content_bytes);
+        let ends = lengths.scan(0, |end, length| {
+            *end += length;
+            Some(*end)
+        });
+        Self {
+            ends: ends.collect(),
+            column: CompactColumn {
+                types,
+                words,
+                content,
+            },
+        }
+    }
+}
+
+impl CompactColumn {
+    fn extend(&mut self, SourceColumn { column, ends }: &SourceColumn, rows: &[usize]) {
+        self.types.extend(rows.iter().map(|row| column.types[*row]));
+        self.words.extend(rows.iter().map(|row| column.words[*row]));
+        for row in rows.iter().take_while(|_| !ends.is_empty()) {
+            let start = row.checked_sub(1).map_or(0, |previous| ends[previous]);
+            self.content.extend_from_slice(&column.content[start..ends[*row]]);
+        }
     }
 
     fn into_values(self) -> Vec<Value> {
+        // A column of one fixed-size type needs no decision per value.
+        let first = self
+            .types
+            .first()
+            .filter(|first| self.types.iter().all(|tag| tag == *first));
+        let integers = self.words.iter().map(|word| word.cast_signed());
+        match first.and_then(|tag| DataType::from_tag(*tag)) {
+            Some(DataType::Int64) => return integers.map(Value::Int64).collect(),
+            Some(DataType::Bool) => return integers.map(|word| Value::Bool(word != 0)).collect(),
+            Some(DataType::Timestamp) => {
+                return integers
+                    .map(Timestamp::from_micros)
+                    .map(Value::Timestamp)
+                    .collect();
+            }
+            Some(DataType::Float64) => {
+                return self
+                    .words
+                    .iter()
+                    .map(|word| Value::Float64(f64::from_bits(*word)))
+                    .collect();
+            }
+            _ => {}
+        }
         let mut content = self.content.as_slice();
         let value = |(tag, word): (&u8, &u64)| {
             if *tag == NULL {

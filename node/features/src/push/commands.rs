@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 use covey_state::catalog::InstalledView;
 use covey_state::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::dead_letter::TracedPush;
 use covey_state::row::IncomingRow;
 use covey_state::slot::slot_of;
-use covey_state::{ClusterVersion, Command, DataType, Timestamp};
+use covey_state::{ClusterVersion, Command, DataType, Timestamp, Value};
 
-use super::mapping::{self, MappedRows};
+use super::mapping::{self, InputColumns, MappedRows};
 use super::routing::{self, Part};
-use super::{Push, Trace};
+use super::{Push, Trace, packing};
 
 /// Commands with fewer rows are not encoded by column, because that would save little.
 const COLUMNAR_ROWS_MIN: usize = 64;
@@ -35,8 +36,32 @@ pub(super) fn split_into_parts(
     push: &Push,
     trace: Option<Trace<'_>>,
 ) -> Result<(Vec<Part>, RowMetadata), Failure> {
-    let table = &push.rows;
-    let (mut mapped, mut sizes) = (mapping::incoming_rows(view, table)?, routing::row_sizes(table));
+    let (table, mut sizes) = (&push.rows, routing::row_sizes(&push.rows));
+    let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
+    let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
+    let is_v1 = version < ClusterVersion::V2;
+    let mut metadata = RowMetadata {
+        faults: BTreeMap::new(),
+        deleted: BTreeSet::new(),
+        copies: if is_v1 { Vec::new() } else { push.copies.clone() },
+        omitted: omitted_columns(version, view, table),
+        version,
+    };
+    if push.bulk
+        && trace.is_none()
+        && version >= ClusterVersion::V3
+        && table.len() > routing::COMMAND_ROWS_MAX
+    {
+        let input = InputColumns::of(view, table)?;
+        let keys: Vec<&[Value]> = input.keys.iter().map(|(_, column)| *column).collect();
+        let parts = input
+            .is_plain()
+            .then(|| routing::parts_by_entity(&keys, &sizes, (&key_types, view.span), keyless));
+        if let Some(parts) = parts.and_then(|parts| packing::pack(&input, &push.copies, parts)) {
+            return Ok((parts, metadata));
+        }
+    }
+    let mut mapped = mapping::incoming_rows(view, table)?;
     let inspect = |trace: &Trace<'_>| trace.inspect((view, now), &mut mapped, &mut sizes);
     let raw = trace.as_ref().map(inspect).unwrap_or_default();
     let MappedRows {
@@ -44,13 +69,9 @@ pub(super) fn split_into_parts(
         faults,
         deleted,
     } = mapped;
-    let is_v1 = version < ClusterVersion::V2;
     if let Some((row, fault)) = faults.first_key_value().filter(|_| is_v1) {
         return Err(Failure::invalid("rows", format!("row {row}: {fault}")));
     }
-    let copies = if is_v1 { Vec::new() } else { push.copies.clone() };
-    let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
-    let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
     let group_of = |row: &IncomingRow| routing::group_of_row(row, &key_types, view.span);
     let has_events = trace.is_some() && !view.definition.event_key.is_empty();
     let lacks_key = |row: &usize| has_events && group_of(&rows[*row]).is_none();
@@ -64,26 +85,23 @@ pub(super) fn split_into_parts(
         let others = view.span.iter().filter(|group| *group != keyless).collect();
         trace.attach(&mut parts, raw, (&keyless_rows, others));
     }
+    (metadata.faults, metadata.deleted) = (faults, deleted);
+    Ok((parts, metadata))
+}
+
+/// The stored columns that a request to a changed view does not have.
+fn omitted_columns(version: ClusterVersion, view: &InstalledView, table: &TableRows) -> BTreeSet<usize> {
     let (columns, has_changed) = (
         &view.stored().columns,
         version >= ClusterVersion::V3 && view.schema_version > 1,
     );
-    let omitted = (0..columns.len())
-        .filter(|it| {
-            has_changed
-                && table
-                    .column(mapping::pushed_name(view, table, &columns[*it]))
-                    .is_none()
-        })
-        .collect();
-    let metadata = RowMetadata {
-        faults,
-        deleted,
-        copies,
-        omitted,
-        version,
+    let is_omitted = |it: &usize| {
+        has_changed
+            && table
+                .column(mapping::pushed_name(view, table, &columns[*it]))
+                .is_none()
     };
-    Ok((parts, metadata))
+    (0..columns.len()).filter(is_omitted).collect()
 }
 
 /// The command for a part, whose rows it takes.
@@ -97,10 +115,8 @@ pub(super) fn command((view, metadata): (&InstalledView, &RowMetadata), part: &m
     let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
     let (view, schema_version) = (view.id, view.schema_version);
     let is_columnar = metadata.version >= ClusterVersion::V3 && rows.len() >= COLUMNAR_ROWS_MIN;
-    if is_columnar
-        && part.provenance.is_none()
-        && let Some(rows) = PackedRows::new(&rows, &copies)
-    {
+    let pack = || (is_columnar && part.provenance.is_none()).then(|| PackedRows::new(&rows, &copies))?;
+    if let Some(rows) = part.packed.take().or_else(pack) {
         return Command::PushColumns(Box::new(ColumnarPush {
             view,
             schema_version,

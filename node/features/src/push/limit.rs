@@ -25,7 +25,7 @@ pub(super) async fn admit(
         ctx.stored_rows
             .admit(&ctx.groups, &catalog, caller, (rows as u64, now))
     };
-    match admit(parts.iter().map(|part| part.rows.len()).sum()).await {
+    match admit(parts.iter().map(|part| part.origins.len()).sum()).await {
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }
@@ -37,7 +37,7 @@ pub(super) async fn admit(
             .get_many(caller, part.group, keys, Consistency::Linearizable)
             .await?;
         if responses.iter().all(Option::is_none) {
-            new_rows += part.rows.len();
+            new_rows += part.origins.len();
         }
     }
     admit(new_rows).await

@@ -32,18 +32,65 @@ pub(super) struct MappedRows {
     pub deleted: BTreeSet<usize>,
 }
 
+/// The columns of a request, in the order of a view's schema.
+pub(super) struct InputColumns<'a> {
+    pub(super) keys: Vec<((&'a str, DataType), &'a [Value])>,
+    pub(super) event_times: &'a [Value],
+    pub(super) created_times: Option<&'a [Value]>,
+    pub(super) columns: SchemaColumns<'a>,
+    deletions: Option<&'a [Value]>,
+}
+
+impl<'a> InputColumns<'a> {
+    /// Fails if a column is unknown or missing.
+    pub(super) fn of(view: &'a InstalledView, table: &'a TableRows) -> Result<Self, Failure> {
+        reject_unknown_columns(view, table)?;
+        let mut keys = Vec::with_capacity(view.join_keys.len());
+        for join_key in &view.join_keys {
+            let expected_type = (join_key.name.as_str(), join_key.data_type);
+            keys.push((expected_type, require_column(view, table, &join_key.name)?));
+        }
+        Ok(Self {
+            keys,
+            event_times: require_column(view, table, EVENT_TIME)?,
+            created_times: table.column(CREATED_TIME),
+            columns: schema_columns(view, table)?,
+            deletions: supports_deletions(view).then(|| table.column(DELETED)).flatten(),
+        })
+    }
+
+    /// Whether [`incoming_rows`] would copy every value unchanged, and find no error and no deletion.
+    pub(super) fn is_plain(&self) -> bool {
+        let mut times = self
+            .event_times
+            .iter()
+            .chain(self.created_times.unwrap_or_default());
+        let columns = self
+            .columns
+            .iter()
+            .map(|(declared, values)| (*declared, values.unwrap_or_default()));
+        let is_plain = |value: &Value, data_type: DataType| match value {
+            Value::Null | Value::Bool(_) | Value::Int64(_) | Value::Timestamp(_) => true,
+            Value::Float64(number) => number.is_finite(),
+            Value::String(text) => text.len() <= VALUE_BYTES_MAX,
+            _ => !data_type.is_legacy(),
+        };
+        let mut all = columns.chain(self.keys.iter().copied());
+        self.deletions.is_none()
+            && times.all(|time| matches!(time, Value::Timestamp(_)))
+            && all.all(|((_, data_type), values)| values.iter().all(|value| is_plain(value, data_type)))
+    }
+}
+
 /// Converts the rows of `table`.
 pub(crate) fn incoming_rows(view: &InstalledView, table: &TableRows) -> Result<MappedRows, Failure> {
-    reject_unknown_columns(view, table)?;
-    let mut keys = Vec::with_capacity(view.join_keys.len());
-    for join_key in &view.join_keys {
-        let expected_type = (join_key.name.as_str(), join_key.data_type);
-        keys.push((expected_type, require_column(view, table, &join_key.name)?));
-    }
-    let event_times = require_column(view, table, EVENT_TIME)?;
-    let created_times = table.column(CREATED_TIME);
-    let columns = schema_columns(view, table)?;
-    let deletions = supports_deletions(view).then(|| table.column(DELETED)).flatten();
+    let InputColumns {
+        keys,
+        event_times,
+        created_times,
+        columns,
+        deletions,
+    } = InputColumns::of(view, table)?;
     let (mut faults, mut deleted) = (BTreeMap::new(), BTreeSet::new());
     let mut rows = Vec::with_capacity(table.len());
     for (number, event_time) in event_times.iter().enumerate() {

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 
 use covey_runtime::rows::TableRows;
+use covey_state::columnar_push::PackedRows;
 use covey_state::dead_letter::Provenance;
 use covey_state::entity::EntityKey;
 use covey_state::row::IncomingRow;
@@ -30,8 +31,10 @@ pub(super) struct Part {
     pub number: u32,
     /// For each row its number in the request.
     pub(crate) origins: Vec<usize>,
-    /// The rows.
+    /// The rows, unless they are `packed`.
     pub rows: Vec<IncomingRow>,
+    /// The rows and their copy numbers, if they were encoded straight from the request.
+    pub packed: Option<PackedRows>,
     /// Where the rows come from, unless a client pushed them.
     pub provenance: Option<Provenance>,
 }
@@ -44,6 +47,7 @@ impl Part {
             number: u32::try_from(earlier).expect("the rows and groups of a request are bounded"),
             origins: Vec::new(),
             rows: Vec::new(),
+            packed: None,
             provenance: None,
         }
     }
@@ -70,9 +74,14 @@ pub(crate) fn row_sizes(table: &TableRows) -> Vec<usize> {
         Content::Text(text) => 5 + text.len(),
         Content::Bytes(bytes) => 5 + bytes.len(),
     };
-    (0..table.len())
-        .map(|row| table.columns().iter().map(|column| size(&column[row])).sum())
-        .collect()
+    let mut sizes = vec![0; table.len()];
+    for column in table.columns() {
+        sizes
+            .iter_mut()
+            .zip(column)
+            .for_each(|(sum, value)| *sum += size(value));
+    }
+    sizes
 }
 
 /// Splits rows into parts: group by group in ascending order, with the rows of each group in the order of the request.
@@ -84,18 +93,15 @@ pub(super) fn split(
     group_of: impl Fn(&IncomingRow) -> Option<GroupId>,
     keyless: GroupId,
 ) -> Vec<Part> {
-    let mut routed: Vec<(GroupId, usize, IncomingRow)> = rows
-        .into_iter()
-        .enumerate()
-        .map(|(origin, row)| (group_of(&row).unwrap_or(keyless), origin, row))
-        .collect();
-    routed.sort_by_key(|(group, origin, _)| (*group, *origin));
-    cut(routed.into_iter(), sizes, COMMAND_ROWS_MAX)
+    let groups = rows.iter().map(|row| group_of(row).unwrap_or(keyless));
+    let mut routed: Vec<(GroupId, usize)> = groups.zip(0..).collect();
+    routed.sort_unstable();
+    with_rows(cut(routed.into_iter(), sizes, COMMAND_ROWS_MAX), rows)
 }
 
 /// Like [`split`], for a bulk push: a group's rows are sorted by entity, and those of an entity keep their order.
 pub(super) fn split_by_entity(
-    mut rows: Vec<IncomingRow>,
+    rows: Vec<IncomingRow>,
     sizes: &[usize],
     (key_types, span): (&[DataType], Span),
     keyless: GroupId,
@@ -103,67 +109,100 @@ pub(super) fn split_by_entity(
     if rows.len() <= COMMAND_ROWS_MAX {
         return split(rows, sizes, |row| group_of_row(row, key_types, span), keyless);
     }
-    let mut entities: Vec<(GroupId, Option<EntityKey>, Vec<usize>)> = Vec::new();
-    let mut indexes: HashMap<ByKey<'_>, usize> = HashMap::new();
-    for (origin, row) in rows.iter().enumerate() {
-        let index = *indexes.entry(ByKey(row)).or_insert_with(|| {
-            let key = entity_key(row.key.iter(), key_types.iter().copied());
-            let group = key.as_ref().map_or(keyless, |key| span.group_of_entity(key));
-            entities.push((group, key, Vec::new()));
-            entities.len() - 1
-        });
-        entities[index].2.push(origin);
-    }
-    drop(indexes);
-    entities.sort_unstable();
-    let order = entities
-        .iter()
-        .flat_map(|(group, _, origins)| origins.iter().map(move |origin| (*group, *origin)));
-    let routed = order.map(|(group, origin)| {
-        let row = &mut rows[origin];
-        let (key, values) = (std::mem::take(&mut row.key), std::mem::take(&mut row.values));
-        (group, origin, IncomingRow { key, values, ..*row })
-    });
-    cut(routed, sizes, BULK_COMMAND_ROWS_MAX)
+    let column = |part: usize| rows.iter().map(|row| row.key[part].clone()).collect();
+    let keys: Vec<Vec<Value>> = (0..key_types.len()).map(column).collect();
+    let keys: Vec<&[Value]> = keys.iter().map(Vec::as_slice).collect();
+    with_rows(parts_by_entity(&keys, sizes, (key_types, span), keyless), rows)
 }
 
-/// A row that is hashed and compared by its join keys.
-struct ByKey<'a>(&'a IncomingRow);
+/// The parts of a bulk push of more than [`COMMAND_ROWS_MAX`] rows with these join key columns, without their rows.
+pub(super) fn parts_by_entity(
+    keys: &[&[Value]],
+    sizes: &[usize],
+    (key_types, span): (&[DataType], Span),
+    keyless: GroupId,
+) -> Vec<Part> {
+    // Each entity's group, key, number and row count.
+    let mut entities: Vec<(GroupId, Option<EntityKey>, usize, usize)> = Vec::new();
+    let (mut numbers, mut entity_of) = (HashMap::new(), Vec::with_capacity(sizes.len()));
+    for row in 0..sizes.len() {
+        let number = *numbers.entry(ByKey(keys, row)).or_insert_with(|| {
+            let key = entity_key(keys.iter().map(|column| &column[row]), key_types.iter().copied());
+            let group = key.as_ref().map_or(keyless, |key| span.group_of_entity(key));
+            entities.push((group, key, entities.len(), 0));
+            entities.len() - 1
+        });
+        entities[number].3 += 1;
+        entity_of.push(number);
+    }
+    entities.sort_unstable();
+    let (mut next, mut routed) = (vec![0; entities.len()], Vec::with_capacity(sizes.len()));
+    for (group, _, number, rows) in entities {
+        next[number] = routed.len();
+        routed.resize(routed.len() + rows, (group, 0));
+    }
+    for (row, number) in entity_of.into_iter().enumerate() {
+        routed[next[number]].1 = row;
+        next[number] += 1;
+    }
+    cut(routed.into_iter(), sizes, BULK_COMMAND_ROWS_MAX)
+}
+
+/// A row of join key columns, which is hashed and compared by its values.
+struct ByKey<'a>(&'a [&'a [Value]], usize);
 
 impl Hash for ByKey<'_> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.key.iter().for_each(|part| part.content().hash(state));
+        for column in self.0 {
+            match &column[self.1] {
+                Value::Int64(number) => number.hash(state),
+                other => other.content().hash(state),
+            }
+        }
     }
 }
 
 impl PartialEq for ByKey<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.0.has_same_key(other.0)
+        self.0
+            .iter()
+            .all(|column| column[self.1].same_bits(&column[other.1]))
     }
 }
 
 impl Eq for ByKey<'_> {}
 
-/// Cuts rows, each with its group and its number in the request, into parts. They must be sorted by group.
-fn cut(
-    routed: impl Iterator<Item = (GroupId, usize, IncomingRow)>,
-    sizes: &[usize],
-    rows_max: usize,
-) -> Vec<Part> {
+/// Cuts row numbers, each with its group, into parts. They must be sorted by group.
+fn cut(routed: impl Iterator<Item = (GroupId, usize)>, sizes: &[usize], rows_max: usize) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     let mut bytes = 0;
-    for (group, origin, row) in routed {
+    for (group, origin) in routed {
         let fits = |part: &Part| {
-            part.group == group && part.rows.len() < rows_max && bytes + sizes[origin] <= COMMAND_BYTES_MAX
+            part.group == group && part.origins.len() < rows_max && bytes + sizes[origin] <= COMMAND_BYTES_MAX
         };
         if !parts.last().is_some_and(fits) {
             parts.push(Part::new(group, parts.len()));
             bytes = 0;
         }
         bytes += sizes[origin];
-        let part = parts.last_mut().expect("a part exists for the row");
-        part.origins.push(origin);
-        part.rows.push(row);
+        parts
+            .last_mut()
+            .expect("a part exists for the row")
+            .origins
+            .push(origin);
+    }
+    parts
+}
+
+/// Moves the rows of a request into their parts.
+fn with_rows(mut parts: Vec<Part>, mut rows: Vec<IncomingRow>) -> Vec<Part> {
+    let mut take = |origin: &usize| {
+        let row = &mut rows[*origin];
+        let (key, values) = (std::mem::take(&mut row.key), std::mem::take(&mut row.values));
+        IncomingRow { key, values, ..*row }
+    };
+    for part in &mut parts {
+        part.rows = part.origins.iter().map(&mut take).collect();
     }
     parts
 }

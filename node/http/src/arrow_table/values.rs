@@ -129,13 +129,24 @@ pub(super) fn append(field: &Field, array: &ArrayRef, values: &mut Vec<v1::Value
             Kind::Float32List(numbers) => Some(Kind::Vector(numbers)),
             other => Some(other),
         }),
-        ArrowType::Boolean => add(&|row| Some(Kind::BoolValue(array.as_boolean().value(row)))),
-        ArrowType::Int32 => add(&number::<Int32Type>(&array, Kind::Int32Value)),
-        ArrowType::Int64 => add(&number::<Int64Type>(&array, Kind::Int64Value)),
-        ArrowType::Float32 => add(&number::<Float32Type>(&array, Kind::Float32Value)),
-        ArrowType::Float64 => add(&number::<Float64Type>(&array, Kind::Float64Value)),
-        ArrowType::Date32 => add(&number::<Date32Type>(&array, Kind::DateDays)),
-        ArrowType::Timestamp(..) => add(&number::<TimestampMicrosecondType>(&array, Kind::TimestampMicros)),
+        ArrowType::Boolean => scalars(array.as_boolean().iter(), Kind::BoolValue, values),
+        ArrowType::Int32 => scalars(array.as_primitive::<Int32Type>().iter(), Kind::Int32Value, values),
+        ArrowType::Int64 => scalars(array.as_primitive::<Int64Type>().iter(), Kind::Int64Value, values),
+        ArrowType::Float32 => scalars(
+            array.as_primitive::<Float32Type>().iter(),
+            Kind::Float32Value,
+            values,
+        ),
+        ArrowType::Float64 => scalars(
+            array.as_primitive::<Float64Type>().iter(),
+            Kind::Float64Value,
+            values,
+        ),
+        ArrowType::Date32 => scalars(array.as_primitive::<Date32Type>().iter(), Kind::DateDays, values),
+        ArrowType::Timestamp(..) => {
+            let times = array.as_primitive::<TimestampMicrosecondType>();
+            scalars(times.iter(), Kind::TimestampMicros, values)
+        }
         ArrowType::Utf8 => {
             add(&|row| Some(Kind::StringValue(array.as_string::<i32>().value(row).to_owned())))
         }
@@ -147,13 +158,16 @@ pub(super) fn append(field: &Field, array: &ArrayRef, values: &mut Vec<v1::Value
     }
 }
 
-/// The value of each row of an array of this type.
-fn number<T: ArrowPrimitiveType>(
-    array: &ArrayRef,
-    kind: fn(T::Native) -> Kind,
-) -> impl Fn(usize) -> Option<Kind> {
-    let numbers = array.as_primitive::<T>();
-    move |row| Some(kind(numbers.value(row)))
+/// Appends fixed-size values, which cannot be invalid.
+fn scalars<T>(
+    scalars: impl Iterator<Item = Option<T>>,
+    kind: impl Fn(T) -> Kind,
+    values: &mut Vec<v1::Value>,
+) -> Result<(), String> {
+    values.extend(scalars.map(|scalar| v1::Value {
+        kind: scalar.map(&kind),
+    }));
+    Ok(())
 }
 
 /// Converts the items to a list, or returns `None` if any is null.

@@ -48,6 +48,8 @@ struct Limits {
     bytes: usize,
     /// The largest magnitude of a float that needs no other check; negative if the column has rules or another type.
     unchecked: f64,
+    /// The column's type, if it has no rules.
+    unruled: Option<DataType>,
     /// Whether a float32 that a bound rounds to is within that bound, since cluster version 3.
     rounds_bounds: bool,
 }
@@ -133,6 +135,10 @@ impl<'a> Checker<'a> {
         }
         let mut values = Vec::with_capacity(columns.len());
         for ((column, value), limits) in columns.iter().zip(&row.values).zip(&self.limits) {
+            if !is_deletion && limits.is_unchecked(value) {
+                value.copy_to(&mut values);
+                continue;
+            }
             let is_event_key = event_key.contains(&column.name);
             if is_deletion && !is_event_key {
                 values.push(Value::Null);
@@ -196,6 +202,17 @@ fn key_part(key: &JoinKey, value: &Value) -> Result<KeyPart, String> {
 }
 
 impl Limits {
+    /// Whether a value is stored as it is, whatever its bits. No integer exceeds a magnitude limit.
+    #[inline]
+    const fn is_unchecked(&self, value: &Value) -> bool {
+        matches!(
+            (value, self.unruled),
+            (Value::Int64(_), Some(DataType::Int64))
+                | (Value::Bool(_), Some(DataType::Bool))
+                | (Value::Timestamp(_), Some(DataType::Timestamp))
+        )
+    }
+
     fn of(head: &FeatureView, position: usize, column: &Column, version: ClusterVersion) -> Self {
         let name = &head.columns.get(position).unwrap_or(column).name;
         let windows = || head.aggregates.iter().filter(|window| window.column == *name);
@@ -214,6 +231,7 @@ impl Limits {
         let magnitude = magnitudes.reduce(f64::min);
         Self {
             magnitude,
+            unruled: column.rules.is_empty().then_some(column.data_type),
             rounds_bounds: version >= ClusterVersion::V3,
             unchecked: match column.data_type == DataType::Float64 && column.rules.is_empty() {
                 true => magnitude.unwrap_or(f64::MAX),

@@ -21,6 +21,7 @@ use crate::plan::rows::{Batch, ValidRow};
 use crate::read::event_of;
 use crate::row::{Columns, Row, RowVersion};
 use crate::state_reader::{Fault, StateReader};
+use crate::version::ClusterVersion;
 
 /// A command's changes other than the rows it adds to history.
 #[derive(Default)]
@@ -42,6 +43,14 @@ impl EventChanges {
     pub(super) fn warn(&mut self, warning: RowWarning, ordinal: u32) {
         let (count, first) = self.warnings.entry(warning).or_insert((0, ordinal));
         (*count, *first) = (*count + 1, ordinal.min(*first));
+    }
+}
+
+/// The event time before which stored rows and events count as absent, because some replicas may have deleted them.
+pub(super) fn oldest(draft: &Draft<'_>, head: &InstalledView) -> Timestamp {
+    match draft.version >= ClusterVersion::V3 {
+        true => head.stored_since(draft.now),
+        false => Timestamp::MIN,
     }
 }
 
@@ -87,7 +96,7 @@ struct EventUpdate {
 /// its own created time is older than the current one.
 pub(super) fn resolve_versions(
     draft: &mut Draft<'_>,
-    (schema, identity): (&InstalledView, &RowIdentity),
+    (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
     batch: &mut Batch,
     (deleted, is_ordered): (&BTreeSet<u32>, bool),
 ) -> Result<EventChanges, PlanError> {
@@ -96,7 +105,7 @@ pub(super) fn resolve_versions(
         return Ok(EventChanges::default());
     }
     let mut changes = EventChanges::default();
-    let mut pending = load_events(draft, schema.id, batch, &positions, is_ordered)?;
+    let mut pending = load_events(draft, head, batch, &positions, is_ordered)?;
     for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
         let event = event_of(&row, &positions).unwrap_or(EntityKey(Vec::new()));
         let pending = pending
@@ -145,11 +154,13 @@ type Events = BTreeMap<(usize, EntityKey), EventUpdate>;
 /// Loads the stored state of the batch's events.
 fn load_events(
     draft: &Draft<'_>,
-    view: ViewId,
+    head: &InstalledView,
     batch: &Batch,
     positions: &[usize],
     is_ordered: bool,
 ) -> Result<Events, PlanError> {
+    let (view, oldest) = (head.id, oldest(draft, head));
+    let is_retained = |event: &Event| event.versions().iter().any(|it| it.row.event_time >= oldest);
     let event = |valid: &ValidRow| {
         (
             valid.entity,
@@ -164,7 +175,7 @@ fn load_events(
     let stored = draft.get_many::<Event>(&keys)?;
     let mut updates = Events::new();
     for (((entity, event), key), stored) in events.into_iter().zip(keys).zip(stored) {
-        let stored = stored.unwrap_or_default();
+        let stored = stored.filter(is_retained).unwrap_or_default();
         let pending = EventUpdate {
             entity,
             key,
