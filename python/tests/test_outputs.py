@@ -94,6 +94,17 @@ def test_every_way_to_read_a_multipart_dataset_gives_the_same_rows(shell: Shell)
     assert read_parts(shell.directory / "fraud").equals(whole)
     assert shell.json("covey dataset show fraud")["exports"] == [str(export)]
 
+    # A finished export or download is repaired.
+    (export / "part-00000.parquet").unlink()
+    shell.run(f"covey dataset export fraud --to {export}")
+    assert read_parts(export).equals(whole)
+    for directory in (export, shell.directory / "fraud"):
+        (directory / "part-00001.parquet").write_text("truncated")
+    shell.run(f"covey dataset export fraud --to {export}")
+    shell.run("covey dataset download fraud --parts fraud")
+    assert read_parts(export).equals(whole)
+    assert read_parts(shell.directory / "fraud").equals(whole)
+
 
 def test_an_export_spares_other_files_and_is_named_by_an_erasure(shell: Shell, bucket: str) -> None:  # noqa: F811
     lake = shell.directory / "lake"
@@ -123,3 +134,45 @@ def test_an_export_spares_other_files_and_is_named_by_an_erasure(shell: Shell, b
             assert response.read() == (shell.directory / "parts" / name).read_bytes()
     shell.write("erase.csv", f"card_id\n{keys[0]}\n")
     assert f"`{bucket}/fraud`, an export" in shell.run("covey feature erase --file erase.csv --output json")
+
+
+def test_a_download_replaces_only_parts_of_its_own_version(shell: Shell) -> None:
+    build(shell, 10, str(shell.directory / "lake"))
+    shell.run("covey dataset build other --service fraud --spine-file spine.parquet --timestamp at")
+    shell.run("covey dataset download fraud --parts parts")
+    parts = shell.directory / "parts"
+    rows = read_parts(parts)
+    assert "is not a part" in shell.run("covey dataset download other --parts parts", code=1)
+    assert read_parts(parts).equals(rows)
+
+    # An interrupted download has its manifest under another name.
+    (parts / "_manifest.json").rename(parts / ".covey_download")
+    (parts / "part-00000.parquet").write_text("corrupt")
+    assert "is not a part" in shell.run("covey dataset download other --parts parts", code=1)
+    shell.run("covey dataset download fraud --parts parts")
+    assert read_parts(parts).equals(rows)
+    assert sorted(path.name for path in parts.iterdir()) == ["_manifest.json", "part-00000.parquet"]
+
+
+def test_scanning_an_erased_dataset_reports_the_erasure(shell: Shell) -> None:
+    # The file has several chunks, so that a scan must download some.
+    keys = build(shell, 20_000, str(shell.directory / "lake"))
+    with covey.connect(shell.environment["COVEY_ENDPOINT"]) as client:
+        rows = client.scan_dataset("fraud")
+        shell.write("erase.csv", f"card_id\n{keys[0]}\n")
+        shell.run("covey feature erase --file erase.csv --output json")
+        for read in (rows.to_table, lambda: client.scan_dataset("fraud")):
+            with pytest.raises(covey.StateError, match="`fraud@1` is erased"):
+                read()
+
+
+def test_a_rebuild_keeps_the_part_size(shell: Shell) -> None:
+    build(shell, 10, str(shell.directory / "lake"))
+    shell.run("covey dataset rebuild fraud --part-rows 4")
+    shell.run("covey dataset rebuild fraud")
+    with covey.connect(shell.environment["COVEY_ENDPOINT"]) as client:
+        client.rebuild_dataset("fraud")
+        client.wait_for_job(client.submit_dataset("fraud"))
+    first, resized, *rebuilt = (shell.json(f"covey dataset show fraud@{n}")["sha256"] for n in range(1, 6))
+    assert resized != first
+    assert rebuilt == [resized] * 3

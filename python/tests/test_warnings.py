@@ -55,3 +55,15 @@ def test_each_all_null_feature_is_reported_with_its_cause(client: covey.Client) 
     exclude = ["flags__empty", "flags__absent", "fee", "doubled"]
     with pytest.warns(UserWarning, match="`credits__debt` is null .* also the spine"):
         client.train("credits", algorithm="logistic_regression", model="credits", exclude=exclude)
+
+
+def test_a_repeated_tied_row_is_not_advised_to_be_pushed_again(client: covey.Client) -> None:
+    client.apply(
+        covey.Entity(name="tied", join_keys={"till": "string"}),
+        covey.FeatureView(name="tied", entity="tied", columns=[covey.Column("amount", "int64")]),
+    )
+    client.push("tied", {"till": ["a", "a"], "amount": [1, 2]}, event_time="2024-03-01")
+    # A large push can split tied rows in the same way.
+    with pytest.warns(UserWarning, match="harmless for distinct events") as caught:
+        client.push("tied", {"till": ["a"], "amount": [1]}, event_time="2024-03-01")
+    assert "push them" not in str(caught[0].message)

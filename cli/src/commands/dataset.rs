@@ -196,8 +196,9 @@ impl Dataset {
                 }
             }
             Self::Rebuild { dataset, job } => {
-                let spec = find(&client, &dataset).await?.spec.unwrap_or_default();
-                build_and_print(&client, spec, job, access.output).await?;
+                let earlier = find(&client, &dataset).await?;
+                let job = job.inheriting(&earlier);
+                build_and_print(&client, earlier.spec.unwrap_or_default(), job, access.output).await?;
             }
             Self::List { name } => {
                 let name = name.unwrap_or_default();

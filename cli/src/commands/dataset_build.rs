@@ -20,6 +20,18 @@ pub struct JobFlags {
     part_rows: Option<u64>,
 }
 
+impl JobFlags {
+    /// Uses the part size that an earlier version requested, unless one is given.
+    pub(crate) fn inheriting(self, earlier: &v1::DatasetManifest) -> Self {
+        Self {
+            part_rows: self
+                .part_rows
+                .or(Some(earlier.part_rows).filter(|rows| *rows > 0)),
+            ..self
+        }
+    }
+}
+
 /// The result of a build request.
 pub(crate) enum Started {
     /// The new version.

@@ -1,5 +1,6 @@
 //! Downloads and exports the part files of training sets and batch prediction results.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,6 +15,9 @@ use covey_proto::v1;
 use covey_state::output_files::{MANIFEST_NAME, part_name};
 
 use super::artifact;
+
+/// The name of the manifest until all parts are downloaded. It shows which version the parts belong to.
+const PENDING_NAME: &str = ".covey_download";
 
 /// Adds the parts of an output that has several, and its export locations if it has any.
 pub(crate) fn describe(
@@ -53,7 +57,9 @@ pub(crate) async fn download(
     }
     let write_error = |error: std::io::Error| CliError::file(directory, &error);
     fs::create_dir_all(directory).map_err(write_error)?;
-    check_directory(directory, &parts)?;
+    let manifest = output::manifest(&file.sha256, &parts);
+    let intact = intact_parts(directory, &parts, &manifest)?;
+    claim(directory, &manifest).map_err(write_error)?;
     for (position, part) in parts.iter().enumerate() {
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let chunks = file
@@ -68,42 +74,57 @@ pub(crate) async fn download(
             chunks: chunks.cloned().collect(),
         };
         let to = directory.join(&part.name);
-        if !to.exists() {
+        if !intact.contains(&position) {
             artifact::download(client, &part, &to).await?;
         }
     }
-    let permissions = Permissions::from_mode(0o666);
-    let mut manifest = tempfile::Builder::new()
-        .permissions(permissions)
-        .tempfile_in(directory)
-        .map_err(write_error)?;
-    manifest
-        .write_all(output::manifest(&file.sha256, &parts).as_bytes())
-        .map_err(write_error)?;
-    manifest
-        .persist(directory.join(MANIFEST_NAME))
-        .map_err(|error| write_error(error.error))?;
+    fs::rename(directory.join(PENDING_NAME), directory.join(MANIFEST_NAME)).map_err(write_error)?;
     print_notice(&format!("{} rows in {}", dataset.rows, directory.display()));
     Ok(())
 }
 
-/// Rejects a directory with any visible file other than these parts, because readers would take it for more rows.
-fn check_directory(directory: &Path, parts: &[v1::OutputPart]) -> Result<(), CliError> {
+/// Returns the positions of the intact parts. Rejects a directory with any other visible file, which readers would take for more rows,
+/// unless it is a corrupt part of this download.
+fn intact_parts(
+    directory: &Path,
+    parts: &[v1::OutputPart],
+    manifest: &str,
+) -> Result<BTreeSet<usize>, CliError> {
     let read_error = |error: std::io::Error| CliError::file(directory, &error);
+    let is_our_manifest =
+        |name: &str| fs::read(directory.join(name)).is_ok_and(|found| found == manifest.as_bytes());
+    let is_claimed = is_our_manifest(MANIFEST_NAME) || is_our_manifest(PENDING_NAME);
+    let mut intact = BTreeSet::new();
     for entry in fs::read_dir(directory).map_err(read_error)? {
         let path = entry.map_err(read_error)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with('.') || name == MANIFEST_NAME {
-            continue;
+        match (0..parts.len()).find(|position| part_name(*position) == name) {
+            Some(position) if artifact::has_digest(&path, &parts[position].sha256)? => {
+                intact.insert(position);
+            }
+            Some(_) if is_claimed => {}
+            None if name.starts_with('.') || (name == MANIFEST_NAME && is_our_manifest(MANIFEST_NAME)) => {}
+            Some(_) | None => {
+                let message = format!("`{}` is not a part of this dataset version", path.display());
+                return Err(CliError::rejected(message, "choose an empty or new directory"));
+            }
         }
-        let is_ours = match (0..parts.len()).find(|position| part_name(*position) == name) {
-            Some(position) => artifact::has_digest(&path, &parts[position].sha256)?,
-            None => false,
-        };
-        if !is_ours {
-            let message = format!("`{}` is not a part of this dataset version", path.display());
-            return Err(CliError::rejected(message, "choose an empty or new directory"));
-        }
+    }
+    Ok(intact)
+}
+
+/// Marks the directory as an unfinished download of this manifest.
+fn claim(directory: &Path, manifest: &str) -> std::io::Result<()> {
+    let permissions = Permissions::from_mode(0o666);
+    let mut file = tempfile::Builder::new()
+        .permissions(permissions)
+        .tempfile_in(directory)?;
+    file.write_all(manifest.as_bytes())?;
+    file.persist(directory.join(PENDING_NAME))
+        .map_err(|error| error.error)?;
+    let finished = directory.join(MANIFEST_NAME);
+    if finished.try_exists()? {
+        fs::remove_file(finished)?;
     }
     Ok(())
 }

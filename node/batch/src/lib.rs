@@ -14,6 +14,7 @@ mod layout;
 mod partition;
 mod row_file;
 mod scheduler;
+mod stored_features;
 mod task;
 pub mod throttle;
 mod worker;
@@ -80,7 +81,13 @@ pub async fn submit(
     let (version, service) = covey_serving::version_of(context, caller, &batch.deployment).await?;
     let file = RowFile::open(context, &batch.file).await?;
     let pinned = PinnedVersion::load(context, caller, &version, service.as_ref()).await?;
-    check(context, caller, (&batch, &file), &pinned).await?;
+    let set = (spec.dataset.as_str(), spec.dataset_version);
+    // The job keeps `raw` as requested, so that a repeated request matches it.
+    let effective = BatchPrediction {
+        raw: stored_features::is_raw(context, caller, set, (&batch, &file), &pinned).await?,
+        ..batch.clone()
+    };
+    check(context, caller, (&effective, &file), &pinned).await?;
     spec.model = version.model;
     spec.batch = Some(BatchPrediction {
         version: version.number,

@@ -28,7 +28,7 @@ use super::inputs::{InputColumns, text_bytes};
 use super::layout::{Layout, RowPredictions};
 use super::row_file::{RowFile, unreadable};
 use super::worker::abandoned;
-use super::{NAME, input_types, throttle};
+use super::{NAME, input_types, stored_features, throttle};
 
 /// The purpose of the reserved memory, for error messages.
 pub(super) const READING: Purpose = Purpose {
@@ -59,7 +59,7 @@ impl LoadedJob {
     pub(super) async fn open(context: &Context, job: Job) -> Result<Self, Failure> {
         let caller = Caller::internal(NAME);
         let batch = job.spec.batch;
-        let batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"))?;
+        let mut batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"))?;
         let version = VersionId {
             model: job.spec.model,
             number: batch.version,
@@ -67,6 +67,10 @@ impl LoadedJob {
         let pinned = PinnedVersion::load(context, &caller, &version, batch.service.as_ref()).await;
         let pinned = pinned.map_err(external::map_node_rejection)?;
         let file = RowFile::open(context, &batch.file).await?;
+        // Loading the model may have used up the first deadline.
+        let caller = Caller::internal(NAME);
+        let set = (job.spec.dataset.as_str(), job.spec.dataset_version);
+        batch.raw = stored_features::is_raw(context, &caller, set, (&batch, &file), &pinned).await?;
         let types = input_types(context, pinned.version(), batch.raw)?;
         Ok(Self {
             group: context.groups.group_of_name(&job.id),

@@ -1,8 +1,9 @@
 //! Writes the parts of a training set or batch prediction result to a directory or bucket.
 //!
 //! Invariants: files that this export did not write are never replaced, each file appears atomically, and the manifest is written
-//! last. Repeating an export completes it.
+//! last. Repeating an export completes it, and repairs files that are missing or have the wrong size.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write};
 use std::os::unix::fs::PermissionsExt as _;
@@ -82,8 +83,18 @@ impl Export {
             parts_total: self.parts.len() as u64,
             complete,
         };
-        if !target.exists(MANIFEST_NAME).map_err(failed)? {
-            let claim = self.artifact.digest.to_string();
+        let claim = self.artifact.digest.to_string();
+        let parts: Vec<v1::OutputPart> = self.parts.iter().cloned().map(Into::into).collect();
+        let manifest = covey_proto::convert::output::manifest(&claim, &parts);
+        let sizes = parts
+            .iter()
+            .enumerate()
+            .map(|(position, part)| (part_name(position), part.bytes));
+        let files: Vec<(String, u64)> = sizes
+            .chain([(MANIFEST_NAME.to_owned(), manifest.len() as u64)])
+            .collect();
+        if !target.has_all(&files).map_err(failed)? {
+            target.remove(MANIFEST_NAME).map_err(failed)?;
             target.put(CLAIM_NAME, |file| {
                 file.write_all(claim.as_bytes()).map_err(failed)
             })?;
@@ -105,8 +116,6 @@ impl Export {
                     Ok(())
                 })?;
             }
-            let parts: Vec<v1::OutputPart> = self.parts.iter().cloned().map(Into::into).collect();
-            let manifest = covey_proto::convert::output::manifest(&claim, &parts);
             target.put(MANIFEST_NAME, |file| {
                 file.write_all(manifest.as_bytes()).map_err(failed)
             })?;
@@ -195,6 +204,32 @@ impl Target {
         match &self.storage {
             Storage::Directory(path) => path.join(name).try_exists(),
             Storage::Bucket(bucket, prefix) => bucket.exists(&key(prefix, name)),
+        }
+    }
+
+    /// Whether each file exists with its size in bytes.
+    fn has_all(&self, files: &[(String, u64)]) -> io::Result<bool> {
+        match &self.storage {
+            Storage::Directory(path) => Ok(files
+                .iter()
+                .all(|(name, bytes)| fs::metadata(path.join(name)).is_ok_and(|found| found.len() == *bytes))),
+            Storage::Bucket(bucket, prefix) => {
+                let found: BTreeMap<String, u64> = bucket.list_objects(prefix)?.into_iter().collect();
+                Ok(files
+                    .iter()
+                    .all(|(name, bytes)| found.get(&key(prefix, name)) == Some(bytes)))
+            }
+        }
+    }
+
+    /// Deletes a file, if it exists.
+    fn remove(&self, name: &str) -> io::Result<()> {
+        if !self.exists(name)? {
+            return Ok(());
+        }
+        match &self.storage {
+            Storage::Directory(path) => fs::remove_file(path.join(name)),
+            Storage::Bucket(bucket, prefix) => bucket.remove(&key(prefix, name)),
         }
     }
 

@@ -19,7 +19,7 @@ use std::pin::pin;
 
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
-use covey_state::output::{CommandOutput, RowWarning};
+use covey_state::output::CommandOutput;
 use covey_state::{ClusterVersion, GroupId, RequestId, ViewId};
 use futures::stream::{self, Stream, StreamExt};
 
@@ -302,7 +302,7 @@ async fn propose_part(
             .into_iter()
             .map(|(warning, (count, first))| {
                 (
-                    warnings::message(warning).to_owned(),
+                    warnings::message(warning, &view.definition).to_owned(),
                     AffectedRows {
                         count: count.into(),
                         first: origin(first),
@@ -317,8 +317,11 @@ async fn propose_part(
 impl PushSummary {
     /// How many of the present rows were skipped because a later version of their event remains in effect.
     pub(crate) fn superseded(&self) -> u64 {
-        let rows = self.warnings.get(warnings::message(RowWarning::Superseded));
-        rows.map_or(0, |rows| rows.count)
+        let messages = [warnings::SUPERSEDED, warnings::TIED].into_iter();
+        messages
+            .filter_map(|message| self.warnings.get(message))
+            .map(|rows| rows.count)
+            .sum()
     }
 
     /// Whether no group has acknowledged any row.

@@ -30,14 +30,16 @@ def submit_dataset(
         service: The feature service to join with `rows`.
         label: The label column of `rows`.
         timestamp: The column of `rows` with the time of each example.
-        part_rows: The approximate rows per part, the unit of work that survives failures.
+        part_rows: The approximate rows per part, the unit of work that survives failures. A rebuild
+            defaults to the newest version's.
     """
     if part_rows is not None and part_rows < 1:
         raise InvalidError(f"part_rows is {part_rows}", "specify at least 1")
     if rows is not None and service is not None:
         spec = yield from datasets.upload_examples(name, rows, service, label, timestamp)
     elif rows is None and service is None and label is None and timestamp == EVENT_TIME:
-        spec = (yield from datasets.find(name, None)).spec
+        newest = yield from datasets.find(name, None)
+        spec, part_rows = newest.spec, part_rows or newest.part_rows
     else:
         raise InvalidError(
             "new examples need both `rows` and `service`", "specify both, or only the name to rebuild it"

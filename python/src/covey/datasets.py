@@ -15,6 +15,7 @@ from .errors import (
     InvalidError,
     NotFoundError,
     PermissionDeniedError,
+    StateError,
     UnavailableError,
     UnsupportedError,
     warn,
@@ -81,6 +82,11 @@ def readable(name: str, version: int | None) -> Plan[features.DatasetManifest]:
     """Returns the manifest of a version whose rows the caller may read. Warns if the newest is stale."""
     manifest = yield from find(name, version)
     label = f"dataset `{name}@{manifest.version}`"
+    if manifest.HasField("erased_at_micros"):
+        raise StateError(
+            f"{label} is erased, because it held an entity that was erased",
+            "build a new version with `Client.rebuild_dataset`",
+        )
     if manifest.personal:
         raise PermissionDeniedError(
             f"{label} has PII columns that you may not read: {', '.join(manifest.personal)}",
@@ -145,7 +151,7 @@ def rebuild_dataset(name: str, *, progress: bool | ProgressCallback = True) -> P
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
     newest = yield from find(name, None)
-    return (yield from build(newest.spec, progress_callback(progress)))
+    return (yield from build(newest.spec, progress_callback(progress), newest.part_rows))
 
 
 def find(name: str, version: int | None) -> Plan[features.DatasetManifest]:
@@ -183,7 +189,7 @@ def versions(name: str, *, chunks_of: int | None = None) -> Plan[list[features.D
     return [manifest for manifest in reply.datasets if manifest.spec.name == name]
 
 
-def build(spec: features.DatasetSpec, on_progress: ProgressCallback) -> Plan[int]:
+def build(spec: features.DatasetSpec, on_progress: ProgressCallback, part_rows: int = 0) -> Plan[int]:
     """Builds a new version, and returns its number. Follows the job on another node if this one fails."""
     last = features.BuildDatasetProgress()
 
@@ -192,8 +198,9 @@ def build(spec: features.DatasetSpec, on_progress: ProgressCallback) -> Plan[int
         last = progress
         on_progress(f"building dataset {spec.name}", progress.rows_done, progress.rows_total)
 
+    request = features.BuildDatasetRequest(spec=spec, part_rows=part_rows)
     try:
-        yield from effects.watch(api.BUILD_DATASET, features.BuildDatasetRequest(spec=spec), on_update)
+        yield from effects.watch(api.BUILD_DATASET, request, on_update)
     except UnavailableError:
         if not last.job:
             raise

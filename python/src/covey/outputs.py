@@ -6,8 +6,9 @@ import hashlib
 import io
 import os
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,7 @@ import pyarrow as pa
 from . import api, artifacts, datasets, effects
 from .connection import Connection
 from .effects import Plan
-from .errors import StateError, UnavailableError
+from .errors import PermissionDeniedError, StateError, UnavailableError
 from .wire import registry_pb2 as registry
 from .wire import training_pb2 as training
 
@@ -39,7 +40,8 @@ def scan_dataset(name: str, version: int | None = None) -> Plan[ds.Dataset]:
         version: The version number. Defaults to the newest.
     """
     manifest = yield from datasets.readable(name, version)
-    return _open((yield from effects.access()), _parts([manifest.artifact], manifest.parts))
+    source = _Chunks((yield from effects.access()), partial(datasets.readable, name, manifest.version))
+    return _open(source, _parts([manifest.artifact], manifest.parts))
 
 
 def scan_predictions(job: str) -> Plan[ds.Dataset]:
@@ -48,13 +50,23 @@ def scan_predictions(job: str) -> Plan[ds.Dataset]:
     Args:
         job: The ID of a batch prediction that has succeeded.
     """
+    found = yield from _readable_job(job)
+    source = _Chunks((yield from effects.access()), partial(_readable_job, job))
+    return _open(source, _parts(found.output, found.parts))
+
+
+def _readable_job(job: str) -> Plan[training.Job]:
     found = yield from effects.call(api.GET_JOB, training.GetJobRequest(id=job))
     if found.HasField("erased_at_micros"):
         raise StateError(f"the result of job `{job}` is erased", "run the batch prediction again")
-    if not found.output:
-        reason = f"job `{job}` has no result that you may read"
-        raise StateError(reason, "name a batch prediction that has succeeded")
-    return _open((yield from effects.access()), _parts(found.output, found.parts))
+    if found.output:
+        return found
+    if found.spec.HasField("batch") and found.state == training.JOB_STATE_SUCCEEDED:
+        raise PermissionDeniedError(
+            f"you may not read the result of job `{job}`: its training set has PII columns, or is gone",
+            "ask an admin for permission to read the PII columns",
+        )
+    raise StateError(f"job `{job}` has no result", "name a batch prediction that has succeeded")
 
 
 def download_dataset(name: str, path: str | os.PathLike[str], version: int | None = None) -> Plan[None]:
@@ -120,22 +132,31 @@ def _parts(files: Sequence[registry.Artifact], parts: Sequence[registry.OutputPa
 class _Chunks:
     """Downloads chunks from any reachable node. Its connections do not depend on the client's."""
 
-    def __init__(self, access: Access) -> None:
-        self._access = access
+    def __init__(self, access: Access, check_owner: Callable[[], Plan[object]]) -> None:
+        self._access, self._check_owner = access, check_owner
         self._nodes = [Connection(replace(access, endpoints=(each,))) for each in access.endpoints]
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _Chunks, (self._access,)
+        return _Chunks, (self._access, self._check_owner)
 
     def fetch(self, name: str, digests: Sequence[str]) -> list[bytes]:
         """Returns the verified chunks."""
         *others, last = nodes = self._nodes
         for position, node in enumerate(others):
             try:
-                return node.run(_fetch(name, digests))
+                return node.run(self._fetch_or_explain(name, digests))
             except UnavailableError:  # noqa: PERF203 (failover)
                 self._nodes = nodes[position + 1 :] + nodes[: position + 1]
-        return last.run(_fetch(name, digests))
+        return last.run(self._fetch_or_explain(name, digests))
+
+    def _fetch_or_explain(self, name: str, digests: Sequence[str]) -> Plan[list[bytes]]:
+        try:
+            return (yield from _fetch(name, digests))
+        except (UnavailableError, PermissionDeniedError) as error:
+            # Only a node that responds sets a code. The owner may have been erased or deleted meanwhile.
+            if error.code:
+                yield from self._check_owner()
+            raise
 
 
 def _fetch(name: str, digests: Sequence[str]) -> Plan[list[bytes]]:
@@ -184,12 +205,12 @@ class _PartReader(io.RawIOBase):
         )
 
 
-def _open(access: Access, parts: dict[str, _Part]) -> ds.Dataset:
+def _open(source: _Chunks, parts: dict[str, _Part]) -> ds.Dataset:
     # `pyarrow.dataset` is slow to import, and most programs do not need it.
     from . import read_only_files
 
     sizes = {name: part.size for name, part in parts.items()}
-    return read_only_files.dataset(sizes, _Opener(_Chunks(access), parts))
+    return read_only_files.dataset(sizes, _Opener(source, parts))
 
 
 @dataclass(frozen=True)

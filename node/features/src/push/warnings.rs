@@ -4,8 +4,16 @@ use std::collections::BTreeMap;
 
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
-use covey_state::catalog::JoinKey;
+use covey_state::catalog::{FeatureView, JoinKey};
 use covey_state::output::RowWarning;
+
+/// The message for skipped rows in a view with an event key.
+pub(super) const SUPERSEDED: &str = "already stored, but a later correction remains in effect; to make these values current again, \
+                                     push them with a newer `created_time`, or replace the view's rows";
+/// The message for skipped rows in other views, where a correction cannot be distinguished from a tied event.
+pub(super) const TIED: &str = "already stored, and followed by another row with the same event time; this is harmless for distinct \
+                               events. If that row is a later correction that you want to undo, replace the view's rows: windows \
+                               would count a row with a newer `created_time` as an additional event";
 
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,12 +47,10 @@ pub(super) fn padded_keys(keys: &[JoinKey], rows: &TableRows, rejected: &[(u64, 
 }
 
 /// The message for a warning from a group.
-pub(super) const fn message(warning: RowWarning) -> &'static str {
+pub(super) fn message(warning: RowWarning, view: &FeatureView) -> &'static str {
     match warning {
-        RowWarning::Superseded => {
-            "already stored, but a later correction remains in effect; to make these values current again, push them with a newer \
-             `created_time`, or replace the view's rows"
-        }
+        RowWarning::Superseded if view.event_key.is_empty() => TIED,
+        RowWarning::Superseded => SUPERSEDED,
         RowWarning::DiffersByNull => {
             "stored as an additional event, although a stored row differs only by a null in an added column; windows count both"
         }
