@@ -134,6 +134,8 @@ class _Chunks:
 
     def __init__(self, access: Access, check_owner: Callable[[], Plan[object]]) -> None:
         self._access, self._check_owner = access, check_owner
+        # Arrow's read-ahead continues after an error, and must not outlive the interpreter.
+        self._erased: tuple[str, str] | None = None
         self._nodes = [Connection(replace(access, endpoints=(each,))) for each in access.endpoints]
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -141,6 +143,8 @@ class _Chunks:
 
     def fetch(self, name: str, digests: Sequence[str]) -> list[bytes]:
         """Returns the verified chunks."""
+        if self._erased:
+            raise StateError(*self._erased)
         *others, last = nodes = self._nodes
         for position, node in enumerate(others):
             try:
@@ -155,7 +159,11 @@ class _Chunks:
         except (UnavailableError, PermissionDeniedError) as error:
             # Only a node that responds sets a code. The owner may have been erased or deleted meanwhile.
             if error.code:
-                yield from self._check_owner()
+                try:
+                    yield from self._check_owner()
+                except StateError as erased:
+                    self._erased = (erased.reason, erased.next_step)
+                    raise
             raise
 
 
