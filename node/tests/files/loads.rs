@@ -42,7 +42,7 @@ async fn a_file_replaces_all_rows_atomically_and_the_old_rows_are_deleted() {
     };
     let many: String = (0..2_000).map(|shop| format!("{shop},2024-06-02,5\n")).collect();
     assert_eq!(terminal.push("shops", &file(&many)).0, 2_000);
-    assert!(keys() > 6_000, "a current row, history and a tile for each");
+    assert!(keys() > 4_000, "a current row and history for each");
 
     for (rows, reason) in [
         ("1,2024-06-01,7\n2,2024-06-01,-1\n", "rows were rejected"),

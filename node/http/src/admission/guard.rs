@@ -59,6 +59,11 @@ impl Guard {
         if port.is_peer_call(&call.method) {
             return Ok(None);
         }
+        // Its route authorizes its requests, and only the client port has that route.
+        if port == PortKind::Peers && call.is_read_stream() {
+            let reason = format!("`{}` is served only on the client port", call.method);
+            return Err(Failure::Denied { reason });
+        }
         let Some(rule) = call.rule else {
             return check_unlisted(authorizer, call).map(|()| None);
         };
