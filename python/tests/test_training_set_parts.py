@@ -1,4 +1,4 @@
-"""Training sets of several parts have the rows of one part, in the same order; negative sampling keeps and weights the right ones."""
+"""Training sets of several parts have the same rows as one part; negative sampling weights its rows."""
 
 from __future__ import annotations
 

@@ -189,13 +189,9 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::FlushDrift { deployment, source, sequence, windows, predictions, served, details } => {
             drift::flush(draft, deployment, (*source, *sequence), (windows, details), (predictions, served.as_ref()))
         }
-        Command::ReportDrift { deployment, version, window, report, alert } => {
-            drift::report(draft, deployment, (*window, version), report, alert.as_ref())
-        }
+        Command::ReportDrift { deployment, version, window, report, alert } => drift::report(draft, deployment, (*window, version), report, alert.as_ref()),
         Command::SubmitLabels(batch) => drift::submit_labels(draft, batch),
-        Command::RecordLabels { deployment, window_micros, labels } => {
-            drift::record_labels(draft, deployment, *window_micros, labels)
-        }
+        Command::RecordLabels { deployment, window_micros, labels } => drift::record_labels(draft, deployment, *window_micros, labels),
         Command::StartPipeline { pipeline, trigger, as_of } => pipeline::start(draft, pipeline, trigger, *as_of),
         Command::AdvancePipeline { name, number, from, stage } => pipeline::advance(draft, (name, *number), *from, stage),
         Command::FinishGate(command) => pipeline::finish_gate(draft, command),

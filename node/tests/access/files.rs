@@ -178,11 +178,7 @@ async fn another_teams_file_cannot_be_attached_copied_or_used_as_an_input() {
         }),
         ..Default::default()
     };
-    let request = v1::BuildDatasetRequest {
-        spec: Some(spec),
-        ..Default::default()
-    };
-    assert_denied(team.features().build_dataset(request).await);
+    assert_denied(team.features().build_dataset(build_request(spec)).await);
 
     let curator = Account::new(&nodes, &admin.client, "curator", "curator").await;
     for (route, body, status) in [
@@ -251,4 +247,11 @@ async fn each_chunk_needs_a_readable_owner_or_an_upload_through_any_node() {
     admin
         .until_audited("colleague", "experiment/ads-same", "done")
         .await;
+}
+
+fn build_request(spec: v1::DatasetSpec) -> v1::BuildDatasetRequest {
+    v1::BuildDatasetRequest {
+        spec: Some(spec),
+        ..Default::default()
+    }
 }

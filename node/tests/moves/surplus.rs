@@ -87,10 +87,10 @@ async fn five_nodes_keep_three_copies_of_an_artifact() {
     }
     assert_eq!(copies().len(), NODES, "readers cache the chunk");
 
-    let (voters, _) = crate::moves::settled(cluster.node(0), 1).await;
-    assert_eq!(voters.len(), 3);
-    until("only the voters have a copy", || {
-        ready((copies() == voters).then_some(()))
+    // The group may still move to balance the nodes.
+    until("only the three voters have a copy", || async {
+        let (voters, _) = crate::moves::settled(cluster.node(0), 1).await;
+        (voters.len() == 3 && copies() == voters).then_some(())
     })
     .await;
     for position in 0..NODES {

@@ -280,7 +280,6 @@ fn digests(draft: &Draft<'_>, key: Option<Key>) -> Result<(Option<Digest>, Optio
 
 /// The key of the record that a user command targets, if any.
 pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
-    let numbered = |key: &dyn Fn(u64) -> Key| number_of(output).map(key);
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
         Command::SetReplicationFactor(_) => Key::Cluster,
@@ -300,13 +299,9 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::PutPipeline(pipeline) => Key::Pipeline(pipeline.name.clone()),
         Command::Remove(kind, name) => removed_key(*kind, name.clone()),
         Command::CreateModel { name, .. } => Key::Model(name.clone()),
-        Command::CreateVersion { model, .. } => {
-            return numbered(&|number| Key::ModelVersion(model.clone(), number));
-        }
+        Command::CreateVersion { model, .. } => Key::ModelVersion(model.clone(), number_of(output)?),
         Command::SetAlias { model, alias, .. } => Key::Alias(model.clone(), alias.clone()),
-        Command::PutDataset(manifest) => {
-            return numbered(&|number| Key::Dataset(manifest.spec.name.clone(), number));
-        }
+        Command::PutDataset(manifest) => Key::Dataset(manifest.spec.name.clone(), number_of(output)?),
         Command::SubmitJob { id, .. }
         | Command::ClaimJob { id, .. }
         | Command::AdvanceJob { id, .. }
@@ -314,7 +309,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::FailJob { id, .. }
         | Command::CancelJob { id } => Key::Job(id.clone()),
         Command::StartPipeline { pipeline, .. } => {
-            return numbered(&|number| Key::PipelineRun(pipeline.name.clone(), number));
+            Key::PipelineRun(pipeline.name.clone(), number_of(output)?)
         }
         Command::AdvancePipeline { name, number, .. } => Key::PipelineRun(name.clone(), *number),
         Command::RegisterBuild(build) => Key::Job(build.id.clone()),

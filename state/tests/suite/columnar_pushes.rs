@@ -29,7 +29,7 @@ fn columnar(rows: PackedRows) -> Command {
 
 #[test]
 fn columns_have_the_same_effect_as_rows() {
-    let payment = |n: i64| samples::payment(&format!("c{}", n / 7 % 5), n, n as f64 / 4.0);
+    let payment = |n: i64| samples::payment(&format!("c{}", n / 7 % 5), -n, n as f64 / 4.0);
     let mut rows: Vec<_> = (0..200).map(payment).collect();
     rows[8].values[0] = Value::Bool(true);
     rows[9].key[0] = Value::Null;

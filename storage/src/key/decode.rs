@@ -91,7 +91,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::RETIRED => Key::Retired(view(reader)?),
         tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
-        tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT | tag::COLUMNAR) => {
+        tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS..=tag::COLUMNAR) => {
             ingestion(tag, reader)?
         }
         unknown => return Err(KeyDecodeError::Tag(unknown)),
