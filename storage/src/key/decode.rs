@@ -91,9 +91,8 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::RETIRED => Key::Retired(view(reader)?),
         tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
-        tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS..=tag::COLUMNAR) => {
-            ingestion(tag, reader)?
-        }
+        tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
+        tag::COLUMNAR => Key::Columnar(view(reader)?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
@@ -112,7 +111,6 @@ fn ingestion(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
     Ok(match tag {
         tag::SOURCE => Key::Source(reader.text()?),
         tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
-        tag::COLUMNAR => Key::Columnar(view(reader)?),
         tag::LETTER_COUNTS => Key::LetterCounts(view(reader)?),
         tag::RECEIPT => Key::Receipt(timestamp(reader)?, digest(reader)?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
