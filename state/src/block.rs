@@ -222,7 +222,7 @@ impl<'a> BlockReader<'a> {
             Columns::Only(positions) => positions
                 .iter()
                 .max()
-                .map_or(0, |last| fields.width.min(last + 1)),
+                .map_or(0, |last| fields.width.min(last.saturating_add(1))),
         };
         for position in 0..end {
             let column = Column::read(input, rows)?;

@@ -67,7 +67,7 @@ proptest! {
     #[test]
     fn visit_starts_at_a_version_and_reads_only_requested_columns(rows in rows(), at in any::<prop::sample::Index>()) {
         let (block, at, mut visited) = (Block::new(&rows), at.index(rows.len()), Vec::new());
-        let selection = (Columns::Only(&[3, 1]), &mut Row::default());
+        let selection = (Columns::Only(&[3, usize::MAX, 1]), &mut Row::default());
         let flow = BlockReader::new(&block.0).unwrap().visit(rows[at].version(), selection, &mut |row| {
             visited.insert(0, row.clone());
             ControlFlow::Continue(())

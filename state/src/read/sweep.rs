@@ -110,7 +110,7 @@ impl<'a> Sweep<'a> {
         let mut later_budget = ROWS_PER_TILE_READ * self.read_times.len();
         let mut earlier_budget = ROWS_PER_TILE_READ * (1 + self.earlier_starts_max());
         let (mut bytes, mut outcome) = (0, Scanned::Everything);
-        let width = plan.columns.last().map_or(0, |last| last + 1);
+        let width = plan.columns.last().map_or(0, |last| last.saturating_add(1));
         self.rows.reserve(2 * self.read_times.len() + 16);
         let (scope, columns) = ((entity, plan.installed.id), Columns::Only(&plan.columns));
         view.history(scope, last.newest(), columns, &mut |row| {
