@@ -44,7 +44,8 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
 
 
 def rows_of(client: covey.Client, name: str) -> pd.DataFrame:
-    return pa.table(client.dataset(name)).to_pandas()
+    frame: pd.DataFrame = pa.table(client.dataset(name)).to_pandas()
+    return frame
 
 
 def check_sample(sample: pd.DataFrame) -> None:
