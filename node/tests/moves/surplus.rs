@@ -46,10 +46,11 @@ async fn five_nodes_keep_three_copies_of_an_artifact() {
     first.set_options(&["--artifact-grace", "5m"]);
     cluster.bootstrap(first, 1, 3);
     cluster.settled(1).await;
-    for _ in 1..NODES {
+    // Nodes that join one at a time are numbered by their position.
+    for count in 2..=NODES {
         cluster.join();
+        cluster.settled(count).await;
     }
-    cluster.settled(NODES).await;
 
     let content = std::fs::read(MODEL).unwrap();
     let upload = v1::UploadArtifactRequest {
