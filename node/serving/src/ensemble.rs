@@ -18,10 +18,11 @@ mod execution;
 mod fallback;
 mod revision;
 mod signature;
+mod vector_steps;
 
 pub(super) use active::{ModelRouting, OutputSchema, ServingMode, update_routing};
 pub(super) use check::{check, public_version};
 pub(super) use combine::gather_scores;
 pub(super) use entries::{deployment_of, find_deployment, member_entry, records};
-pub(super) use execution::execute;
+pub(super) use execution::{execute, run_steps};
 pub(super) use fallback::{has_fallback, predict};

@@ -12,8 +12,8 @@ use covey_state::TimeSpan;
 use covey_state::registry::FeatureKind;
 use serde::Deserialize;
 
-/// The maximum size of a description.
-const BYTES_MAX: usize = 64 << 10;
+/// The maximum size of a description, which may name every component of the longest vector.
+const BYTES_MAX: usize = 512 << 10;
 /// The default and maximum startup timeouts.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT_MAX: Duration = Duration::from_secs(600);

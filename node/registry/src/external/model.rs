@@ -14,6 +14,7 @@ use covey_proto::inference::infer_parameter::ParameterChoice;
 use covey_proto::inference::{InferParameter, ModelInferRequest};
 use covey_runtime::error::Failure;
 use covey_state::registry::FeatureKind;
+use covey_state::value::embedding;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Status};
@@ -26,6 +27,8 @@ use super::workdir::WorkDir;
 
 /// Rows per request to the process, to stay within common message size limits.
 const ROWS_PER_REQUEST: usize = 1_024;
+/// Rows per request to a model that returns vectors. An encoder is slow, and cannot respond to liveness probes during a call.
+const VECTOR_ROWS_PER_REQUEST: usize = 64;
 /// The maximum response size.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// How long to wait for a process exit after a transport error.
@@ -113,8 +116,12 @@ impl ExternalModel {
         let process = self.process()?;
         let width = self.description.outputs.len();
         let mut values = Vec::with_capacity(width * inputs.rows());
-        for first in (0..inputs.rows()).step_by(ROWS_PER_REQUEST) {
-            let last = inputs.rows().min(first + ROWS_PER_REQUEST);
+        let batch_rows = match embedding::dimension(&self.description.outputs) {
+            Some(_) => VECTOR_ROWS_PER_REQUEST,
+            None => ROWS_PER_REQUEST,
+        };
+        for first in (0..inputs.rows()).step_by(batch_rows) {
+            let last = inputs.rows().min(first + batch_rows);
             let rows = match last - first == inputs.rows() {
                 true => Cow::Borrowed(inputs),
                 false => {

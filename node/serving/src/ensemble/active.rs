@@ -11,6 +11,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::{Ensemble, EnsembleStrategy, Member};
 use covey_state::registry::ModelVersion;
+use covey_state::value::embedding;
 
 use super::entries::entry;
 use super::signature;
@@ -249,23 +250,19 @@ fn assemble(
     }
     let models: Vec<&Scorer> = parts.iter().map(|part| &part.loaded.model).collect();
     let versions: Vec<&ModelVersion> = parts.iter().map(|part| &part.loaded.version).collect();
-    check_output_schemas(
-        ensemble,
-        &models
-            .iter()
-            .map(|model| OutputSchema::from_model(model))
-            .collect::<Vec<_>>(),
-    )
-    .and_then(|()| combined_version(catalog, spec, &versions))
-    .map(|combined| {
-        let spec = spec.clone();
-        Arc::new(LoadedEnsemble {
-            spec,
-            members: parts,
-            combined,
+    let schemas: Vec<OutputSchema> = models.into_iter().map(OutputSchema::from_model).collect();
+    super::vector_steps::check(ensemble, &versions, &schemas).map_err(|failure| failure.to_string())?;
+    check_output_schemas(ensemble, &schemas)
+        .and_then(|()| combined_version(catalog, spec, &versions))
+        .map(|combined| {
+            let spec = spec.clone();
+            Arc::new(LoadedEnsemble {
+                spec,
+                members: parts,
+                combined,
+            })
         })
-    })
-    .map_err(|failure| failure.to_string())
+        .map_err(|failure| failure.to_string())
 }
 
 /// Combines the versions into one; see [`signature::combine_versions`].
@@ -274,9 +271,7 @@ pub(super) fn combined_version(
     spec: &Deployment,
     versions: &[&ModelVersion],
 ) -> Result<ModelVersion, Failure> {
-    let service = versions
-        .first()
-        .and_then(|primary| signature::service(spec, primary));
+    let service = signature::service(spec, versions);
     let pinned = service
         .map(|name| super::revision::shared_revision(catalog, (spec, name), versions))
         .transpose()?;
@@ -308,6 +303,9 @@ impl OutputSchema {
 
     /// A human-readable description.
     pub(crate) fn describe(&self) -> String {
+        if let Some(dimension) = embedding::dimension(&self.outputs) {
+            return format!("vector({dimension})");
+        }
         let output = match (self.classes, self.output) {
             (true, _) => "class probabilities",
             (false, Output::Probability) => "a probability",

@@ -38,6 +38,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
         schemas.push(schema);
     }
     check_output_schemas(ensemble, &schemas)?;
+    super::vector_steps::check(ensemble, &versions.iter().collect::<Vec<_>>(), &schemas)?;
     if let Some(service) = check_default_service(context, caller, spec, &versions[0]).await? {
         let bound = default_service::bind(
             &context.control.current(),

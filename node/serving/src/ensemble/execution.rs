@@ -3,6 +3,7 @@
 //! Invariant: rows are counted and predictions logged only once the result is complete, and only if the caller is still waiting.
 
 mod recording;
+mod steps;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,6 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::metrics::InferenceGuard;
 use covey_runtime::rows::TableRows;
-use covey_state::Value;
 use covey_state::ensemble::{Ensemble, EnsembleStrategy};
 use covey_state::registry::VersionId;
 use futures::future::try_join_all;
@@ -31,6 +31,8 @@ use crate::queue_slot::{QueueSlot, replica_of};
 use crate::replica_table::{ReplicaTable, ServedDeployment};
 use crate::scoring::ScoreInput;
 use crate::{failed_rows, inputs, validation};
+pub(crate) use steps::run_steps;
+use steps::{StepResults, with_failed_rows};
 
 /// A request to an ensemble.
 struct EnsembleRequest<'a> {
@@ -140,20 +142,15 @@ impl EnsembleRequest<'_> {
                 .reserve(&context.memory.requests, PREDICTING, copies)?;
         }
         let slot = Arc::clone(&queue_slot.reservation.replica_slot);
-        let (mut features, mut primary_slot) = (read.features.into_owned(), Some(queue_slot));
-        let mut steps = Vec::new();
-        for (index, step) in request.ensemble().steps.iter().enumerate() {
-            let result = request.score(index + 1, None, (&features, None)).await?;
-            let values = result.scores.predictions.iter();
-            let values = values.map(|score| match score.is_nan() {
-                true => Value::Null,
-                false => Value::Float64(*score),
-            });
-            features = features.with_column(&step.input, values.collect())?;
-            steps.push(result);
-        }
+        let mut primary_slot = Some(queue_slot);
+        let StepResults {
+            features,
+            steps,
+            failed,
+        } = request.score_steps(read.features.into_owned()).await?;
         let finals = request.score_final_models(&features, &mut primary_slot).await?;
         drop(primary_slot);
+        let finals = with_failed_rows(finals, &failed);
         let prediction = request.combine(&finals);
         if Instant::now() < caller.deadline {
             let rows = failed_rows::count_succeeded(request.query.rows.len(), &prediction.reasons);

@@ -3,7 +3,7 @@
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::deployment::Deployment;
-use covey_state::registry::ModelVersion;
+use covey_state::registry::{ModelVersion, SignatureField};
 use covey_state::revision::ServiceRef;
 
 /// A revision that defines the inputs of each model as that model pinned them.
@@ -32,7 +32,7 @@ pub(super) fn shared_revision<'a>(
         versions
             .iter()
             .flat_map(|version| &version.spec.signature)
-            .map(|field| &field.name)
+            .map(SignatureField::feature)
     };
     let mut best: Option<(usize, ServiceRef<'a>)> = None;
     for candidate in candidates
@@ -45,7 +45,7 @@ pub(super) fn shared_revision<'a>(
         };
         let features = revision.features();
         let provided = inputs()
-            .filter(|name| features.iter().any(|it| it.name == **name))
+            .filter(|name| features.iter().any(|it| it.name == *name))
             .count();
         if required
             .iter()

@@ -2,21 +2,35 @@
 //!
 //! Invariant: an input of a model is either a feature or the output of an earlier step, never both and never neither.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use covey_runtime::error::Failure;
 use covey_state::deployment::Deployment;
 use covey_state::ensemble::{Case, EnsembleStrategy};
-use covey_state::registry::{FeatureKind, ModelVersion, SignatureField, VersionSpec};
+use covey_state::registry::{FeatureKind, ModelVersion, SignatureField, VersionSpec, component};
 
 /// The features of the service that all models read, and its name.
-pub(super) type ServiceFeatures<'a> = (&'a str, BTreeMap<&'a str, FeatureKind>);
+pub(super) type ServiceFeatures<'a> = (&'a str, BTreeMap<Cow<'a, str>, FeatureKind>);
 
-/// The feature service that provides the inputs; `None` if the request has them.
-pub(super) fn service<'a>(spec: &'a Deployment, primary: &'a ModelVersion) -> Option<&'a str> {
+/// The feature service that provides the inputs; `None` if the request has them. `versions` has the primary model first.
+pub(super) fn service<'a>(spec: &'a Deployment, versions: &[&'a ModelVersion]) -> Option<&'a str> {
     let ensemble = spec.ensemble.as_ref();
-    let named = ensemble.and_then(|ensemble| ensemble.service.as_deref());
-    named.or(primary.spec.service.as_deref())
+    if let Some(named) = ensemble.and_then(|ensemble| ensemble.service.as_deref()) {
+        return Some(named);
+    }
+    let primary: &'a ModelVersion = versions.first().copied()?;
+    let own = primary.spec.service.as_deref()?;
+    let steps = ensemble.map_or(&[][..], |ensemble| ensemble.steps.as_slice());
+    let is_computed = |field: &SignatureField| {
+        component::split(&field.name).is_some_and(|(vector, _)| steps.iter().any(|step| step.input == vector))
+    };
+    if steps.is_empty() || !primary.spec.signature.iter().all(is_computed) {
+        return Some(own);
+    }
+    // The primary model's service only provided the stored vectors for training.
+    let mut others = versions.iter().skip(1).copied();
+    others.find_map(|version| version.spec.service.as_deref())
 }
 
 /// The ensemble as a single version with the inputs of all its models. `versions` has the primary model first, then the members
@@ -48,10 +62,13 @@ pub(super) fn combine_versions(
     if let EnsembleStrategy::Switch { feature, cases } = &ensemble.choice {
         inputs.add_switch(feature, cases)?;
     }
+    for (output, is_read) in &mut inputs.step_outputs {
+        *is_read |= spec.retrieval.as_ref().is_some_and(|it| it.searches_with(output));
+    }
     inputs.check_step_outputs()?;
     let spec = VersionSpec {
         signature: inputs.signature,
-        service: service(spec, primary).map(str::to_owned),
+        service: service(spec, versions).map(str::to_owned),
         ..primary.spec.clone()
     };
     Ok(ModelVersion {
@@ -75,7 +92,8 @@ impl SignatureBuilder<'_> {
         for SignatureField { name, kind } in &version.spec.signature {
             let reject =
                 |reason: String| Err(Failure::invalid(field, format!("{model} reads `{name}`{reason}")));
-            if let Some((_, is_read)) = self.step_outputs.iter_mut().find(|(output, _)| output == name) {
+            let (feature, mut steps) = (component::feature(name), self.step_outputs.iter_mut());
+            if let Some((_, is_read)) = steps.find(|(output, _)| *output == feature) {
                 if *kind == FeatureKind::Categorical {
                     return reject(" as a string, but a step's output is a number".to_owned());
                 }
@@ -161,13 +179,13 @@ impl SignatureBuilder<'_> {
         }
     }
 
-    /// Rejects a step output that is unused or has the name of a feature.
+    /// Rejects a step output that is unused or has the name of a feature. A vector may replace a stored one that no earlier step reads.
     fn check_step_outputs(&self) -> Result<(), Failure> {
         for (index, (output, is_read)) in self.step_outputs.iter().enumerate() {
-            let is_feature = self.signature.iter().any(|field| field.name == *output)
+            let is_feature = self.signature.iter().any(|field| field.feature() == *output)
                 || self
                     .provided
-                    .is_some_and(|(_, features)| features.contains_key(output));
+                    .is_some_and(|(_, features)| features.contains_key(*output));
             let reason = match (is_feature, is_read) {
                 (true, _) => format!("`{output}` is also a feature"),
                 (false, false) => format!("no later model reads `{output}`"),
@@ -261,6 +279,7 @@ mod tests {
             ("amount", FeatureKind::Numeric),
             ("country", FeatureKind::Categorical),
         ];
+        let features = features.map(|(name, kind)| (Cow::Borrowed(name), kind));
         let provided = (SERVICE, features.into());
         let combined = combine_versions(spec, &versions.iter().collect::<Vec<_>>(), Some(&provided));
         let combined = combined.map_err(|failure| failure.to_string())?;

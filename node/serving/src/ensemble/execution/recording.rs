@@ -7,6 +7,7 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::ensemble::EnsembleStrategy;
 use covey_state::prediction_log::ServedColumn;
+use covey_state::value::embedding;
 use covey_state::{DataType, Timestamp};
 
 use super::{EnsembleRequest, MemberResult};
@@ -90,11 +91,14 @@ impl EnsembleRequest<'_> {
 
     /// Adds the step outputs to the features, as the later models read them.
     fn add_steps(&self, logged: &mut LoggedColumns, features: &TableRows) {
-        for step in &self.ensemble().steps {
+        for (step, member) in self.ensemble().steps.iter().zip(&self.models.members[1..]) {
             if let Some(values) = features.column(&step.input) {
+                let dimension = embedding::dimension(member.loaded.model.outputs());
+                // A vector step may have replaced a stored feature.
+                logged.features.retain(|column| column.name != step.input);
                 logged.features.push(ServedColumn {
                     name: step.input.clone(),
-                    data_type: DataType::Float64,
+                    data_type: dimension.map_or(DataType::Float64, DataType::Vector),
                     values: values.to_vec(),
                 });
             }
