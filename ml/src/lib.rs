@@ -21,6 +21,7 @@ pub mod evaluation;
 pub mod feature;
 pub mod forest;
 pub mod frame;
+pub mod free_text;
 pub mod linear;
 pub mod local;
 pub mod logistic;

@@ -9,8 +9,9 @@ pub(crate) mod edges;
 mod json_only;
 pub mod segments;
 pub mod tail;
+pub mod vectors;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -136,6 +137,9 @@ pub struct ReferenceProfile {
     /// The counts of segments by name, for a model whose reference rows are not kept.
     #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
     pub segments: BTreeMap<String, ProfileCounts>,
+    /// The vectors whose components, the features named `vector[index]`, are monitored together.
+    #[serde(default, skip_serializing_if = "json_only::is_default", with = "json_only")]
+    pub vectors: BTreeSet<String>,
 }
 
 impl ReferenceProfile {
@@ -149,6 +153,7 @@ impl ReferenceProfile {
             held_out: false,
             training: None,
             segments: BTreeMap::new(),
+            vectors: BTreeSet::new(),
         };
         profile.reference = ProfileCounts::zero(&profile);
         profile

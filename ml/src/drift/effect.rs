@@ -16,8 +16,8 @@ const ROWS: usize = 512;
 /// Stands for all categories that a profile does not name.
 const UNNAMED: &str = "\u{0}unnamed";
 
-/// The effect of each feature in `positions`: the change in the mean prediction, or for classes and clusters the fraction of rows
-/// whose prediction changes. `None` where `predict` fails.
+/// The effect of each feature in `positions`, which index [`ReferenceProfile::monitored`]: the change in the mean prediction,
+/// or for classes and clusters the fraction of rows whose prediction changes. `None` where `predict` fails.
 pub fn effects(
     profile: &ReferenceProfile,
     (reference, current): (&ProfileCounts, &ProfileCounts),
@@ -36,10 +36,13 @@ pub fn effects(
         .map(|it| column(reference, it))
         .collect();
     let baseline = columns.and_then(|columns| Some((predict(&Frame::new(columns.clone()).ok()?)?, columns)));
+    let monitored = profile.monitored();
     let effect = |position: &usize| {
         let (before, columns) = baseline.as_ref()?;
         let mut columns = columns.clone();
-        *columns.get_mut(*position)? = column(current, *position)?;
+        for input in &monitored.get(*position)?.positions {
+            *columns.get_mut(*input)? = column(current, *input)?;
+        }
         let after = predict(&Frame::new(columns).ok()?)?;
         let changes = before.iter().zip(&after).map(|(before, after)| match output {
             Output::Probability | Output::Number => after - before,

@@ -3,7 +3,7 @@
 //! Invariant: each row of either sample is in exactly one bin.
 
 use super::reference::{Counts, Reference};
-use super::score::PREDICTION;
+use super::score::{PREDICTION, Thresholds, most_changed};
 use super::table::{Categories, Cell, zip_cells};
 use crate::error::{Error, Result};
 use crate::profile::counts::{NumericCounts, ProfileCounts};
@@ -42,7 +42,7 @@ pub struct Histogram {
     pub new_distinct: u64,
 }
 
-/// The distribution of a feature, or of `prediction`.
+/// The distribution of a feature, or of `prediction`. That of a vector is the one of its most changed component.
 ///
 /// # Errors
 /// If the profile has no such feature, or the counts are not over its bins.
@@ -53,7 +53,11 @@ pub fn histogram(
     feature: &str,
 ) -> Result<Histogram> {
     let (inputs, outputs) = reference.pair(profile, counts)?;
-    let pair = match profile.position(feature) {
+    let position = profile.position(feature).or_else(|| {
+        let vector = profile.monitored().into_iter().find(|it| it.name == feature)?;
+        most_changed(&vector, &inputs, &Thresholds::default(), 1.0).map(|(position, _)| position)
+    });
+    let pair = match position {
         Some(position) => inputs[position],
         None if feature == PREDICTION => outputs,
         None => {

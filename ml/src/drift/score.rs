@@ -3,6 +3,9 @@
 //! A feature has drifted if its change is both significant and material. The significance level holds for the window as a whole,
 //! whatever the number of features. Thresholds apply to distances less their expectation without drift.
 //!
+//! A vector is one feature. Its components divide its part of the significance level (Bonferroni), which is valid however they are
+//! correlated. It has drifted if a component has: a distance between two vector distributions is at least that of any component.
+//!
 //! Invariants: counts must use the profile's bins. Below `rows_min` rows, statistics are reported without a verdict.
 
 use std::collections::BTreeSet;
@@ -17,6 +20,7 @@ use super::table::{Cell, Table};
 use crate::error::Result;
 use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
+use crate::profile::vectors::Monitored;
 
 /// The name under which the prediction is scored.
 pub const PREDICTION: &str = "prediction";
@@ -135,7 +139,7 @@ pub enum Verdict {
 pub struct DriftReport {
     /// Number of rows in the window.
     pub rows: u64,
-    /// One entry per feature, in signature order.
+    /// One entry per feature, in signature order. A vector has one entry.
     pub features: Vec<FeatureDrift>,
     /// The predictions; not part of `drifted_share`.
     pub prediction: FeatureDrift,
@@ -175,12 +179,13 @@ pub fn compare(
     thresholds: &Thresholds,
 ) -> Result<DriftReport> {
     let (inputs, outputs) = reference.pair(profile, counts)?;
-    let prediction_weight = PREDICTION_WEIGHT_MIN.max(1.0 / (inputs.len() + 1) as f64);
-    let feature_weight = (1.0 - prediction_weight) / inputs.len().max(1) as f64;
-    let named = profile.features.iter().zip(&inputs);
-    let features: Vec<FeatureDrift> = named
-        .map(|(feature, pair)| feature_drift(&feature.name, pair, thresholds, feature_weight))
-        .collect();
+    let monitored = profile.monitored();
+    let prediction_weight = PREDICTION_WEIGHT_MIN.max(1.0 / (monitored.len() + 1) as f64);
+    let feature_weight = (1.0 - prediction_weight) / monitored.len().max(1) as f64;
+    let scored = monitored
+        .iter()
+        .filter_map(|feature| most_changed(feature, &inputs, thresholds, feature_weight));
+    let features: Vec<FeatureDrift> = scored.map(|(_, drift)| drift).collect();
     let prediction = feature_drift(PREDICTION, &outputs, thresholds, prediction_weight);
     let drifted = features.iter().filter(|drift| drift.drifted).count();
     let drifted_share = drifted as f64 / features.len().max(1) as f64;
@@ -213,6 +218,30 @@ pub fn compare(
         watched_drifted,
         verdict,
     })
+}
+
+/// The position and the statistics of a feature's most changed input, with the smallest p-value of all. The inputs share `weight`.
+pub(super) fn most_changed(
+    feature: &Monitored<'_>,
+    inputs: &[Counts<'_>],
+    thresholds: &Thresholds,
+    weight: f64,
+) -> Option<(usize, FeatureDrift)> {
+    let weight = weight / feature.positions.len() as f64;
+    let score = |position: &usize| {
+        (
+            *position,
+            feature_drift(feature.name, &inputs[*position], thresholds, weight),
+        )
+    };
+    let scored: Vec<(usize, FeatureDrift)> = feature.positions.iter().map(score).collect();
+    let p_value = scored.iter().map(|(_, drift)| drift.p_value).fold(1.0, f64::min);
+    let severity = |drift: &FeatureDrift| (drift.is_critical(), drift.drifted);
+    let (position, drift) = scored.into_iter().max_by(|(_, one), (_, other)| {
+        let by_distance = one.psi_surplus.total_cmp(&other.psi_surplus);
+        severity(one).cmp(&severity(other)).then(by_distance)
+    })?;
+    Some((position, FeatureDrift { p_value, ..drift }))
 }
 
 /// Scores one feature, which may spend `weight` of the comparison's significance level.

@@ -210,7 +210,7 @@ impl Task {
     }
 
     /// The training spec.
-    pub(super) fn spec(&self) -> &TrainingSpec {
+    pub fn spec(&self) -> &TrainingSpec {
         match self {
             Task::Preprocess { spec }
             | Task::Gram { spec, .. }

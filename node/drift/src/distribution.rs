@@ -30,7 +30,7 @@ pub async fn distribution(
     let profiled = references.version(context, caller, &version).await?;
     let profiled = profiled.ok_or_else(|| Failure::not_found("reference profile", version.to_string()))?;
     let profile = &profiled.profile;
-    if profile.position(feature).is_none() && feature != PREDICTION {
+    if profile.position(feature).is_none() && !profile.vectors.contains(feature) && feature != PREDICTION {
         let reason = format!("`{feature}` is neither `{PREDICTION}` nor an input of {version}");
         return Err(Failure::invalid("feature", reason));
     }

@@ -82,7 +82,11 @@ impl Comparison<'_> {
         let (Some(reference), Some(counts)) = (self.baseline.of(segment), self.counts.of(segment)) else {
             return;
         };
-        let inputs = report.scores.iter().take(self.profile.features.len()).enumerate();
+        let inputs = report
+            .scores
+            .iter()
+            .take(self.profile.monitored().len())
+            .enumerate();
         let drifted = inputs
             .filter(|(_, score)| score.drifted)
             .map(|(position, _)| position);

@@ -1,4 +1,7 @@
-//! Selects the columns of a dataset that a model reads: the features of its service, with strings as categories.
+//! Selects the columns of a dataset that a model reads: the features of its service, with strings as categories and vectors as their
+//! components.
+
+use std::collections::BTreeMap;
 
 use arrow_schema::DataType as ArrowType;
 use covey_ml::Output;
@@ -10,7 +13,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::JobSpec;
-use covey_state::registry::FeatureKind;
+use covey_state::registry::{FeatureKind, SignatureField, component};
 use covey_state::{ClusterVersion, DataType};
 
 use super::stored_dataset::StoredDataset;
@@ -22,7 +25,20 @@ pub(super) fn features(
     job: &JobSpec,
 ) -> Result<Vec<FeatureSpec>, Failure> {
     let plan = ServicePlan::from_catalog(catalog, dataset.pinned_service())?;
-    select(plan, dataset, job)
+    let features = select(plan, dataset, job)?;
+    // Workers of earlier releases cannot read vectors.
+    if catalog.version() < ClusterVersion::V3
+        && let Some(vector) = vectors(&features).into_keys().next()
+    {
+        let what = format!("training on the vector `{vector}`");
+        return Err(super::settings::too_old(catalog.version(), &what));
+    }
+    Ok(features)
+}
+
+/// The vectors whose components are among these inputs, with their dimensions.
+pub(super) fn vectors(features: &[FeatureSpec]) -> BTreeMap<String, u16> {
+    component::vectors(features.iter().map(|feature| feature.name.as_str()))
 }
 
 /// Like [`features`], for these definitions of the dataset's service.
@@ -40,28 +56,31 @@ pub(super) fn select(
         return Err(Failure::invalid("exclude", reason));
     }
     let available = plan.names.into_iter().zip(plan.data_types);
-    let selected: Vec<FeatureSpec> = available
+    let selected: Vec<Vec<FeatureSpec>> = available
         .filter(|(name, _)| dataset.columns.contains(name) && !exclude.contains(name))
         .filter(|(name, _)| weights.as_ref() != Some(name) && dataset.weight_column() != Some(name.as_str()))
-        .map(|(name, data_type)| spec(name, data_type))
+        .map(|(name, data_type)| specs(&name, data_type))
         .collect::<Result<_, _>>()?;
     if selected.is_empty() {
         return Err(Failure::invalid("exclude", "no feature is left to train on"));
     }
-    Ok(selected)
+    Ok(selected.concat())
 }
 
-fn spec(name: String, data_type: DataType) -> Result<FeatureSpec, Failure> {
-    match data_type.feature_kind() {
-        Some(FeatureKind::Categorical) => Ok(FeatureSpec::categorical(name)),
-        Some(FeatureKind::Numeric) => Ok(FeatureSpec::numeric(name)),
-        None => {
-            let reason = format!(
-                "`{name}` is {data_type}, but models accept only numbers, strings and booleans; exclude it"
-            );
-            Err(Failure::invalid("exclude", reason))
-        }
+/// The inputs that one feature provides.
+fn specs(name: &str, data_type: DataType) -> Result<Vec<FeatureSpec>, Failure> {
+    let fields = component::fields(name, data_type);
+    if fields.is_empty() {
+        let reason = format!(
+            "`{name}` is {data_type}, but models accept only numbers, strings, booleans and vectors; exclude it"
+        );
+        return Err(Failure::invalid("exclude", reason));
     }
+    let spec = |field: SignatureField| match field.kind {
+        FeatureKind::Categorical => FeatureSpec::categorical(field.name),
+        FeatureKind::Numeric => FeatureSpec::numeric(field.name),
+    };
+    Ok(fields.into_iter().map(spec).collect())
 }
 
 /// The class names from a model's label column. Empty for numeric classes, and in a cluster with release 0.1 nodes.

@@ -15,7 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner};
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
-use covey_state::registry::{ModelVersion, SignatureField};
+use covey_state::registry::{ModelVersion, SignatureField, component};
 use tokio::time::Instant;
 
 use super::measurements::{Measurements, invalid, relevant};
@@ -50,8 +50,8 @@ pub(super) async fn load(
     version: &ModelVersion,
     dataset: &DatasetManifest,
 ) -> Result<Scorer, Failure> {
-    for SignatureField { name, .. } in &version.spec.signature {
-        if !dataset.columns.contains(name) {
+    for name in version.spec.signature.iter().map(SignatureField::feature) {
+        if !dataset.columns.iter().any(|column| column == name) {
             let (model, number) = (&version.model, version.number);
             let reason = format!("has no column `{name}`, which version {number} of `{model}` reads");
             return Err(Failure::invalid("dataset", reason));
@@ -113,6 +113,7 @@ async fn score(
         .saturating_sub(rows.start + split.map_or(0, TestSplit::training_rows));
     let scores_memory = reserve(context, count.saturating_mul(measurements.row_bytes())).await?;
     let file = StoredDataset::open(context, dataset).await?;
+    let file = file.with_vectors(component::vectors_of(signature));
     let mut first = 0;
     for (number, size) in dataset.partitions.iter().enumerate() {
         let range = rows.start.max(first)..rows.end.min(first + size);
@@ -191,7 +192,7 @@ pub fn time_column(spec: &DatasetSpec) -> &str {
 }
 
 /// Reads some rows of a dataset. The lease holds the memory that they need.
-async fn read(
+pub(super) async fn read(
     context: &Context,
     (file, dataset): (StoredDataset, &DatasetManifest),
     rows: Range<u64>,

@@ -23,9 +23,9 @@ pub async fn evaluate_dataset(
     check_definitions(&context.control.current(), &version, dataset)?;
     let (in_sample, mut warnings) = compare_with_training_set(context, caller, &version, dataset).await?;
     let signature = version.spec.signature.as_slice();
-    for input in signature {
-        if dataset.masked.contains(&input.name) {
-            let (input, name) = (&input.name, name(dataset));
+    for input in &dataset.masked {
+        if signature.iter().any(|field| field.feature() == input.as_str()) {
+            let name = name(dataset);
             warnings.push(format!(
                 "`{input}` is null in {name}, because its builder may not read this PII"
             ));

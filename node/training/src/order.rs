@@ -32,9 +32,9 @@ impl WorkerTask {
         let rows = partitions
             .iter()
             .filter_map(|number| self.dataset.partitions.get(*number));
-        let values = rows
-            .sum::<u64>()
-            .saturating_mul(self.dataset.columns.len() as u64);
+        // A vector is one column, but many inputs.
+        let columns = self.dataset.columns.len().max(self.task.spec().features.len());
+        let values = rows.sum::<u64>().saturating_mul(columns as u64);
         RESPONSE_TIMEOUT + Duration::from_secs(values / VALUES_PER_SECOND_MIN)
     }
 

@@ -15,9 +15,9 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
 
 use super::claim::Claim;
-use super::fan_out;
 use super::options::Options;
 use super::order::WorkerTask;
+use super::{fan_out, free_text};
 
 /// The report; `None` in a cluster with release 0.1 nodes, which do not support it. `names` are the class names, if any.
 pub(super) async fn report(
@@ -41,10 +41,12 @@ pub(super) async fn report(
     };
     let partials = fan_out::gather(context, &job.id, job.epoch, &order).await?;
     let sums = merge_sums(partials)?;
+    let warnings = free_text::warnings(context, dataset, &trainer.spec().features).await?;
     let model = (&trained.artifact, &trained.profile);
     Ok(Some(ModelReport {
         trained_on: trained_on((job, dataset), trainer.spec(), search),
         report: Report::new(model, &sums, (names, trainer.curve())),
+        warnings,
     }))
 }
 

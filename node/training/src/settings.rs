@@ -132,7 +132,8 @@ pub(super) fn check_cluster(algorithm: &Algorithm, version: ClusterVersion) -> R
     Err(too_old(version, what))
 }
 
-fn too_old(version: ClusterVersion, what: &str) -> Failure {
+/// The error for a feature that needs a finalized upgrade.
+pub(super) fn too_old(version: ClusterVersion, what: &str) -> Failure {
     Failure::Rejected(Rejection::WrongState {
         kind: "cluster version".to_owned(),
         name: version.to_string(),

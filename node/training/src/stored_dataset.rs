@@ -1,5 +1,6 @@
 //! Reads a training set's file. A node fetches only the footer and the row groups that it reads.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use covey_features::frames::DatasetFile;
@@ -38,6 +39,14 @@ impl StoredDataset {
         Self {
             artifact: self.artifact,
             file: self.file.only(column),
+        }
+    }
+
+    /// Also reads these vectors, each as one column per component.
+    pub(super) fn with_vectors(self, vectors: BTreeMap<String, u16>) -> Self {
+        Self {
+            artifact: self.artifact,
+            file: self.file.with_vectors(vectors),
         }
     }
 

@@ -4,6 +4,7 @@
 //! Invariant: a result depends only on the task and the dataset's bytes, so any worker can compute it at any time.
 
 use std::borrow::Borrow as _;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -21,9 +22,9 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
 
 use super::dataset_rows::{PartitionCaches, TrainingRows};
-use super::fitting;
 use super::order::WorkerTask;
 use super::stored_dataset::StoredDataset;
+use super::{columns, fitting};
 
 /// The maximum number of cached datasets.
 const CACHED_DATASETS_MAX: usize = 3;
@@ -42,6 +43,8 @@ pub(crate) struct Worker;
 /// A request to the worker for the frames of a training set.
 pub(crate) struct RowsRequest {
     dataset: DatasetManifest,
+    /// The vectors to decode, with their dimensions.
+    vectors: BTreeMap<String, u16>,
     /// Whether all partitions should be combined into one frame.
     whole: bool,
     /// Additional memory that the caller needs, and its purpose.
@@ -54,6 +57,8 @@ pub(crate) struct RowsRequest {
 /// A dataset in the cache.
 struct CachedDataset {
     content: Digest,
+    /// The vectors that are decoded. Jobs that read other vectors have their own entry.
+    vectors: BTreeMap<String, u16>,
     /// The request id under which all memory of this dataset is reserved, so that the limit for a request applies to the sum.
     request: u128,
     file: StoredDataset,
@@ -97,7 +102,7 @@ impl Actor for Worker {
         if work.reply.is_closed() {
             return Ok(());
         }
-        let frames = state.frames(&work.dataset, work.whole, work.extra_memory);
+        let frames = state.frames((&work.dataset, &work.vectors), work.whole, work.extra_memory);
         let result = frames.instrument(work.span).await;
         // An error means that the caller no longer waits.
         let _ = work.reply.send(result);
@@ -108,14 +113,15 @@ impl Actor for Worker {
 impl WorkerState {
     async fn frames(
         &mut self,
-        dataset: &DatasetManifest,
+        (dataset, vectors): (&DatasetManifest, &BTreeMap<String, u16>),
         whole: bool,
         (purpose, bytes): (Purpose, u64),
     ) -> Result<(Arc<TrainingRows>, Lease), Failure> {
-        let is_match = |cached: &CachedDataset| cached.content == dataset.content;
+        let is_match =
+            |cached: &CachedDataset| cached.content == dataset.content && cached.vectors == *vectors;
         let mut cached = match self.datasets.iter().position(is_match) {
             Some(position) => self.datasets.remove(position),
-            None => self.open(dataset).await?,
+            None => self.open(dataset, vectors).await?,
         };
         let (jobs, owner) = (memory(&self.context), LeaseOwner::unique(NAME));
         let reserve = || jobs.reserve(owner, purpose, bytes);
@@ -135,10 +141,16 @@ impl WorkerState {
     }
 
     /// Opens a dataset's file.
-    async fn open(&self, dataset: &DatasetManifest) -> Result<CachedDataset, Failure> {
+    async fn open(
+        &self,
+        dataset: &DatasetManifest,
+        vectors: &BTreeMap<String, u16>,
+    ) -> Result<CachedDataset, Failure> {
         let file = StoredDataset::open(&self.context, dataset).await?;
+        let file = file.with_vectors(vectors.clone());
         Ok(CachedDataset {
             content: dataset.content,
+            vectors: vectors.clone(),
             request: LeaseOwner::unique(NAME).request,
             decoded_bytes: file.file().memory_bytes(),
             file,
@@ -279,6 +291,7 @@ pub(super) async fn rows_with_memory(
         .ok_or_else(|| Failure::unavailable(format!("the training worker of {}", context.groups.node())))?;
     call!(worker, |reply| RowsRequest {
         dataset: order.dataset.clone(),
+        vectors: columns::vectors(&order.task.spec().features),
         whole: order.whole,
         extra_memory,
         span: Span::current(),

@@ -53,6 +53,19 @@ pub fn vectors_of(signature: &[SignatureField]) -> BTreeMap<String, u16> {
     vectors(signature.iter().map(|field| field.name.as_str()))
 }
 
+/// Replaces each range such as `taste[0:3]` by the names of its components. The end is exclusive.
+pub fn expand(inputs: &[String]) -> Vec<String> {
+    let components = |input: &String| {
+        let (vector, range) = input.strip_suffix(']')?.rsplit_once('[')?;
+        let (first, end) = range.split_once(':')?;
+        let (first, end) = (first.parse::<u16>().ok()?, end.parse::<u16>().ok()?);
+        let names = (first..end).map(|index| name(vector, index.into()));
+        (first < end && end <= DIMENSION_MAX).then(|| names.collect::<Vec<_>>())
+    };
+    let names = |input: &String| components(input).unwrap_or_else(|| vec![input.clone()]);
+    inputs.iter().flat_map(names).collect()
+}
+
 impl SignatureField {
     /// The name of the feature that this input is read from; see [`feature`].
     pub fn feature(&self) -> &str {
@@ -68,9 +81,23 @@ mod tests {
     fn only_canonical_names_are_components() {
         assert_eq!(split(&name("taste", 12)), Some(("taste", 12)));
         assert_eq!(feature("taste[0]"), "taste");
-        for other in ["taste", "taste[]", "taste[01]", "taste[+1]", "[1]", "taste[16384]"] {
+        for other in [
+            "taste",
+            "taste[]",
+            "taste[01]",
+            "taste[+1]",
+            "[1]",
+            "taste[16384]",
+        ] {
             assert_eq!((split(other), feature(other)), (None, other));
         }
+    }
+
+    #[test]
+    fn ranges_expand_to_components() {
+        let inputs = ["taste[0:2]", "price", "taste[2]", "empty[1:1]"].map(str::to_owned);
+        let expected = ["taste[0]", "taste[1]", "price", "taste[2]", "empty[1:1]"];
+        assert_eq!(expand(&inputs), expected);
     }
 
     #[test]

@@ -187,14 +187,14 @@ fn request_column(feature: &RequestFeature, column: &ArrayRef, found: DataType) 
     if found == *data_type {
         return Ok(Arc::clone(column));
     }
-    let values: Vec<Value> = arrays::values(column, found)?
-        .iter()
-        .map(|value| value.widened(*data_type))
-        .collect();
-    if let Some(row) = values.iter().position(|value| value.data_type() == Some(found)) {
-        let reason = format!("request feature `{name}` of row {row} must be {data_type} and is {found}");
-        return Err(Failure::invalid("entities", reason));
-    }
+    let convert = |(row, value): (usize, &Value)| {
+        value.provided_as(*data_type).map_err(|found| {
+            let reason = format!("request feature `{name}` of row {row} must be {data_type} and is {found}");
+            Failure::invalid("entities", reason)
+        })
+    };
+    let given = arrays::values(column, found)?;
+    let values: Vec<Value> = given.iter().enumerate().map(convert).collect::<Result<_, _>>()?;
     Ok(arrow_array(name, *data_type, &values)?)
 }
 
