@@ -1,49 +1,52 @@
-//! The push gateway: sends rows of a view to the groups of their entities.
+//! The push gateway: sends rows of a view, or events for all views of a stream, to the groups of their entities.
 //!
 //! Invariants: a request that is rejected as a whole changes nothing, and an error after a partial write reports how many rows
-//! were written. Retries with the same id are idempotent. The response counts every row exactly once: as accepted, rejected, or
-//! already present.
+//! were written. Retries with the same id are idempotent. The response counts every row exactly once per view: as accepted,
+//! rejected, already present or skipped.
 
 mod columns;
 mod commands;
+mod completion;
+mod fanout;
 mod limit;
 mod mapping;
 mod packing;
 mod routing;
 mod trace;
+mod view_write;
 mod warnings;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
 
-use covey_state::access::{Object, ObjectKind};
-use covey_state::catalog::InstalledView;
-use covey_state::output::CommandOutput;
-use covey_state::{ClusterVersion, GroupId, RequestId, ViewId};
-use futures::stream::{self, Stream, StreamExt};
+use covey_state::{GroupId, RequestId, ViewId, stream};
+use futures::future::join_all;
+use futures::stream::{Stream, StreamExt};
+use tokio::time::{Instant, timeout_at};
 
 pub(crate) use columns::{NamedColumns, cell_errors};
+pub(crate) use commands::ViewRows;
+pub use completion::run_to_completion;
+pub(crate) use fanout::skipped_rows;
 pub(crate) use mapping::CREATED_TIME;
 pub use mapping::EVENT_TIME;
 pub use routing::entity_key;
 pub(crate) use trace::{SourceTrace, Trace};
+pub(crate) use view_write::ViewWrite;
 
-use covey_runtime::caller::Caller;
+use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, LeaseOwner, Purpose};
 use covey_runtime::rows::TableRows;
 
-use crate::{load, schema};
-use commands::{RowMetadata, command, split_into_parts};
-use routing::Part;
+use crate::load;
+use crate::schema::{self, Destination};
 use warnings::{AffectedRows, Warnings};
 
 /// The maximum number of rows in a request.
 pub const PUSH_ROWS_MAX: usize = 100_000;
-/// The maximum number of in-flight commands per request.
-const PARTS_IN_FLIGHT_MAX: usize = 16;
 /// The maximum number of in-flight batches per stream.
 const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
@@ -84,16 +87,18 @@ impl PushId {
     }
 }
 
-/// Rows of one view that have not been checked yet.
+/// Rows of a view or stream that have not been checked yet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Push {
-    /// The view's name.
+    /// The name of the view or stream.
     pub view: String,
     /// The rows.
     pub rows: TableRows,
     /// For each row its number among all equal rows that the client sends; only missing rows are then written. Empty if all rows
     /// should be written.
     pub copies: Vec<u32>,
+    /// For a stream, `copies` by view: rows are equal if the columns of that view are.
+    pub view_copies: BTreeMap<String, Vec<u32>>,
     /// The open load that the rows belong to; `None` for rows of the view itself.
     pub load: Option<ViewId>,
     /// The idempotency key.
@@ -103,15 +108,52 @@ pub struct Push {
 }
 
 impl Push {
+    /// A push that writes every row.
+    pub const fn new(view: String, rows: TableRows, id: PushId) -> Self {
+        Self {
+            view,
+            rows,
+            copies: Vec::new(),
+            view_copies: BTreeMap::new(),
+            load: None,
+            id,
+            bulk: false,
+        }
+    }
+
     /// The memory that is needed while the rows are written, in addition to the push itself.
-    fn memory_bytes(&self) -> u64 {
-        let columns = self.rows.columns();
-        let row = ROW_BYTES + VALUE_BYTES * columns.len() as u64;
-        self.rows.len() as u64 * row + memory::string_bytes(columns.iter().flatten())
+    fn memory_bytes(&self, ctx: &Context) -> u64 {
+        let catalog = ctx.control.current();
+        let views = match catalog.views.contains_key(&self.view) {
+            true => 1,
+            false => stream::members(catalog.views.values(), &self.view).count(),
+        };
+        memory_bytes(&self.rows) * views as u64
     }
 }
 
-/// The result of a push.
+/// A push that passed the checks of all its views, and has not been written.
+pub struct Prepared {
+    id: PushId,
+    writes: Vec<ViewWrite>,
+    /// For a stream, the warnings about the request as a whole.
+    stream: Option<Warnings>,
+}
+
+/// What one view of a stream did with the rows of a push.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ViewCounts {
+    /// The number of written rows.
+    pub accepted: u64,
+    /// The number of rows that it already had.
+    pub present: u64,
+    /// The number of rows that became its dead letters.
+    pub rejected: u64,
+    /// The number of rows without its join key.
+    pub skipped: u64,
+}
+
+/// The result of a push. For a stream, a row counts once for each view.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PushSummary {
     /// The number of written rows.
@@ -128,31 +170,43 @@ pub struct PushSummary {
     pub warnings: Warnings,
     /// The log positions of the rows.
     pub positions: BTreeMap<GroupId, u64>,
+    /// The counts of each view of a stream; empty for a push to a view.
+    pub views: BTreeMap<String, ViewCounts>,
 }
 
 /// Writes rows. When this returns, they are durable on a quorum of every group involved.
 pub async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary, Failure> {
-    caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes())?;
-    write(ctx, caller, push, None).await
+    commit(ctx, caller, prepare(ctx, caller, &push).await?).await
 }
 
-/// Like [`push`], for the rows of a source or of replayed dead letters. It needs cluster version 3.
+/// Like [`push`], for replayed dead letters of a view. It needs cluster version 3.
 pub(crate) async fn push_traced(
     ctx: &Context,
     caller: &Caller,
     push: Push,
     trace: Trace<'_>,
 ) -> Result<PushSummary, Failure> {
-    caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes())?;
-    write(ctx, caller, push, Some(trace)).await
+    reserve(ctx, caller, &push.rows)?;
+    let view = schema::usable(ctx, caller, &push.view).await?;
+    let write = ViewWrite::new(ctx, view, ViewRows::of(&push), Some(trace))?;
+    limit::admit(ctx, caller, &push.id, std::slice::from_ref(&write)).await?;
+    write.record_usage(ctx, &push.rows);
+    let (summary, failure) = write.commit(ctx, caller, &push.id).await;
+    outcome(summary, failure, &push.id)
 }
 
-async fn write(
-    ctx: &Context,
-    caller: &Caller,
-    push: Push,
-    trace: Option<Trace<'_>>,
-) -> Result<PushSummary, Failure> {
+/// Reserves the memory for writing rows to one view.
+pub(crate) fn reserve(ctx: &Context, caller: &Caller, rows: &TableRows) -> Result<(), Failure> {
+    caller.reserve(&ctx.memory.requests, PUSHING, memory_bytes(rows))
+}
+
+/// Checks a push against each of its views and the caller's quota, and writes nothing.
+pub async fn prepare(ctx: &Context, caller: &Caller, push: &Push) -> Result<Prepared, Failure> {
+    caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes(ctx))?;
+    prepare_reserved(ctx, caller, push).await
+}
+
+async fn prepare_reserved(ctx: &Context, caller: &Caller, push: &Push) -> Result<Prepared, Failure> {
     if push.rows.len() > PUSH_ROWS_MAX {
         let reason = format!(
             "{} rows in one request, the limit is {PUSH_ROWS_MAX}",
@@ -160,52 +214,93 @@ async fn write(
         );
         return Err(Failure::invalid("rows", reason));
     }
-    if !push.copies.is_empty() && push.copies.len() != push.rows.len() {
-        let reason = format!("{} numbers for {} rows", push.copies.len(), push.rows.len());
-        return Err(Failure::invalid("copies", reason));
+    let Destination { schema, members } = match push.load {
+        Some(load) => Destination::view(load::schema(ctx, caller, &push.view, load).await?),
+        None => schema::destination(ctx, caller, &push.view).await?,
+    };
+    let stream = (!members.is_empty()).then(|| fanout::ignored_columns(&schema, &push.rows));
+    let writes = match (&stream, push.view_copies.is_empty()) {
+        (Some(_), _) => ViewWrite::for_stream(ctx, members, push)?,
+        (None, true) => vec![ViewWrite::new(ctx, schema, ViewRows::of(push), None)?],
+        (None, false) => {
+            let reason = format!("`{}` is a view, not a stream; use `copies`", push.view);
+            return Err(Failure::invalid("view_copies", reason));
+        }
+    };
+    limit::admit(ctx, caller, &push.id, &writes).await?;
+    for write in &writes {
+        write.record_usage(ctx, &push.rows);
     }
-    let caller = &caller.for_object(Object::named(ObjectKind::View, push.view.clone()));
-    let view = match push.load {
-        Some(load) => load::schema(ctx, caller, &push.view, load).await?,
-        None => schema::usable(ctx, caller, &push.view).await?,
+    let id = push.id.clone();
+    Ok(Prepared { id, writes, stream })
+}
+
+/// Writes a prepared push. The views of a stream are written concurrently, and that continues if the caller stops waiting.
+pub async fn commit(ctx: &Context, caller: &Caller, prepared: Prepared) -> Result<PushSummary, Failure> {
+    let Prepared {
+        id,
+        mut writes,
+        stream,
+    } = prepared;
+    let Some(warnings) = stream else {
+        let write = writes.pop().expect("a push to a view has one write");
+        let (summary, failure) = write.commit(ctx, caller, &id).await;
+        return outcome(summary, failure, &id);
     };
-    let version = ctx.control.current().version();
-    let (parts, metadata) = split_into_parts((version, ctx.clock.now()), &view, &push, trace)?;
-    limit::admit(ctx, caller, &push.id, &parts).await?;
-    let account = ctx.metrics.usage.pushes.get_or_create(&push.view);
-    account.record_request();
-    account.record_values(push.rows.columns().iter().flatten());
-    let (id, view, metadata) = (&push.id, &*view, &metadata);
-    // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it. Of
-    // two versions of an event, the later one wins. An entity's rows are cheapest to write in order.
-    let is_ordered =
-        push.bulk || metadata.copies.iter().any(|copy| *copy > 1) || !view.definition.event_key.is_empty();
-    let mut results = pin!(
-        stream::iter(routing::sequences(parts, is_ordered))
-            .map(|parts| propose_in_order(ctx, caller, (view, metadata), (id, parts)))
-            .buffer_unordered(PARTS_IN_FLIGHT_MAX)
-    );
-    let mut summary = PushSummary {
-        compared: !metadata.copies.is_empty(),
-        supports_bulk: version >= ClusterVersion::V3,
-        ..PushSummary::default()
-    };
-    let mut first_error = None;
-    while let Some((written, failure)) = results.next().await {
-        summary.add(written, 0);
+    let (ctx, mut writer, deadline) = (ctx.clone(), caller.clone(), caller.deadline);
+    // A short client deadline must not stop the write between two views.
+    writer.deadline = deadline.max(Instant::now() + DEADLINE_DEFAULT);
+    let written = run_to_completion(async move {
+        let (summaries, failure) = commit_each(&ctx, &writer, &id, writes).await;
+        let mut totals = PushSummary {
+            warnings,
+            ..PushSummary::default()
+        };
+        for summary in summaries {
+            totals.add(summary, 0);
+        }
+        totals.rejected.sort_unstable();
+        outcome(totals, failure, &id)
+    });
+    timeout_at(deadline, written).await.unwrap_or_else(|_| {
+        let what = "writing to the views of a stream".to_owned();
+        Err(Failure::DeadlineExceeded { what })
+    })
+}
+
+/// Writes to several views at once, so that their entries share Raft batches and a disk sync. Returns the result of each, and the
+/// first failure. A failure does not stop the other views.
+pub(crate) async fn commit_each(
+    ctx: &Context,
+    caller: &Caller,
+    id: &PushId,
+    writes: Vec<ViewWrite>,
+) -> (Vec<PushSummary>, Option<Failure>) {
+    let mut commits = Vec::with_capacity(writes.len());
+    for write in writes {
+        commits.push(write.commit(ctx, caller, id));
+    }
+    let (mut summaries, mut first_error) = (Vec::with_capacity(commits.len()), None);
+    for (summary, failure) in join_all(commits).await {
+        summaries.push(summary);
         first_error = first_error.or(failure);
     }
-    summary.rejected.sort_unstable();
-    summary.warnings.extend(warnings::padded_keys(
-        &view.join_keys,
-        &push.rows,
-        &summary.rejected,
-    ));
-    match first_error {
+    (summaries, first_error)
+}
+
+fn outcome(summary: PushSummary, failure: Option<Failure>, id: &PushId) -> Result<PushSummary, Failure> {
+    match failure {
         None => Ok(summary),
         Some(failure) if summary.is_empty() => Err(failure),
         Some(failure) => Err(failure.partial(summary.accepted, format!("repeat the request with {id}"))),
     }
+}
+
+/// The memory that is needed while rows are written to one view, in addition to the rows themselves.
+fn memory_bytes(rows: &TableRows) -> u64 {
+    let columns = rows.columns();
+    let row = ROW_BYTES + VALUE_BYTES * columns.len() as u64;
+    rows.len() as u64 * row + memory::string_bytes(columns.iter().flatten())
 }
 
 /// Writes many batches, a limited number of them at a time. Each one begins when there is free memory for it. The row numbers in
@@ -228,10 +323,13 @@ pub async fn push_all(
                 // Each batch is a separate request, and waits for memory as such.
                 let (holder, deadline) = (LeaseOwner::unique(&caller.by), caller.deadline);
                 let budget = &ctx.memory.requests;
-                let _memory = budget
-                    .reserve_or_wait(holder, PUSHING, batch.memory_bytes(), deadline)
+                let memory = budget
+                    .reserve_or_wait(holder, PUSHING, batch.memory_bytes(ctx), deadline)
                     .await?;
-                Ok::<_, Failure>((start, write(ctx, caller, batch, None).await?))
+                let caller = caller.attempt();
+                caller.hold(memory);
+                let prepared = prepare_reserved(ctx, &caller, &batch).await?;
+                Ok::<_, Failure>((start, commit(ctx, &caller, prepared).await?))
             })
             .buffered(BATCHES_IN_FLIGHT_MAX)
     );
@@ -247,71 +345,6 @@ pub async fn push_all(
         }
     }
     Ok(totals)
-}
-
-/// Writes parts one at a time, up to the first failure.
-async fn propose_in_order(
-    ctx: &Context,
-    caller: &Caller,
-    target: (&InstalledView, &RowMetadata),
-    (id, parts): (&PushId, Vec<Part>),
-) -> (PushSummary, Option<Failure>) {
-    let mut summary = PushSummary::default();
-    for part in parts {
-        match propose_part(ctx, caller, target, (id.part(part.number), part)).await {
-            Ok(written) => summary.add(written, 0),
-            Err(failure) => return (summary, Some(failure)),
-        }
-    }
-    (summary, None)
-}
-
-async fn propose_part(
-    ctx: &Context,
-    caller: &Caller,
-    (view, metadata): (&InstalledView, &RowMetadata),
-    (id, mut part): (RequestId, Part),
-) -> Result<PushSummary, Failure> {
-    let command = command((view, metadata), &mut part);
-    let applied = ctx.groups.propose(caller, part.group, id, command).await?;
-    let CommandOutput::Rows {
-        accepted,
-        refused,
-        present,
-        warnings,
-    } = applied.response
-    else {
-        let source = format!("unexpected response to a push: {:?}", applied.response);
-        return Err(Failure::internal("pushing rows", source));
-    };
-    let origin = |ordinal: u32| {
-        part.origins
-            .get(ordinal as usize)
-            .map_or(u64::from(ordinal), |row| *row as u64)
-    };
-    Ok(PushSummary {
-        accepted: u64::from(accepted),
-        present: u64::from(present),
-        compared: !metadata.copies.is_empty(),
-        supports_bulk: metadata.version >= ClusterVersion::V3,
-        rejected: refused
-            .into_iter()
-            .map(|row| (origin(row.ordinal), row.reason))
-            .collect(),
-        warnings: warnings
-            .into_iter()
-            .map(|(warning, (count, first))| {
-                (
-                    warnings::message(warning, &view.definition).to_owned(),
-                    AffectedRows {
-                        count: count.into(),
-                        first: origin(first),
-                    },
-                )
-            })
-            .collect(),
-        positions: BTreeMap::from([(applied.position.group, applied.position.index)]),
-    })
 }
 
 impl PushSummary {
@@ -353,6 +386,13 @@ impl PushSummary {
         for (group, index) in other.positions {
             let newest = self.positions.entry(group).or_default();
             *newest = index.max(*newest);
+        }
+        for (view, counts) in other.views {
+            let total = self.views.entry(view).or_default();
+            total.accepted += counts.accepted;
+            total.present += counts.present;
+            total.rejected += counts.rejected;
+            total.skipped += counts.skipped;
         }
     }
 }

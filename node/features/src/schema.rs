@@ -1,4 +1,4 @@
-//! Determines the schema of a view that is in use: the newest one that every data group has.
+//! Determines the schema of a view or stream that is in use: the newest one that every data group has.
 
 use std::sync::Arc;
 
@@ -7,7 +7,72 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::{InstalledView, Phase};
-use covey_state::{Key, Record, Rejection};
+use covey_state::load::Loads;
+use covey_state::{Key, Record, Rejection, ViewId, stream};
+
+/// What a push or source writes to: a view, or the views of a stream.
+#[derive(Debug, Clone)]
+pub struct Destination {
+    /// The view. For a stream, the join keys and columns of all its views, which serve only to decode events.
+    pub schema: Arc<InstalledView>,
+    /// The views of a stream, by name; empty for a view.
+    pub members: Vec<Arc<InstalledView>>,
+}
+
+impl Destination {
+    /// A single view.
+    pub(crate) const fn view(schema: Arc<InstalledView>) -> Self {
+        let members = Vec::new();
+        Self { schema, members }
+    }
+
+    /// A stream with these views; `None` if there are none.
+    pub(crate) fn stream(name: &str, members: Vec<Arc<InstalledView>>) -> Option<Self> {
+        let declared: Vec<_> = members
+            .iter()
+            .map(|it| (&it.join_keys[..], &it.definition))
+            .collect();
+        let (join_keys, definition) = stream::combine(name, &declared)?;
+        let schema = Arc::new(InstalledView {
+            id: ViewId::new(0),
+            schema_version: 0,
+            phase: Phase::Active,
+            join_keys,
+            span: members.first()?.span,
+            definition,
+            changed_at: members.iter().map(|view| view.changed_at).max()?,
+            kept_since: None,
+            loads: Loads::default(),
+            storage: None,
+        });
+        Some(Self { schema, members })
+    }
+}
+
+/// The view or stream with this name. A view belongs to a stream once every data group has a schema that declares it.
+pub async fn destination(ctx: &Context, caller: &Caller, name: &str) -> Result<Destination, Failure> {
+    let catalog = ctx.control.current();
+    if catalog.views.contains_key(name) {
+        return Ok(Destination::view(usable(ctx, caller, name).await?));
+    }
+    let declared: Vec<&InstalledView> = stream::members(catalog.views.values(), name).collect();
+    if declared.is_empty() {
+        return Err(ctx.control.missing("view", name));
+    }
+    // A stale catalog may lack some of the views.
+    if !ctx.control.is_caught_up() {
+        return Err(Failure::unavailable(format!("stream `{name}`")));
+    }
+    let mut members = Vec::with_capacity(declared.len());
+    for view in declared {
+        if view.phase == Phase::Active || view.schema_version > 1 {
+            let view = usable(ctx, caller, &view.definition.name).await?;
+            members.extend(view.definition.is_fed_by(name).then_some(view));
+        }
+    }
+    let installing = || Failure::unavailable(format!("stream `{name}`, whose views are being installed,"));
+    Destination::stream(name, members).ok_or_else(installing)
+}
 
 /// The schema for writing and reading rows of a view.
 ///

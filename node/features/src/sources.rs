@@ -15,22 +15,24 @@ mod status;
 mod topic;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_files::{Batch, ColumnSelection, FileReadError, FormatOptions, RowDecoder, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_sources::Address;
 use covey_state::catalog::InstalledView;
 use covey_state::dead_letter::RawMessage;
 use covey_state::source::{Mark, Source, SourceCommand, SourceRecord};
-use covey_state::{Command, Key, Record, Rejection};
+use covey_state::{Command, Key, Record, Rejection, stream};
 
 pub use self::findings::findings;
 pub use self::reader::run_readers;
 pub use self::status::{Measurements, SourceMeasurement, get, list, measure};
-use crate::schema;
+use crate::schema::{self, Destination};
 
 /// The name under which rows of sources are written.
 const READER: &str = "sources";
@@ -55,11 +57,15 @@ impl From<Failure> for IngestError {
 /// Declares a source, or updates its mutable fields.
 pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
     check(context, &source)?;
-    let view = schema::usable(context, caller, &source.view).await?;
+    let Destination {
+        schema: view,
+        members,
+    } = schema::destination(context, caller, &source.view).await?;
     if let Some(unknown) = unknown_target(&source, &view) {
         let reason = format!("view `{}` has no column `{unknown}`", source.view);
         return Err(Failure::invalid("rename", reason));
     }
+    check_stream(&source, &members)?;
     let correcting = source.options.correcting_option();
     if let Some(option) = correcting.filter(|_| view.definition.event_key.is_empty()) {
         let reason = format!(
@@ -69,6 +75,16 @@ pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result
         return Err(Failure::invalid(option, reason));
     }
     propose(context, caller, SourceCommand::Put(Box::new(source))).await
+}
+
+/// Rejects the options that track the join keys of a single view, if the source feeds a stream with these views.
+fn check_stream(source: &Source, members: &[Arc<InstalledView>]) -> Result<(), Failure> {
+    let Some(option) = source.options.correcting_option().filter(|_| !members.is_empty()) else {
+        return Ok(());
+    };
+    let stream = &source.view;
+    let reason = format!("it is not supported for stream `{stream}`; declare one source for each view");
+    Err(Failure::invalid(option, reason))
 }
 
 /// Removes a source. Its rows and dead letters are retained.
@@ -96,15 +112,17 @@ pub(crate) async fn decode_messages(
 ) -> Result<Batch, Failure> {
     check(context, source)?;
     let decoded = topic::decode(context, (source, view), partition, messages).await;
-    decoded.map_err(|error| match error {
-        IngestError::Cluster(failure) => failure,
-        IngestError::External(error) => Failure::Rejected(Rejection::WrongState {
-            kind: "source".to_owned(),
-            name: source.name.clone(),
-            state: "unable to decode messages".to_owned(),
-            hint: error.to_string(),
-        }),
-    })
+    decoded
+        .map(|batch| for_view((source, view), batch))
+        .map_err(|error| match error {
+            IngestError::Cluster(failure) => failure,
+            IngestError::External(error) => Failure::Rejected(Rejection::WrongState {
+                kind: "source".to_owned(),
+                name: source.name.clone(),
+                state: "unable to decode messages".to_owned(),
+                hint: error.to_string(),
+            }),
+        })
 }
 
 /// Decodes the raw content of file rows again. Each row's [`RowLocation::row`] is its index in `rows`.
@@ -116,7 +134,25 @@ pub(crate) fn decode_rows(
     for (row, raw) in (0..).zip(rows) {
         decoder.push_bytes(RowLocation { row, line: 0 }, raw.as_bytes(), &[]);
     }
-    Ok(decoder.finish())
+    Ok(for_view((source, view), decoder.finish()))
+}
+
+/// Drops the columns that the `rename` of a stream's source produces for its other views.
+fn for_view((source, view): (&Source, &InstalledView), batch: Batch) -> Batch {
+    match source.view == view.definition.name {
+        true => batch,
+        false => session::project(view, &batch),
+    }
+}
+
+/// The schema in which a source's rows are decoded, according to the latest declarations; `None` if it has no view.
+fn declared_schema(catalog: &ControlState, source: &Source) -> Option<Arc<InstalledView>> {
+    if let Some(view) = catalog.views.get(&source.view) {
+        return Some(Arc::new(view.clone()));
+    }
+    let members = stream::members(catalog.views.values(), &source.view);
+    let members = members.cloned().map(Arc::new).collect();
+    Destination::stream(&source.view, members).map(|stream| stream.schema)
 }
 
 /// The columns that a source reads.
@@ -211,6 +247,11 @@ async fn marks_of(
 fn to_source_records(records: Vec<(Key, Record)>) -> Vec<SourceRecord> {
     let records = records.into_iter();
     records.filter_map(|(_, record)| record.try_into().ok()).collect()
+}
+
+/// Whether a reader acted on a checkpoint or declaration that has since changed.
+const fn is_conflict(failure: &Failure) -> bool {
+    matches!(failure, Failure::Rejected(Rejection::Conflict { .. }))
 }
 
 /// The underlying error of a push that may have partially succeeded.

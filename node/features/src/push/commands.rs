@@ -6,17 +6,42 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::catalog::InstalledView;
 use covey_state::columnar_push::{ColumnarPush, PackedRows};
-use covey_state::dead_letter::TracedPush;
+use covey_state::dead_letter::{Provenance, TracedPush};
 use covey_state::row::IncomingRow;
 use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, DataType, Timestamp, Value};
 
 use super::mapping::{self, InputColumns, MappedRows};
 use super::routing::{self, Part};
-use super::{Push, Trace, packing};
+use super::{Push, Trace, fanout, packing};
 
 /// Commands with fewer rows are not encoded by column, because that would save little.
 const COLUMNAR_ROWS_MIN: usize = 64;
+
+/// The rows for one view.
+#[derive(Clone, Copy)]
+pub(crate) struct ViewRows<'a> {
+    /// The rows. For a view of a stream, they may have the columns of other views too.
+    pub(crate) rows: &'a TableRows,
+    /// See [`Push::copies`].
+    pub(crate) copies: &'a [u32],
+    /// See [`Push::bulk`].
+    pub(crate) bulk: bool,
+    /// For a view of a stream, whether it skips each row.
+    pub(crate) skipped: Option<&'a [bool]>,
+}
+
+impl<'a> ViewRows<'a> {
+    /// The rows of a push to a view.
+    pub(super) fn of(push: &'a Push) -> Self {
+        Self {
+            rows: &push.rows,
+            copies: &push.copies,
+            bulk: push.bulk,
+            skipped: None,
+        }
+    }
+}
 
 /// Per-row metadata, by row number.
 pub(super) struct RowMetadata {
@@ -28,27 +53,61 @@ pub(super) struct RowMetadata {
     pub(super) version: ClusterVersion,
 }
 
+impl RowMetadata {
+    /// The metadata of no rows.
+    pub(super) const fn new(version: ClusterVersion) -> Self {
+        Self {
+            faults: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            copies: Vec::new(),
+            omitted: BTreeSet::new(),
+            version,
+        }
+    }
+}
+
 /// Splits the rows into commands. In a cluster at version 1, rows cannot be marked as invalid before they reach their group, so
 /// an invalid row fails the whole request, and rows are not compared with existing ones.
 pub(super) fn split_into_parts(
     (version, now): (ClusterVersion, Timestamp),
     view: &InstalledView,
-    push: &Push,
+    push: ViewRows<'_>,
     trace: Option<Trace<'_>>,
 ) -> Result<(Vec<Part>, RowMetadata), Failure> {
-    let (table, mut sizes) = (&push.rows, routing::row_sizes(&push.rows));
+    if push.skipped.is_none() {
+        mapping::reject_unknown_columns(view, push.rows)?;
+        return split((version, now), view, push, trace);
+    }
+    let (mut parts, metadata) = split((version, now), view, push, trace)?;
+    parts.retain(|part| {
+        !part.origins.is_empty()
+            || matches!(&part.provenance, Some(Provenance::Source(source)) if !source.keyless.is_empty())
+    });
+    for part in &mut parts {
+        part.number = fanout::part_number(view.id, part.number)?;
+    }
+    Ok((parts, metadata))
+}
+
+fn split(
+    (version, now): (ClusterVersion, Timestamp),
+    view: &InstalledView,
+    push: ViewRows<'_>,
+    trace: Option<Trace<'_>>,
+) -> Result<(Vec<Part>, RowMetadata), Failure> {
+    let (table, mut sizes) = (push.rows, routing::row_sizes(push.rows));
+    let skipped = push.skipped.filter(|skipped| skipped.contains(&true));
     let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
     let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
     let is_v1 = version < ClusterVersion::V2;
     let mut metadata = RowMetadata {
-        faults: BTreeMap::new(),
-        deleted: BTreeSet::new(),
-        copies: if is_v1 { Vec::new() } else { push.copies.clone() },
+        copies: if is_v1 { Vec::new() } else { push.copies.to_vec() },
         omitted: omitted_columns(version, view, table),
-        version,
+        ..RowMetadata::new(version)
     };
     if push.bulk
         && trace.is_none()
+        && skipped.is_none()
         && version >= ClusterVersion::V3
         && table.len() > routing::COMMAND_ROWS_MAX
     {
@@ -57,13 +116,13 @@ pub(super) fn split_into_parts(
         let parts = input
             .is_plain()
             .then(|| routing::parts_by_entity(&keys, &sizes, (&key_types, view.span), keyless));
-        if let Some(parts) = parts.and_then(|parts| packing::pack(&input, &push.copies, parts)) {
+        if let Some(parts) = parts.and_then(|parts| packing::pack(&input, push.copies, parts)) {
             return Ok((parts, metadata));
         }
     }
     let mut mapped = mapping::incoming_rows(view, table)?;
     let inspect = |trace: &Trace<'_>| trace.inspect((view, now), &mut mapped, &mut sizes);
-    let raw = trace.as_ref().map(inspect).unwrap_or_default();
+    let mut raw = trace.as_ref().map(inspect).unwrap_or_default();
     let MappedRows {
         rows,
         faults,
@@ -75,12 +134,17 @@ pub(super) fn split_into_parts(
     let group_of = |row: &IncomingRow| routing::group_of_row(row, &key_types, view.span);
     let has_events = trace.is_some() && !view.definition.event_key.is_empty();
     let lacks_key = |row: &usize| has_events && group_of(&rows[*row]).is_none();
+    raw.retain(|row, _| skipped.is_none_or(|skipped| !skipped[*row]));
     let keyless_rows: Vec<usize> = raw.keys().copied().filter(lacks_key).collect();
     // The notes about keyless rows refer to the order of the request.
     let mut parts = match push.bulk && !has_events {
         true => routing::split_by_entity(rows, &sizes, (key_types.as_slice(), view.span), keyless),
         false => routing::split(rows, &sizes, group_of, keyless),
     };
+    // Which rows are skipped depends on the stream's other views, so they are removed only after the parts are numbered.
+    if let Some(skipped) = skipped {
+        parts.iter_mut().for_each(|part| part.remove(skipped));
+    }
     if let Some(trace) = trace {
         let others = view.span.iter().filter(|group| *group != keyless).collect();
         trace.attach(&mut parts, raw, (&keyless_rows, others));

@@ -10,22 +10,24 @@ use covey_state::expiry::RESPONSE_BUCKET_MICROS;
 use covey_state::request::RETENTION_MICROS;
 use covey_state::{Key, RequestId, Timestamp};
 
-use super::PushId;
 use super::routing::Part;
+use super::{PushId, ViewWrite};
 
 /// Rejects rows that exceed the caller's quota. On a retry, rows that their groups already applied do not count.
 pub(super) async fn admit(
     ctx: &Context,
     caller: &Caller,
     id: &PushId,
-    parts: &[Part],
+    writes: &[ViewWrite],
 ) -> Result<(), Failure> {
     let (catalog, now) = (ctx.control.current(), ctx.clock.now());
     let admit = |rows: usize| {
         ctx.stored_rows
             .admit(&ctx.groups, &catalog, caller, (rows as u64, now))
     };
-    match admit(parts.iter().map(|part| part.origins.len()).sum()).await {
+    let parts: Vec<&Part> = writes.iter().flat_map(|write| &write.parts).collect();
+    let rows: usize = parts.iter().map(|part| part.origins.len()).sum();
+    match admit(rows).await {
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }

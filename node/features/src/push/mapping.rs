@@ -42,9 +42,8 @@ pub(super) struct InputColumns<'a> {
 }
 
 impl<'a> InputColumns<'a> {
-    /// Fails if a column is unknown or missing.
+    /// Fails if a column is missing.
     pub(super) fn of(view: &'a InstalledView, table: &'a TableRows) -> Result<Self, Failure> {
-        reject_unknown_columns(view, table)?;
         let mut keys = Vec::with_capacity(view.join_keys.len());
         for join_key in &view.join_keys {
             let expected_type = (join_key.name.as_str(), join_key.data_type);
@@ -195,7 +194,8 @@ fn truncate(text: &str) -> String {
     text.chars().take(PREVIEW_CHARS_MAX).collect()
 }
 
-fn reject_unknown_columns(view: &InstalledView, table: &TableRows) -> Result<(), Failure> {
+/// Fails if the table has a column that the view does not.
+pub(super) fn reject_unknown_columns(view: &InstalledView, table: &TableRows) -> Result<(), Failure> {
     let known = known_columns(view);
     let is_former = |name: &str| {
         view.definition
@@ -331,7 +331,9 @@ mod tests {
             ("windy", Value::Float64(1.0)),
         ]);
         assert_eq!(
-            incoming_rows(&sample::weather(), &rows).unwrap_err().to_string(),
+            reject_unknown_columns(&sample::weather(), &rows)
+                .unwrap_err()
+                .to_string(),
             "rows is invalid: column `windy` is not known to view `weather`; \
              known: `origin`, `event_time`, `created_time`, `wind`, `gust`"
         );

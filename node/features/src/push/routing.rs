@@ -51,6 +51,14 @@ impl Part {
             provenance: None,
         }
     }
+
+    /// Removes the rows that are flagged by their number in the request. The rows must not be packed.
+    pub(super) fn remove(&mut self, flagged: &[bool]) {
+        let mut origins = self.origins.iter();
+        self.rows
+            .retain(|_| origins.next().is_some_and(|origin| !flagged[*origin]));
+        self.origins.retain(|origin| !flagged[*origin]);
+    }
 }
 
 /// The entity key with these values; `None` if they do not have the declared types.

@@ -27,23 +27,40 @@ pub struct AffectedRows {
 /// Warnings by message. Messages contain no row values, so they can be merged and logged.
 pub(super) type Warnings = BTreeMap<String, AffectedRows>;
 
-/// One warning for each join key with padded values. `rejected` lists the rows to ignore, sorted by position.
-pub(super) fn padded_keys(keys: &[JoinKey], rows: &TableRows, rejected: &[(u64, String)]) -> Warnings {
-    let is_padded = |(row, value): &(u64, &Value)| {
-        matches!(value, Value::String(text) if text.trim().len() != text.len())
-            && rejected.binary_search_by_key(row, |(row, _)| *row).is_err()
-    };
-    let warning = |key: &JoinKey| {
-        let mut padded = (0..).zip(rows.column(&key.name)?).filter(is_padded);
-        let (first, _) = padded.next()?;
-        let count = 1 + padded.count() as u64;
-        let message = format!(
-            "join key `{}` has leading or trailing spaces; keys are stored as given, so reads must use the same spaces",
-            key.name
-        );
-        Some((message, AffectedRows { count, first }))
-    };
-    keys.iter().filter_map(warning).collect()
+/// The join keys that have padded values, each with the numbers of those rows.
+#[derive(Default)]
+pub(super) struct PaddedKeys(Vec<(String, Vec<u64>)>);
+
+impl PaddedKeys {
+    pub(super) fn find(keys: &[JoinKey], rows: &TableRows) -> Self {
+        let padded_row = |(row, value): (u64, &Value)| {
+            matches!(value, Value::String(text) if text.trim().len() != text.len()).then_some(row)
+        };
+        let padded_key = |key: &JoinKey| {
+            let padded: Vec<u64> = (0..)
+                .zip(rows.column(&key.name)?)
+                .filter_map(padded_row)
+                .collect();
+            (!padded.is_empty()).then(|| (key.name.clone(), padded))
+        };
+        Self(keys.iter().filter_map(padded_key).collect())
+    }
+
+    /// One warning for each key. `rejected` lists the rows to ignore, sorted by position.
+    pub(super) fn warnings(&self, rejected: &[(u64, String)]) -> Warnings {
+        let mut warnings = Warnings::new();
+        for (key, rows) in &self.0 {
+            let rows = rows.iter().copied();
+            let mut stored = rows.filter(|row| rejected.binary_search_by_key(row, |(row, _)| *row).is_err());
+            let Some(first) = stored.next() else { continue };
+            let count = 1 + stored.count() as u64;
+            let message = format!(
+                "join key `{key}` has leading or trailing spaces; keys are stored as given, so reads must use the same spaces"
+            );
+            warnings.insert(message, AffectedRows { count, first });
+        }
+        warnings
+    }
 }
 
 /// The message for a warning from a group.

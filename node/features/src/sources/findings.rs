@@ -29,8 +29,12 @@ pub async fn findings(context: &Context, caller: &Caller) -> Vec<Finding> {
     let (records, letters) = join(records, dead_letters::counts_by_view(context, caller)).await;
     let (catalog, mut findings) = (context.control.current(), Vec::new());
     for record in records.unwrap_or_default() {
-        let view = catalog.views.get(&record.source.view);
-        findings.extend(of_source(&record, view, &status::health(context, &record)));
+        let view = super::declared_schema(&catalog, &record.source);
+        findings.extend(of_source(
+            &record,
+            view.as_deref(),
+            &status::health(context, &record),
+        ));
     }
     let letters = letters.unwrap_or_default();
     findings.extend(letters.iter().filter_map(|(view, counts)| of_view(view, counts)));

@@ -10,7 +10,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_sources::Address;
 use covey_state::source::{Source, SourceRecord};
-use covey_state::{ClusterVersion, GroupId, Key, Rejection};
+use covey_state::{ClusterVersion, GroupId, Key};
 use futures::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -157,6 +157,7 @@ async fn read_new(
     let source = &session.record.source;
     let address = super::check(&session.context, source)?;
     super::check_rename(source, &session.view)?;
+    super::check_stream(source, &session.members)?;
     match address {
         Address::Directory(directory) => files::read(session, directory, &mut state.files).await,
         Address::Topic(name) => topic::read(session, &name, &mut state.topic, until).await,
@@ -166,10 +167,7 @@ async fn read_new(
 
 /// Whether another reader or a new declaration has overtaken this reader, which is not an error of the source.
 fn is_conflict(error: &IngestError) -> bool {
-    matches!(
-        error,
-        IngestError::Cluster(Failure::Rejected(Rejection::Conflict { .. }))
-    )
+    matches!(error, IngestError::Cluster(failure) if super::is_conflict(failure))
 }
 
 /// Whether a failure is likely to be short-lived. A full disk is not.

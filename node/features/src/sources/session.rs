@@ -3,6 +3,7 @@
 //! Invariant: a checkpoint changes only if it is still what the reader last saw, and together with the counts of its rows.
 
 mod rows;
+mod stream;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
@@ -22,9 +23,10 @@ use covey_state::source::{
 use covey_state::{ClusterVersion, Command, Digest, Key, Rejection, Timestamp};
 
 pub(super) use self::rows::{Delivery, Origin, Written};
+pub(super) use self::stream::{is_same_batch, project};
 use super::READER;
 use super::share::Share;
-use crate::schema;
+use crate::schema::{self, Destination};
 
 /// How often a reader that has nothing else to report shows that it is alive.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
@@ -37,7 +39,10 @@ const TEXT_BYTES_MAX: usize = 2_000;
 pub(super) struct IngestSession {
     pub(super) context: Context,
     pub(super) record: SourceRecord,
+    /// See [`Destination::schema`].
     pub(super) view: Arc<InstalledView>,
+    /// See [`Destination::members`].
+    pub(super) members: Vec<Arc<InstalledView>>,
     /// The id of this cluster.
     pub(super) cluster: u128,
     /// The partitions that this node reads.
@@ -81,8 +86,13 @@ impl IngestSession {
             reported: lane.filter(|_| is_known).map(|lane| (lane.reported_at, lane.lag)),
             unreadable: String::new(),
         };
+        let Destination {
+            schema: view,
+            members,
+        } = schema::destination(context, &caller, &record.source.view).await?;
         Ok(Self {
-            view: schema::usable(context, &caller, &record.source.view).await?,
+            view,
+            members,
             cluster: catalog.cluster.as_ref().map_or(0, |cluster| cluster.id),
             version: catalog.version(),
             health: Mutex::new(health),
@@ -99,24 +109,68 @@ impl IngestSession {
         self.version >= ClusterVersion::V3
     }
 
-    /// Whether the view and the cluster version are unchanged. A long poll should end if they are not.
-    pub(super) fn is_current(&self) -> bool {
-        let catalog = self.context.control.current();
-        let is_same = |view: &InstalledView| {
-            view.id == self.view.id
-                && (view.schema_version == self.view.schema_version || view.phase != Phase::Active)
-        };
-        catalog.version() == self.version && catalog.views.get(&self.record.source.view).is_some_and(is_same)
+    /// Whether the source feeds a stream.
+    pub(super) const fn is_stream(&self) -> bool {
+        !self.members.is_empty()
     }
 
-    /// A digest of everything besides the input that determines the rows of a batch, and their division into commands.
+    /// Whether the views and the cluster version are unchanged. A long poll should end if they are not.
+    pub(super) fn is_current(&self) -> bool {
+        let catalog = self.context.control.current();
+        let is_same = |known: &Arc<InstalledView>| {
+            catalog.views.get(&known.definition.name).is_some_and(|view| {
+                view.id == known.id
+                    && (view.schema_version == known.schema_version || view.phase != Phase::Active)
+            })
+        };
+        catalog.version() == self.version
+            && match self.is_stream() {
+                true => self.members.iter().all(is_same) && self.check_members().is_ok(),
+                false => is_same(&self.view),
+            }
+    }
+
+    /// Fails with a conflict if a view has joined or left the stream since the poll began.
+    fn check_members(&self) -> Result<(), Failure> {
+        let (catalog, name) = (self.context.control.current(), &self.record.source.view);
+        let mut remaining = self.members.len();
+        let mut has_joined = false;
+        for view in covey_state::stream::members(catalog.views.values(), name) {
+            let is_known = self.members.iter().any(|known| known.id == view.id);
+            remaining -= usize::from(is_known);
+            has_joined |= !is_known && view.phase == Phase::Active;
+        }
+        if remaining == 0 && !has_joined {
+            return Ok(());
+        }
+        Err(Failure::Rejected(Rejection::Conflict {
+            kind: "stream".to_owned(),
+            name: name.clone(),
+            expected: "the views that this reader saw".to_owned(),
+            found: "others".to_owned(),
+        }))
+    }
+
+    /// A digest of everything besides the input that determines the rows of a batch, and their division into commands. For a
+    /// stream, it is followed by the version of each view.
     pub(super) fn fingerprint(&self) -> String {
         let (source, view) = (&self.record.source, &self.view);
         let options = &source.options;
         let decoding = (&options.file_options, options.format, &options.schema_registry);
         let schema = (view.id, view.schema_version, self.version);
         let digest = Digest::of(&encode(&(&source.rename, decoding, options.envelope, schema)));
-        digest.to_string().chars().take(16).collect()
+        let mut words: Vec<String> = vec![digest.to_string().chars().take(16).collect()];
+        let views = self.members.iter();
+        words.extend(views.map(|view| format!("{}.{}", view.id.get(), view.schema_version)));
+        words.join(" ")
+    }
+
+    /// Describes a batch of this many rows for [`is_same_batch`].
+    pub(super) fn describe_batch(&self, rows: usize) -> String {
+        match self.is_stream() {
+            true => format!("{rows}/{}", self.fingerprint()),
+            false => format!("{}/{rows}", self.fingerprint()),
+        }
     }
 
     /// A checkpoint for this cluster.

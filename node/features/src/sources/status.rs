@@ -131,7 +131,11 @@ pub(super) fn health(context: &Context, record: &SourceRecord) -> Health {
     let lanes = lane_count(source, catalog.version(), context.groups.data_groups().count());
     let mut health = Health::of(record, lanes, context.clock.now());
     // A reader cannot report this, because it does not start.
-    if !catalog.views.contains_key(&source.view) {
+    if !catalog
+        .views
+        .values()
+        .any(|view| view.definition.is_fed_by(&source.view))
+    {
         health.error = Some(format!("its view `{}` does not exist", source.view));
     }
     health

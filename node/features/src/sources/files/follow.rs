@@ -326,7 +326,8 @@ async fn check_only_source(session: &IngestSession) -> Result<(), IngestError> {
     let (source, caller) = (&session.record.source, Caller::internal(READER));
     let records = status::records(&session.context, &caller, Consistency::Linearizable).await?;
     let mut others = records.iter().map(|record| &record.source);
-    let Some(other) = others.find(|other| other.view == source.view && other.name != source.name) else {
+    let view = &session.view.definition;
+    let Some(other) = others.find(|other| view.is_fed_by(&other.view) && other.name != source.name) else {
         return Ok(());
     };
     let message = format!("source `{}` also writes to view `{}`", other.name, source.view);

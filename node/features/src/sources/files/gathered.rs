@@ -35,7 +35,9 @@ impl GatheredRows {
         let lanes = (budget.caller_limit() / MEMORY_SHARE) as usize / LANE_BYTES;
         let keys = view.join_keys.iter().map(|key| key.name.clone()).collect();
         // With an event key, the place of a row without a valid join key among the other rows matters for its replay.
-        let may_rearrange = session.has_details() && view.definition.event_key.is_empty();
+        // No other order keeps the rows of every entity of a stream in sequence.
+        let may_rearrange =
+            session.has_details() && view.definition.event_key.is_empty() && !session.is_stream();
         Ok(Self {
             rows,
             batcher: may_rearrange.then(|| EntityBatcher::new(keys, lanes)),

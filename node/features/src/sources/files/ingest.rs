@@ -17,7 +17,7 @@ use super::gathered::GatheredRows;
 use super::rows::{FileRows, reason_to_skip};
 use crate::push::PushId;
 use crate::sources::session::{Delivery, IngestSession, Origin};
-use crate::sources::{IngestError, READER};
+use crate::sources::{IngestError, READER, is_conflict};
 
 /// The maximum number of checkpoints that are read or written at a time.
 pub(super) const CHUNK_MARKS: usize = 1_000;
@@ -194,7 +194,9 @@ impl<'a> FileMarks<'a> {
                 return self.store(vec![(file.path.clone(), Some(mark))], counts).await;
             }
             Ok(Outcome::Skipped(reason)) => IssueReason::Skipped(reason),
-            Err(IngestError::Cluster(failure)) if failure.is_transient() => return Err(failure),
+            Err(IngestError::Cluster(failure)) if failure.is_transient() || is_conflict(&failure) => {
+                return Err(failure);
+            }
             Err(IngestError::External(error)) => IssueReason::Failed(error),
             Err(error) => IssueReason::Failed(FileReadError::new(
                 format!("file `{}`: {error}", file.name()),
@@ -326,7 +328,8 @@ async fn read_file(
         // With an event key, a group recognizes a repeated row by itself.
         let delivery = if session.view.definition.event_key.is_empty() {
             let budget = &session.context.memory.requests;
-            caller.reserve(budget, COMPARING, ROW_BYTES * batch.rows() as u64)?;
+            let rows = batch.rows() * session.members.len().max(1);
+            caller.reserve(budget, COMPARING, ROW_BYTES * rows as u64)?;
             Delivery::Missing(&mut copies)
         } else {
             Delivery::Once(PushId::Unique(Uuid::new_v4().as_u128()))

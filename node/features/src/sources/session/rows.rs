@@ -1,11 +1,13 @@
-//! Writes the rows that a reader decoded. Each becomes a row of the view or a dead letter.
+//! Writes the rows that a reader decoded. Each becomes a row or a dead letter of the view, or of each view of a stream.
 
 use std::collections::BTreeSet;
 
 use covey_files::{Batch, ColumnSelection, DuplicateCounter, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 use covey_state::Value;
+use covey_state::catalog::InstalledView;
 use covey_state::dead_letter::{Raw, RawContent, RawMessage, SourceUnit};
 use covey_state::event::DELETED;
 use covey_state::producer::SOURCE_PREFIX;
@@ -13,9 +15,13 @@ use covey_state::source::Counts;
 use uuid::Uuid;
 
 use super::IngestSession;
-use crate::dead_letters;
-use crate::push::{self, CREATED_TIME, EVENT_TIME, NamedColumns, Push, PushId, SourceTrace, Trace};
+use super::stream::{ViewBatch, divide};
+use crate::push::{
+    self, CREATED_TIME, EVENT_TIME, NamedColumns, PushId, PushSummary, SourceTrace, Trace, ViewRows,
+    ViewWrite,
+};
 use crate::sources::READER;
+use crate::{dead_letters, schema};
 
 /// The input of a batch.
 #[derive(Clone, Copy)]
@@ -34,7 +40,7 @@ pub(in crate::sources) enum Delivery<'a> {
     Missing(&'a mut DuplicateCounter),
 }
 
-/// The outcome of a batch.
+/// The outcome of a batch. For a stream, a row counts once for each view.
 #[derive(Debug, Default)]
 pub(in crate::sources) struct Written {
     /// The stored, dead-lettered and deleted rows.
@@ -45,6 +51,13 @@ pub(in crate::sources) struct Written {
     pub(in crate::sources) present: u64,
     /// The rows that were not stored.
     pub(in crate::sources) rejected: Vec<RowLocation>,
+}
+
+/// What is needed to interpret the response of one view.
+struct SentRows {
+    locations: Vec<RowLocation>,
+    /// The rows that delete their event.
+    deletions: BTreeSet<u64>,
 }
 
 /// A row of a push, by its position among the batch's rows or its unreadable rows.
@@ -71,122 +84,134 @@ impl IngestSession {
         &self,
         origin: Origin<'_>,
         mut batch: Batch,
-        delivery: Delivery<'_>,
+        mut delivery: Delivery<'_>,
     ) -> Result<Written, Failure> {
         self.heartbeat().await?;
         let has_times = has_times(&batch);
         let unreadable = self.note_unreadable(origin, &batch, &has_times);
-        let rejected = match (self.has_details(), origin, &delivery) {
-            // These rows cannot become dead letters before cluster version 3.
-            (false, ..) => {
-                batch.bad_rows.clear();
-                batch.retain(|row| has_times[row]);
-                unreadable
-            }
+        let mut written = Written::default();
+        // These rows cannot become dead letters before cluster version 3.
+        if !self.has_details() {
+            batch.bad_rows.clear();
+            batch.retain(|row| has_times[row]);
+            written.rejected = unreadable;
+        }
+        let (caller, mut writes, mut sent) = (Caller::internal(READER), Vec::new(), Vec::new());
+        for mut part in self.view_batches(&caller, batch).await? {
             // With an event key, leaving a message out would let an earlier one win, and a replay cannot duplicate it.
-            (true, Origin::Partition { messages, .. }, Delivery::Missing(_))
-                if self.view.definition.event_key.is_empty() =>
+            if let (Origin::Partition { messages, .. }, Delivery::Missing(_)) = (origin, &delivery)
+                && self.has_details()
+                && part.view.definition.event_key.is_empty()
             {
-                self.remove_lettered(self.unit(origin), messages, &mut batch)
-                    .await?
+                let removed =
+                    self.remove_lettered((&part.view, self.unit(origin)), messages, &mut part.batch);
+                written.rejected.extend(removed.await?);
             }
-            (true, ..) => Vec::new(),
+            if let Some((write, rows)) = self.prepare(&caller, origin, part, &mut delivery)? {
+                writes.push(write);
+                sent.push(rows);
+            }
+        }
+        let id = match delivery {
+            Delivery::Once(id) => id,
+            Delivery::Missing(_) => PushId::Unique(Uuid::new_v4().as_u128()),
         };
-        let mut written = Written {
-            rejected,
-            ..Written::default()
-        };
-        let inputs = interleave(&batch);
-        if !inputs.is_empty() {
-            let push = self.to_push((origin, &inputs), &mut batch, delivery)?;
-            self.push(push, (origin, &inputs), &batch, &mut written).await?;
+        let (summaries, failure) = push::commit_each(&self.context, &caller, &id, writes).await;
+        if let Some(failure) = failure {
+            return Err(failure);
+        }
+        for (summary, rows) in summaries.iter().zip(sent) {
+            self.count(summary, rows, &mut written);
         }
         written.counts.stored = written.accepted + written.present;
         written.counts.dead_lettered = written.rejected.len() as u64;
         Ok(written)
     }
 
-    fn to_push(
-        &self,
-        (origin, inputs): (Origin<'_>, &[Input]),
-        batch: &mut Batch,
-        delivery: Delivery<'_>,
-    ) -> Result<Push, Failure> {
-        // Such a batch has a new id in every attempt, so it may be split in any way.
-        let bulk =
-            matches!((origin, &delivery), (Origin::File { .. }, Delivery::Missing(_))) && self.has_details();
-        let (id, copies) = match delivery {
-            Delivery::Once(id) => (id, Vec::new()),
-            Delivery::Missing(counter) => {
-                let id = PushId::Unique(Uuid::new_v4().as_u128());
-                (id, number_copies(counter, (origin, inputs), batch))
-            }
-        };
-        let is_partition = matches!(origin, Origin::Partition { .. });
-        let spread = |column: &Vec<Value>| -> Vec<Value> {
-            let value = |input: &Input| match input {
-                Input::Row(row) => column[*row].clone(),
-                Input::Unreadable(_) => Value::Null,
-            };
-            inputs.iter().map(value).collect()
-        };
-        let mut columns = NamedColumns {
-            names: batch.names.clone(),
-            // A file's batch keeps its columns, because the raw content of a row may be built from them.
-            columns: match is_partition && batch.bad_rows.is_empty() {
-                true => std::mem::take(&mut batch.columns),
-                false => batch.columns.iter().map(spread).collect(),
-            },
-            rows: inputs.len(),
-        };
-        // A file that lacks a required column fails as a whole, and is read again after the fix.
-        if is_partition || batch.rows() == 0 {
-            columns.add_required(&self.view);
+    /// What each view takes from a batch, with the view's current schema.
+    async fn view_batches(&self, caller: &Caller, batch: Batch) -> Result<Vec<ViewBatch>, Failure> {
+        if !self.is_stream() {
+            let view = schema::usable(&self.context, caller, &self.record.source.view).await?;
+            let skipped = None;
+            return Ok(vec![ViewBatch { view, batch, skipped }]);
         }
-        Ok(Push {
-            view: self.record.source.view.clone(),
-            rows: columns.into_table()?,
-            copies,
-            load: None,
-            id,
-            bulk,
-        })
+        self.check_members()?;
+        let mut parts = divide(&self.members, &batch);
+        for part in &mut parts {
+            part.view = schema::usable(&self.context, caller, &part.view.definition.name).await?;
+        }
+        Ok(parts)
     }
 
-    async fn push(
+    /// Checks the rows of one view and splits them into commands; `None` if there are no rows.
+    fn prepare(
         &self,
-        push: Push,
-        (origin, inputs): (Origin<'_>, &[Input]),
-        batch: &Batch,
-        written: &mut Written,
-    ) -> Result<(), Failure> {
-        let is_deletion = |(row, value): (u64, &Value)| matches!(value, Value::Bool(true)).then_some(row);
-        let has_events = !self.view.definition.event_key.is_empty();
-        let flags = push
-            .rows
-            .column(DELETED)
-            .filter(|_| has_events)
-            .unwrap_or_default();
-        let mut deletions: BTreeSet<u64> = (0..).zip(flags).filter_map(is_deletion).collect();
-        let raw = |row: usize| raw_content(origin, batch, inputs[row]);
-        let caller = Caller::internal(READER);
-        let summary = if self.has_details() {
-            let trace = trace(self.unit(origin), (origin, inputs), batch, &raw);
-            push::push_traced(&self.context, &caller, push, trace).await?
-        } else {
-            push::push(&self.context, &caller, push).await?
+        caller: &Caller,
+        origin: Origin<'_>,
+        ViewBatch {
+            view,
+            mut batch,
+            skipped,
+        }: ViewBatch,
+        delivery: &mut Delivery<'_>,
+    ) -> Result<Option<(ViewWrite, SentRows)>, Failure> {
+        let inputs = interleave(&batch);
+        if inputs.is_empty() {
+            return Ok(None);
+        }
+        let locations: Vec<RowLocation> = inputs.iter().map(|input| input.location(&batch)).collect();
+        let flags = |skipped: BTreeSet<u64>| -> Vec<bool> {
+            locations.iter().map(|it| skipped.contains(&it.row)).collect()
         };
+        let skipped = skipped.map(flags);
+        // Such a batch has a new id in every attempt, so it may be split in any way.
+        let bulk =
+            matches!((origin, &*delivery), (Origin::File { .. }, Delivery::Missing(_))) && self.has_details();
+        let copies = match delivery {
+            Delivery::Once(_) => Vec::new(),
+            Delivery::Missing(counter) => {
+                number_copies((counter, &view.definition.name), (origin, &inputs), &batch)
+            }
+        };
+        let rows = to_table((&view, skipped.as_deref()), (origin, &inputs), &mut batch)?;
+        push::reserve(&self.context, caller, &rows)?;
+        let has_events = !view.definition.event_key.is_empty();
+        let is_deletion = |(row, value): (u64, &Value)| {
+            let is_skipped = skipped.as_ref().is_some_and(|skipped| skipped[row as usize]);
+            (matches!(value, Value::Bool(true)) && !is_skipped).then_some(row)
+        };
+        let deleted = rows.column(DELETED).filter(|_| has_events).unwrap_or_default();
+        let deletions = (0..).zip(deleted).filter_map(is_deletion).collect();
+        let raw = |row: usize| raw_content(origin, &batch, inputs[row]);
+        let trace = self
+            .has_details()
+            .then(|| trace(self.unit(origin), (origin, &inputs), &batch, &raw));
+        let input = ViewRows {
+            rows: &rows,
+            copies: &copies,
+            bulk,
+            skipped: skipped.as_deref(),
+        };
+        let write = ViewWrite::new(&self.context, view, input, trace)?;
+        write.record_usage(&self.context, &rows);
+        Ok(Some((write, SentRows { locations, deletions })))
+    }
+
+    /// Adds the response of one view.
+    fn count(&self, summary: &PushSummary, mut sent: SentRows, written: &mut Written) {
         if let Some(warning) = summary.warnings.keys().next() {
             self.warned
                 .call_once(|| tracing::warn!(view = %self.record.source.view, "{warning}"));
         }
         for (row, _) in &summary.rejected {
-            deletions.remove(row);
-            written.rejected.push(inputs[*row as usize].location(batch));
+            sent.deletions.remove(row);
+            written.rejected.push(sent.locations[*row as usize]);
         }
-        (written.accepted, written.present) = (summary.accepted, summary.present);
-        written.counts.deleted = deletions.len() as u64;
-        Ok(())
+        written.accepted += summary.accepted;
+        written.present += summary.present;
+        written.counts.deleted += sent.deletions.len() as u64;
+        let skipped = summary.views.values().map(|counts| counts.skipped).sum();
+        written.counts.skip("null key", skipped);
     }
 
     fn unit(&self, origin: Origin<'_>) -> SourceUnit {
@@ -224,15 +249,12 @@ impl IngestSession {
     /// here and by a replay would duplicate them.
     async fn remove_lettered(
         &self,
-        unit: SourceUnit,
+        (view, unit): (&InstalledView, SourceUnit),
         messages: &[RawMessage],
         batch: &mut Batch,
     ) -> Result<Vec<RowLocation>, Failure> {
         let (context, caller) = (&self.context, Caller::internal(READER));
-        if dead_letters::counts(context, &caller, &self.view)
-            .await?
-            .is_none()
-        {
+        if dead_letters::counts(context, &caller, view).await?.is_none() {
             return Ok(Vec::new());
         }
         let id = |message: &RawMessage| {
@@ -240,7 +262,7 @@ impl IngestSession {
             unit.letter_id(message.offset.unsigned_abs(), Some(&raw))
         };
         let ids: Vec<_> = messages.iter().map(id).collect();
-        let receipts = dead_letters::receipts(context, &caller, &self.view, &ids).await?;
+        let receipts = dead_letters::receipts(context, &caller, view, &ids).await?;
         let lettered = receipts.iter().filter(|(_, receipt)| receipt.has_letter);
         let lettered: BTreeSet<u64> = lettered.map(|(message, _)| *message as u64).collect();
         let is_lettered = |location: &RowLocation| lettered.contains(&location.row);
@@ -277,6 +299,39 @@ impl Input {
     }
 }
 
+/// The table to push. `skipped` flags the rows that a view of a stream skips.
+fn to_table(
+    (view, skipped): (&InstalledView, Option<&[bool]>),
+    (origin, inputs): (Origin<'_>, &[Input]),
+    batch: &mut Batch,
+) -> Result<TableRows, Failure> {
+    let is_partition = matches!(origin, Origin::Partition { .. });
+    let spread = |column: &Vec<Value>| -> Vec<Value> {
+        let value = |input: &Input| match input {
+            Input::Row(row) => column[*row].clone(),
+            Input::Unreadable(_) => Value::Null,
+        };
+        inputs.iter().map(value).collect()
+    };
+    let mut columns = NamedColumns {
+        names: batch.names.clone(),
+        // A file's batch keeps its columns, because the raw content of a row may be built from them.
+        columns: match is_partition && batch.bad_rows.is_empty() {
+            true => std::mem::take(&mut batch.columns),
+            false => batch.columns.iter().map(spread).collect(),
+        },
+        rows: inputs.len(),
+    };
+    // The events of a stream may all lack an entity, and with it the columns of its view.
+    let lacks_entity = skipped.is_some_and(|skipped| skipped.contains(&true))
+        && view.join_keys.iter().any(|key| !batch.names.contains(&key.name));
+    // A file that lacks a required column fails as a whole, and is read again after the fix.
+    if is_partition || batch.rows() == 0 || lacks_entity {
+        columns.add_required(view);
+    }
+    columns.into_table()
+}
+
 /// Whether each row's event time and created time could be read.
 fn has_times(batch: &Batch) -> Vec<bool> {
     let (event_times, created_times) = (batch.column(EVENT_TIME), batch.column(CREATED_TIME));
@@ -301,13 +356,13 @@ fn interleave(batch: &Batch) -> Vec<Input> {
     inputs
 }
 
-/// Each row's rank among equal rows. A file's unreadable lines are compared by their text; unreadable messages are all distinct.
+/// Each row's rank among a view's equal rows. A file's unreadable lines are compared by their text; unreadable messages are all distinct.
 fn number_copies(
-    counter: &mut DuplicateCounter,
+    (counter, view): (&mut DuplicateCounter, &str),
     (origin, inputs): (Origin<'_>, &[Input]),
     batch: &Batch,
 ) -> Vec<u32> {
-    let rows = counter.number(batch).copies;
+    let rows = counter.number_for(view, &batch.names, batch).copies;
     let mut lines = Vec::new();
     if matches!(origin, Origin::File { .. }) && !batch.bad_rows.is_empty() {
         let (unreadable, mut texts) = (batch.bad_rows.iter(), Batch::default());
@@ -316,7 +371,7 @@ fn number_copies(
         texts
             .columns
             .push(unreadable.map(|row| Value::String(row.raw.clone())).collect());
-        lines = counter.number(&texts).copies;
+        lines = counter.number_for(view, &texts.names, &texts).copies;
     }
     let copy = |input: &Input| match input {
         Input::Row(row) => rows[*row],

@@ -23,7 +23,7 @@ use super::settings::Decoded;
 use super::subscription::{Progress, Subscription};
 use crate::push::PushId;
 use crate::sources::root_cause;
-use crate::sources::session::{Delivery, IngestSession, Origin, Written};
+use crate::sources::session::{Delivery, IngestSession, Origin, Written, is_same_batch};
 
 /// How long a stored batch waits for the next one, to share a log entry with it.
 const LINGER: Duration = Duration::from_millis(200);
@@ -173,7 +173,7 @@ impl PartitionWriter {
             // A registry's response can change between attempts, and with it the number of rows.
             let contents = session
                 .has_details()
-                .then(|| format!("{}/{}", session.fingerprint(), batch.rows()));
+                .then(|| session.describe_batch(batch.rows()));
             let (is_repeated, offsets) = (self.checkpoint.has_batch(), &mut self.checkpoint.offsets);
             if !is_repeated {
                 (offsets.until, offsets.messages) = (fetched.until, messages.len() as u64);
@@ -182,7 +182,10 @@ impl PartitionWriter {
             }
             // Compaction may have removed messages from a batch in flight.
             let is_same = self.checkpoint.offsets.messages == messages.len() as u64
-                && self.checkpoint.batch == contents;
+                && match (&self.checkpoint.batch, &contents) {
+                    (Some(earlier), Some(later)) => is_same_batch(earlier, later),
+                    (earlier, later) => earlier == later,
+                };
             let origin = Origin::Partition {
                 number: self.number,
                 messages: &messages,
@@ -290,7 +293,7 @@ async fn write_missing(poll: &Poll<'_>, origin: Origin<'_>, batch: Batch) -> Res
     if compared.rows >= NUMBERED_ROWS_MAX {
         *compared = ComparedRows::default();
     }
-    compared.rows += batch.rows();
+    compared.rows += batch.rows() * poll.session.members.len().max(1);
     poll.session
         .write(origin, batch, Delivery::Missing(&mut compared.copies))
         .await

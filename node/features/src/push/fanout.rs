@@ -1,0 +1,199 @@
+//! Decides what each view of a stream takes from a push. Pure.
+//!
+//! Invariant: the number of a part depends on its view and on the request, but never on the stream's other views.
+
+use std::sync::Arc;
+
+use covey_runtime::error::Failure;
+use covey_runtime::rows::{TableRows, quoted};
+use covey_state::catalog::InstalledView;
+use covey_state::{Value, ViewId};
+
+use super::Push;
+use super::warnings::{AffectedRows, Warnings};
+
+/// A part number has a leading one, then the view's id, then this many bits for the part's position. It must never change.
+const PART_BITS: u32 = 12;
+const FIRST_STREAM_PART: u32 = 1 << 31;
+
+/// The number in the request id for a part of a stream's view.
+pub(super) fn part_number(view: ViewId, part: u32) -> Result<u32, Failure> {
+    if part >> PART_BITS != 0 {
+        let reason = format!("they need over {part} log entries for one view; push fewer rows at a time");
+        return Err(Failure::invalid("rows", reason));
+    }
+    if view.get() >= FIRST_STREAM_PART >> PART_BITS {
+        let reason = format!(
+            "view id {} is too large for a stream; push to the view",
+            view.get()
+        );
+        return Err(Failure::invalid("view", reason));
+    }
+    Ok(FIRST_STREAM_PART | (view.get() << PART_BITS) | part)
+}
+
+/// For each view, which of the `rows` events it skips because a join key is null or absent. An event without a key for any view
+/// is not skipped, so that it becomes a dead letter.
+pub(crate) fn skipped_rows<'a>(
+    views: &[Arc<InstalledView>],
+    rows: usize,
+    column: impl Fn(&str) -> Option<&'a [Value]>,
+) -> Vec<Vec<bool>> {
+    let mut skipped = Vec::with_capacity(views.len());
+    for view in views {
+        let mut lacks_key = vec![false; rows];
+        for key in &view.join_keys {
+            let values = column(&key.name);
+            for (row, lacks) in lacks_key.iter_mut().enumerate() {
+                *lacks |= values.is_none_or(|values| values[row].is_null());
+            }
+        }
+        skipped.push(lacks_key);
+    }
+    for row in 0..rows {
+        if skipped.iter().all(|view| view[row]) {
+            for view in &mut skipped {
+                view[row] = false;
+            }
+        }
+    }
+    skipped
+}
+
+/// Whether the table has a column for each join key of the view.
+pub(super) fn has_keys(view: &InstalledView, table: &TableRows) -> bool {
+    view.join_keys.iter().all(|key| table.column(&key.name).is_some())
+}
+
+/// The copy numbers for a view. Those of whole events would drop events that differ only in the columns of other views.
+pub(super) fn copies<'a>(push: &'a Push, view: &InstalledView) -> Result<&'a [u32], Failure> {
+    let name = &view.definition.name;
+    let is_compared = !push.copies.is_empty() || !push.view_copies.is_empty();
+    match push.view_copies.get(name) {
+        Some(copies) => Ok(copies),
+        None if is_compared && view.definition.event_key.is_empty() => {
+            let reason = format!(
+                "view `{name}` of stream `{}` has no copy numbers. If it has just joined, push the rows again. A client \
+                 needs `describe` on the catalog to number rows, or must push them without deduplication",
+                push.view
+            );
+            Err(Failure::invalid("view_copies", reason))
+        }
+        None => Ok(&[]),
+    }
+}
+
+/// A warning about the columns that no view takes. They are no error, because a retry must succeed after a view has left.
+pub(super) fn ignored_columns(stream: &InstalledView, table: &TableRows) -> Warnings {
+    let known = stream.definition.event_field_names(&stream.join_keys);
+    let names = table.names().iter().map(String::as_str);
+    let ignored: Vec<&str> = names.filter(|name| !known.contains(name)).collect();
+    if ignored.is_empty() {
+        return Warnings::new();
+    }
+    let (stream, ignored) = (&stream.definition.name, quoted(&ignored));
+    let message = format!("no view of stream `{stream}` has column {ignored}: ignored");
+    let count = table.len() as u64;
+    Warnings::from([(message, AffectedRows { count, first: 0 })])
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::{ClusterVersion, Timestamp};
+    use covey_testkit::sample;
+
+    use super::*;
+    use crate::push::PushId;
+    use crate::push::commands::{ViewRows, split_into_parts};
+
+    fn view(id: u32, key: &str) -> Arc<InstalledView> {
+        let mut view = sample::weather();
+        (view.id, view.join_keys[0].name) = (ViewId::new(id), key.to_owned());
+        Arc::new(view)
+    }
+
+    /// Events with an `origin` and a `target`, which are null if empty.
+    fn events(keys: &[(&str, &str)]) -> TableRows {
+        let key = |text: &str| match text {
+            "" => Value::Null,
+            text => Value::String(text.to_owned()),
+        };
+        let columns = vec![
+            keys.iter().map(|it| key(it.0)).collect(),
+            keys.iter().map(|it| key(it.1)).collect(),
+            vec![Value::Timestamp(Timestamp::from_micros(0)); keys.len()],
+            vec![Value::Float64(1.0); keys.len()],
+        ];
+        let names = ["origin", "target", "event_time", "wind"].map(str::to_owned);
+        TableRows::new("rows", names.to_vec(), columns).unwrap()
+    }
+
+    /// The number of the part that has a row.
+    fn part_of(view: &InstalledView, (rows, skipped): (&TableRows, &[bool]), row: usize) -> Option<u32> {
+        let input = ViewRows {
+            rows,
+            copies: &[],
+            bulk: false,
+            skipped: Some(skipped),
+        };
+        let now = (ClusterVersion::V3, Timestamp::from_micros(0));
+        let (parts, _) = split_into_parts(now, view, input, None).unwrap();
+        assert!(
+            parts
+                .iter()
+                .all(|part| part.rows.len() == part.origins.len() && !part.rows.is_empty())
+        );
+        parts
+            .iter()
+            .find(|part| part.origins.contains(&row))
+            .map(|part| part.number)
+    }
+
+    #[test]
+    fn null_key_skips_one_view_unless_the_event_has_no_key_at_all() {
+        let (views, rows) = (
+            [view(1, "origin"), view(2, "target")],
+            events(&[("a", "b"), ("a", ""), ("", "")]),
+        );
+        let skipped = skipped_rows(&views, 3, |name| rows.column(name));
+        assert_eq!(skipped, [[false, false, false], [false, true, false]]);
+    }
+
+    #[test]
+    fn part_numbers_differ_between_views_and_do_not_depend_on_skipped_rows() {
+        let (first, second) = (view(1, "origin"), view(2, "origin"));
+        for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+            let rows = events(&[("", "x"), (key, "x")]);
+            let (alone, joined) = ((&rows, &[false, false][..]), (&rows, &[true, false][..]));
+            assert_eq!(part_of(&first, joined, 0), None);
+            assert_eq!(
+                part_of(&first, joined, 1).unwrap(),
+                part_of(&first, alone, 1).unwrap()
+            );
+            assert_ne!(part_of(&first, joined, 1), part_of(&second, joined, 1));
+        }
+    }
+
+    #[test]
+    fn part_numbers_are_stable_and_bounded() {
+        assert_eq!(part_number(ViewId::new(3), 5).unwrap(), 0x8000_3005);
+        assert!(part_number(ViewId::new(3), 4_096).is_err());
+        assert!(part_number(ViewId::new(1 << 19), 0).is_err());
+    }
+
+    #[test]
+    fn copy_numbers_of_whole_events_are_rejected() {
+        let mut push = Push::new("flights".to_owned(), events(&[("a", "b")]), PushId::Unique(1));
+        let view = view(1, "origin");
+        assert!(copies(&push, &view).unwrap().is_empty());
+        push.copies = vec![1];
+        assert!(
+            copies(&push, &view)
+                .unwrap_err()
+                .to_string()
+                .contains("view `weather`")
+        );
+        push.view_copies.insert("weather".to_owned(), vec![2]);
+        assert_eq!(copies(&push, &view).unwrap(), [2]);
+    }
+}

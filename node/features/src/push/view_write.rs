@@ -1,0 +1,225 @@
+//! The write to one view: its commands, and their proposal to the groups.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_state::access::{Object, ObjectKind};
+use covey_state::catalog::InstalledView;
+use covey_state::output::CommandOutput;
+use covey_state::{ClusterVersion, RequestId};
+use futures::stream::{self, StreamExt};
+
+use super::commands::{RowMetadata, ViewRows, command, split_into_parts};
+use super::routing::{self, Part};
+use super::warnings::{self, AffectedRows, PaddedKeys};
+use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout};
+
+/// The maximum number of in-flight commands per request and view.
+const PARTS_IN_FLIGHT_MAX: usize = 16;
+
+/// Rows of one view that are ready to be proposed.
+pub(crate) struct ViewWrite {
+    view: Arc<InstalledView>,
+    pub(super) parts: Vec<Part>,
+    metadata: RowMetadata,
+    /// Whether the parts of a group must be written one at a time.
+    is_ordered: bool,
+    padded: PaddedKeys,
+    /// For a view of a stream, the number of rows without its join key.
+    skipped: Option<u64>,
+}
+
+impl ViewWrite {
+    /// Checks the columns, and splits the rows into commands.
+    pub(crate) fn new(
+        ctx: &Context,
+        view: Arc<InstalledView>,
+        input: ViewRows<'_>,
+        trace: Option<Trace<'_>>,
+    ) -> Result<Self, Failure> {
+        if !input.copies.is_empty() && input.copies.len() != input.rows.len() {
+            let reason = format!("{} numbers for {} rows", input.copies.len(), input.rows.len());
+            return Err(Failure::invalid("copies", reason));
+        }
+        let version = ctx.control.current().version();
+        let (parts, metadata) = split_into_parts((version, ctx.clock.now()), &view, input, trace)?;
+        // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
+        // Of two versions of an event, the later one wins. An entity's rows are cheapest to write in order.
+        let is_ordered = input.bulk
+            || metadata.copies.iter().any(|copy| *copy > 1)
+            || !view.definition.event_key.is_empty();
+        Ok(Self {
+            padded: PaddedKeys::find(&view.join_keys, input.rows),
+            skipped: input
+                .skipped
+                .map(|rows| rows.iter().filter(|it| **it).count() as u64),
+            view,
+            parts,
+            metadata,
+            is_ordered,
+        })
+    }
+
+    /// The writes for all views of a stream.
+    pub(super) fn for_stream(
+        ctx: &Context,
+        views: Vec<Arc<InstalledView>>,
+        push: &Push,
+    ) -> Result<Vec<Self>, Failure> {
+        let rows = &push.rows;
+        let has_keys = views.iter().any(|view| fanout::has_keys(view, rows));
+        let skipped = fanout::skipped_rows(&views, rows.len(), |name| rows.column(name));
+        let mut writes = Vec::with_capacity(views.len());
+        for (view, skipped) in views.into_iter().zip(skipped) {
+            if has_keys && !fanout::has_keys(&view, rows) {
+                writes.push(Self::skipping(ctx, view, rows.len()));
+                continue;
+            }
+            let input = ViewRows {
+                rows,
+                copies: fanout::copies(push, &view)?,
+                bulk: push.bulk,
+                skipped: Some(&skipped),
+            };
+            writes.push(Self::new(ctx, view, input, None)?);
+        }
+        Ok(writes)
+    }
+
+    /// A write that skips all its rows.
+    fn skipping(ctx: &Context, view: Arc<InstalledView>, rows: usize) -> Self {
+        Self {
+            view,
+            parts: Vec::new(),
+            metadata: RowMetadata::new(ctx.control.current().version()),
+            is_ordered: false,
+            padded: PaddedKeys::default(),
+            skipped: Some(rows as u64),
+        }
+    }
+
+    /// Charges the view for the request and for its columns of `rows`.
+    pub(crate) fn record_usage(&self, ctx: &Context, rows: &TableRows) {
+        let (keys, view) = (&self.view.join_keys, &self.view.definition);
+        let account = ctx.metrics.usage.pushes.get_or_create(&view.name);
+        account.record_request();
+        let own = self.skipped.map(|_| view.event_field_names(keys));
+        let is_own = |name: &str| own.as_ref().is_none_or(|own| own.contains(&name));
+        let columns = rows.names().iter().zip(rows.columns());
+        let columns = columns.filter(|(name, _)| is_own(name));
+        account.record_values(columns.flat_map(|(_, values)| values));
+    }
+
+    /// Proposes the commands. Returns what was written, and the first failure.
+    pub(super) async fn commit(
+        self,
+        ctx: &Context,
+        caller: &Caller,
+        id: &PushId,
+    ) -> (PushSummary, Option<Failure>) {
+        let (view, metadata) = (&*self.view, &self.metadata);
+        let name = &view.definition.name;
+        let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
+        let mut results = pin!(
+            stream::iter(routing::sequences(self.parts, self.is_ordered))
+                .map(|parts| propose_in_order(ctx, caller, (view, metadata), (id, parts)))
+                .buffer_unordered(PARTS_IN_FLIGHT_MAX)
+        );
+        let mut summary = PushSummary {
+            compared: !metadata.copies.is_empty(),
+            supports_bulk: metadata.version >= ClusterVersion::V3,
+            ..PushSummary::default()
+        };
+        let mut first_error = None;
+        while let Some((written, failure)) = results.next().await {
+            summary.add(written, 0);
+            first_error = first_error.or(failure);
+        }
+        summary.rejected.sort_unstable();
+        summary.warnings.extend(self.padded.warnings(&summary.rejected));
+        if let Some(skipped) = self.skipped {
+            for (_, reason) in &mut summary.rejected {
+                *reason = format!("view `{name}`: {reason}");
+            }
+            let counts = ViewCounts {
+                accepted: summary.accepted,
+                present: summary.present,
+                rejected: summary.rejected.len() as u64,
+                skipped,
+            };
+            summary.views.insert(name.clone(), counts);
+        }
+        (summary, first_error)
+    }
+}
+
+/// Writes parts one at a time, up to the first failure.
+async fn propose_in_order(
+    ctx: &Context,
+    caller: &Caller,
+    target: (&InstalledView, &RowMetadata),
+    (id, parts): (&PushId, Vec<Part>),
+) -> (PushSummary, Option<Failure>) {
+    let mut summary = PushSummary::default();
+    for part in parts {
+        match propose_part(ctx, caller, target, (id.part(part.number), part)).await {
+            Ok(written) => summary.add(written, 0),
+            Err(failure) => return (summary, Some(failure)),
+        }
+    }
+    (summary, None)
+}
+
+async fn propose_part(
+    ctx: &Context,
+    caller: &Caller,
+    (view, metadata): (&InstalledView, &RowMetadata),
+    (id, mut part): (RequestId, Part),
+) -> Result<PushSummary, Failure> {
+    let command = command((view, metadata), &mut part);
+    let applied = ctx.groups.propose(caller, part.group, id, command).await?;
+    let CommandOutput::Rows {
+        accepted,
+        refused,
+        present,
+        warnings,
+    } = applied.response
+    else {
+        let source = format!("unexpected response to a push: {:?}", applied.response);
+        return Err(Failure::internal("pushing rows", source));
+    };
+    let origin = |ordinal: u32| {
+        part.origins
+            .get(ordinal as usize)
+            .map_or(u64::from(ordinal), |row| *row as u64)
+    };
+    Ok(PushSummary {
+        accepted: u64::from(accepted),
+        present: u64::from(present),
+        compared: !metadata.copies.is_empty(),
+        supports_bulk: metadata.version >= ClusterVersion::V3,
+        rejected: refused
+            .into_iter()
+            .map(|row| (origin(row.ordinal), row.reason))
+            .collect(),
+        warnings: warnings
+            .into_iter()
+            .map(|(warning, (count, first))| {
+                (
+                    warnings::message(warning, &view.definition).to_owned(),
+                    AffectedRows {
+                        count: count.into(),
+                        first: origin(first),
+                    },
+                )
+            })
+            .collect(),
+        positions: BTreeMap::from([(applied.position.group, applied.position.index)]),
+        views: BTreeMap::new(),
+    })
+}
