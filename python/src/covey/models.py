@@ -69,6 +69,7 @@ def log_model(
     example: Rows | None = None,
     method: str | None = None,
     classes: Iterable[object] = (),
+    vector: bool = False,
     runtime: Literal["auto", "native", "python"] = "auto",
     tolerance: float = original.TOLERANCE,
     requirements: arguments.Names = (),
@@ -78,6 +79,8 @@ def log_model(
 
     Args:
         model: A fitted estimator or pipeline, a function of a DataFrame, an ONNX model or an MLflow pyfunc.
+            For text embeddings: a `SentenceTransformer`, its Hugging Face name or directory, or an
+            `OnnxEncoder`. Their input is `text`, and their output is a vector.
         name: The registered model's name. It is created if it does not exist.
         alias: An alias to point to the new version, such as the one that a deployment serves.
         service: The feature service that provides the inputs. Without one, callers pass them to `predict`.
@@ -88,6 +91,7 @@ def log_model(
             reference, and up to 2,000 of them are stored with the version.
         method: The method to serve. Defaults to `predict_proba`, or else `predict`.
         classes: The class names of a model that has no `classes_`.
+        vector: Whether the outputs are one vector, `embedding`. This requires the Python runtime.
         runtime: `auto` uses the Python runtime only if no native conversion passes verification.
         tolerance: The allowed relative difference from the original's outputs.
         requirements: For the Python runtime: pip requirements besides the detected ones. A native
@@ -100,7 +104,8 @@ def log_model(
     names, labels = arguments.names("inputs", inputs), arguments.listed("classes", classes)
     worker = WorkerOptions(arguments.names("requirements", requirements), memory)
     types = (yield from _feature_types(service)) if service else {}
-    recorded = original.record(model, original.Options(example, names, method, labels, tolerance, types))
+    options = original.Options(example, names, method, labels, tolerance, types, vector)
+    recorded = original.record(model, options)
     request = _request(name, (service, service_revision), recorded.names, alias)
     yield from _upload_expected(recorded, request)
     if recorded.example is not None:

@@ -16,9 +16,10 @@ import pyarrow as pa
 
 from ..errors import Error, InvalidError, warn
 from ..tables import to_parquet
-from . import inputs, native, outputs, probes, ties, trained_inputs
+from . import inputs, native, outputs, probes, text, ties, trained_inputs
 from .onnx_graph import OnnxGraph
 from .predictor import Columns, Matrix, Predictor, take
+from .signature import Input, Signature, is_vector, vector_outputs
 
 TOLERANCE = 1e-5
 EXPECTED_FILE = "covey-verification.parquet"
@@ -45,6 +46,8 @@ class Options:
     tolerance: float = TOLERANCE
     # The types of the feature service's features.
     declared: Mapping[str, pa.DataType] = field(default_factory=dict)
+    # Whether the outputs are the components of one vector.
+    vector: bool = False
 
 
 @dataclass(frozen=True)
@@ -63,6 +66,8 @@ class Original:
     def conversions(self) -> Iterator[native.Conversion]:
         """Yields model files for the native kernels. `native.UnsupportedError` says why there are no more."""
         model = self.predictor.model
+        if is_vector(self.predictor.signature.outputs):
+            raise native.UnsupportedError("its output is a vector, which only the Python runtime returns")
         if isinstance(model, OnnxGraph):
             return iter([native.Conversion("model.onnx", model.data)])
         return native.conversions(model, self.predictor.signature)
@@ -90,7 +95,9 @@ class Original:
 
 def unwrap(model: Any) -> Any:
     """Returns an object with a prediction method."""
-    return OnnxGraph(model.SerializeToString()) if type(model).__name__ == "ModelProto" else model
+    return (
+        OnnxGraph(model.SerializeToString()) if type(model).__name__ == "ModelProto" else text.resolve(model)
+    )
 
 
 def record(model: Any, options: Options) -> Original:
@@ -145,6 +152,10 @@ def _silenced() -> Iterator[None]:
 
 
 def _record(model: Any, options: Options) -> Original:
+    if options.classes and (options.vector or isinstance(model, text.Encoder)):
+        raise InvalidError("classes: a vector has no classes", "omit `classes`")
+    if isinstance(model, text.Encoder):
+        return _record_encoder(model, options)
     method = outputs.choose_method(model, options.method)
     if type(model).__module__.startswith("sklearn.") and hasattr(model, "fit"):
         from sklearn.utils.validation import check_is_fitted
@@ -156,7 +167,10 @@ def _record(model: Any, options: Options) -> Original:
     base = matched.example or _synthetic_rows(predictor, notable)
     first = take(base, slice(_ROWS_MIN))
     predictor = _simplest_types(predictor, first)
-    predictor = Predictor(model, outputs.describe(predictor, predictor.arguments(first), options.classes))
+    if options.vector:
+        predictor = Predictor(model, outputs.describe_vector(predictor, predictor.arguments(first)))
+    else:
+        predictor = Predictor(model, outputs.describe(predictor, predictor.arguments(first), options.classes))
     budget = _row_budget(predictor, first)
     sample = np.unique(np.linspace(0, len(base[0]) - 1, budget).astype(int))
     base = take(base, sample)
@@ -179,6 +193,28 @@ def _record(model: Any, options: Options) -> Original:
     if matched.frame is not None and matched.example is not None:
         _check_lossless(original, matched.frame.iloc[sample], usual)
     return original
+
+
+def _record_encoder(model: text.Encoder, options: Options) -> Original:
+    """Embeds probes and a few example texts. Texts are not categories, so they are no drift reference."""
+    if options.method:
+        raise InvalidError(f"method: `{options.method}` does not apply to a text encoder", "omit `method`")
+    names, texts = list(options.inputs or [text.INPUT]), [*text.PROBES, ""]
+    if len(names) != 1:
+        raise InvalidError(f"inputs: {len(names)} names for a text encoder", "name its one string input")
+    if options.example is not None:
+        matched = inputs.match(model, options.example, names, {})
+        if not matched.signature.inputs[0].is_text:
+            raise InvalidError(f"example: `{names[0]}` is not a string column", "pass sample texts")
+        found = [each for column in matched.example or () for each in column if each is not None]
+        texts += found[:: max(1, len(found) // _ROWS_MIN)][:_ROWS_MIN]
+    column = Input(names[0], "string")
+    predictor = Predictor(model, Signature((column,), "column", outputs=vector_outputs(model.dimension)))
+    rows = [np.array(texts, dtype=object)]
+    # Each text is embedded alone, so that verification shows that batching and padding do not change it.
+    expected = np.vstack([predictor.predict(take(rows, [row])) for row in range(len(texts))])
+    scale = max(1.0, float(np.abs(expected).max()))
+    return Original(predictor, names, None, rows, expected, options.tolerance, options.tolerance * scale)
 
 
 def _synthetic_rows(predictor: Predictor, notable: probes.Notable) -> Columns:

@@ -10,7 +10,7 @@ import numpy as np
 
 from ..errors import InvalidError
 from .predictor import Predictor, to_array
-from .signature import PREDICTION, Signature
+from .signature import DIMENSION_MAX, PREDICTION, Signature, vector_outputs
 
 _METHODS = ("predict_proba", "predict", "transform", "score_samples", "__call__")
 
@@ -58,6 +58,15 @@ def describe(predictor: Predictor, rows: Any, classes: Sequence[object]) -> Sign
         return replace(signature, answer="classes", outputs=tuple(names))
     columns = result if isinstance(result, dict) else getattr(result, "columns", names)
     return replace(signature, outputs=_numbered([str(name) for name in columns], width))
+
+
+def describe_vector(predictor: Predictor, rows: Any) -> Signature:
+    """Completes the signature of a model whose outputs are the components of one vector."""
+    width = to_array(predictor.call(rows), len(rows)).shape[1]
+    if not 2 <= width <= DIMENSION_MAX:
+        reason = f"vector: the model returns {width} outputs per row"
+        raise InvalidError(reason, f"a vector has 2 to {DIMENSION_MAX} components")
+    return replace(predictor.signature, outputs=vector_outputs(width))
 
 
 def _check_classes(classes: Sequence[object], is_valid: bool, width: int) -> None:

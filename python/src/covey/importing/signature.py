@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Literal
 
@@ -10,6 +11,19 @@ Answer = Literal["number", "probability", "classes"]
 DType = Literal["float64", "float32", "int64", "bool", "string", "timestamp"]
 Category = str | int | float | bool
 PREDICTION = "prediction"
+# The column of a vector output.
+EMBEDDING = "embedding"
+DIMENSION_MAX = 16_384
+
+
+def vector_outputs(dimension: int) -> tuple[str, ...]:
+    """The output names by which servers and clients recognize a vector."""
+    return tuple(f"{EMBEDDING}[{index}]" for index in range(dimension))
+
+
+def is_vector(outputs: Sequence[str]) -> bool:
+    """Whether these outputs are the components of one vector."""
+    return len(outputs) > 1 and all(name == f"{EMBEDDING}[{index}]" for index, name in enumerate(outputs))
 
 
 @dataclass(frozen=True)

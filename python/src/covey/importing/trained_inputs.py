@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from .predictor import is_from
 from .signature import Category, DType, Input
+from .text import Encoder
 
 
 def names(model: Any) -> tuple[list[str], bool]:
@@ -36,7 +37,7 @@ def names(model: Any) -> tuple[list[str], bool]:
 
 def takes_documents(model: Any) -> bool:
     """Whether the model takes a list of strings."""
-    return hasattr(_first_step(model), "build_analyzer")
+    return isinstance(model, Encoder) or hasattr(_first_step(model), "build_analyzer")
 
 
 def with_types(model: Any, inputs: Sequence[Input], typed: set[int]) -> list[Input]:

@@ -14,6 +14,7 @@ from ..importing.onnx_graph import OnnxGraph
 from ..importing.original import unwrap
 from ..importing.predictor import Predictor, is_from
 from ..importing.signature import Signature
+from ..importing.text import Encoder
 
 DESCRIPTION, SIGNATURE = "python-model.json", "python-signature.json"
 _PICKLE, _REQUIREMENTS, _VERSION = "python-model.pkl", "python-requirements.txt", "python-version.txt"
@@ -52,6 +53,7 @@ def serialize(predictor: Predictor, requested: Sequence[str]) -> dict[str, bytes
         reason = f"the {type(model).__name__} cannot be serialized: {error}"
         raise InvalidError(reason, "remove open files, connections and locks from it") from error
     packages = pickled.packages | ({"pandas"} if predictor.signature.layout == "frame" else set())
+    packages |= model.packages if isinstance(model, Encoder) else set()
     packages |= {"onnx", "onnxruntime"} if isinstance(model, OnnxGraph) else set()
     # The estimators of boosting libraries import scikit-learn without requiring it.
     packages |= {"sklearn"} if is_from(model, "sklearn") else set()

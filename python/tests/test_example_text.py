@@ -1,0 +1,53 @@
+"""Runs the text example with the ONNX export of its model, and checks the encoder that it deploys."""
+
+from __future__ import annotations
+
+import runpy
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+import pytest
+from manual import ROOT
+
+import covey
+
+Example = tuple[covey.Client, Any]
+TEXTS = ["This is an example sentence", "", "word " * 300, "word " * 400]
+
+
+@pytest.fixture(scope="module")
+def example(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Example]:
+    script = runpy.run_path(str(ROOT / "examples" / "text" / "run.py"))
+    with covey.start(tmp_path_factory.mktemp("text") / "node", timeout=120, python_runtime=True) as client:
+        yield client, script["run"](client, script["onnx_encoder"](), small=True)
+
+
+def test_messages_are_classified_searched_and_monitored(example: Example) -> None:
+    _, results = example
+    assert results.accuracy >= 0.85
+    assert any("feel" in text.lower() or "emotion" in text.lower() for text in results.similar)
+    assert results.drifted == [False, True]
+
+
+def test_vectors_match_the_library_in_any_batch(example: Example) -> None:
+    client, _ = example
+    vectors = np.array(client.predict("encoder", {"text": TEXTS})["embedding"].to_pylist())
+    # The first components from sentence-transformers 6.3.0. `make text-test` compares all of them.
+    expected = [
+        [0.067657, 0.063496, 0.048713],
+        [-0.118838, 0.048299, -0.002548],
+        [-0.008124, -0.095586, -0.038673],
+    ]
+    np.testing.assert_allclose(vectors[:, :3], [*expected, expected[-1]], atol=1e-4)
+    alone = client.predict("encoder", {"text": TEXTS[0]})["embedding"].to_pylist()
+    np.testing.assert_allclose(alone, vectors[:1], atol=1e-6)
+
+
+def test_missing_and_oversized_texts_fail_only_their_rows(example: Example) -> None:
+    client, _ = example
+    result = client.predict("encoder", {"text": [None, "x" * 70_000, "hello"]}, row_by_row=True)
+    assert result["embedding"].is_null().to_pylist() == [True, True, False]
+    missing, oversized, _ = result["reason"].to_pylist()
+    assert "without `text`" in missing
+    assert "65536" in oversized
