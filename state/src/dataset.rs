@@ -1,5 +1,6 @@
 //! Point-in-time training sets: their specification, and the manifest from which a set can be rebuilt.
 
+mod grid;
 mod parts;
 mod sampling;
 
@@ -13,6 +14,9 @@ use crate::labels::LabelRule;
 use crate::read::Cutoff;
 use crate::registry::Artifact;
 
+pub use self::grid::{
+    GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_TIME_COLUMN,
+};
 pub use self::parts::{DatasetPart, PARTS_MAX, PinnedInputs, SpinePosition, ViewPosition};
 pub use self::sampling::{ExampleHash, NegativeSampling, WEIGHT_COLUMN};
 
@@ -58,6 +62,19 @@ pub enum Spine {
         #[n(2)]
         until: Timestamp,
     },
+    /// Every entity of a view at regular forecast origins; since cluster version 3.
+    #[n(3)]
+    Grid(#[n(0)] GridSpine),
+}
+
+impl Spine {
+    /// The view that the examples come from, if any.
+    pub fn view(&self) -> Option<&str> {
+        match self {
+            Self::View { view, .. } | Self::Grid(GridSpine { view, .. }) => Some(view),
+            Self::File { .. } | Self::Served { .. } => None,
+        }
+    }
 }
 
 /// A training set specification.

@@ -1,25 +1,25 @@
 //! `covey dataset`: point-in-time training sets.
 
-use std::path::{Path, PathBuf};
+mod backtest;
+mod display;
+mod options;
+
+use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json, warn};
+use covey_cli_core::output::{Card, Output, print_notice, warn};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_client::with_long_timeout;
-use covey_files::{ColumnSelection, FormatOptions, UndeclaredColumns};
 use covey_proto::v1;
-use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
-use covey_state::{DataType, Timestamp};
-use serde_json::{Map, Value as Json};
 
+pub use self::backtest::Backtest;
+use self::display::{card, listing};
+pub use self::options::Build;
 pub(crate) use super::dataset_build::build;
 use super::dataset_build::{self, JobFlags, Started};
-use super::feature::{catalog, request_types};
-use super::input::FormatFlags;
-use super::{artifact, output_files, table_upload};
+use super::{artifact, output_files};
 use crate::access::Access;
-use crate::cell;
 
 /// Subcommands of `covey dataset`.
 #[derive(Debug, clap::Subcommand)]
@@ -30,7 +30,9 @@ pub enum Dataset {
         --spine-view flight_outcomes --timestamp scheduled_departure --from 2013-01-01 --until 2013-04-01\n  \
         covey dataset build flight_delay --service flight_delay --label late \\\n      \
         --spine-file examples.parquet --timestamp at\n  \
-        covey dataset build flight_served --service flight_delay --label late --spine-deployment flight-delay\n\n\
+        covey dataset build flight_served --service flight_delay --label late --spine-deployment flight-delay\n  \
+        covey dataset build demand --service demand --label units --spine-view sales \\\n      \
+        --from 2025-01-01 --until 2026-01-01 --period 1d --horizons 1,2,3\n\n\
         The spine supplies the training examples. Each row is joined with the feature values known at its\n\
         timestamp. With --spine-deployment, rows keep the features that were served and use the labels\n\
         submitted with `covey label push`.")]
@@ -44,6 +46,12 @@ pub enum Dataset {
         #[command(flatten)]
         job: JobFlags,
     },
+    /// Run a rolling backtest on a dataset with a grid spine. Requires the `covey` Python package
+    #[command(after_help = "Examples:\n  \
+        covey dataset backtest demand --folds 6 --quantile 0.1 --quantile 0.9 --set objective=poisson\n\n\
+        Each fold trains on what was known at its origin and predicts all horizons. The temporary datasets,\n\
+        models and deployment are deleted afterwards.")]
+    Backtest(Box<Backtest>),
     /// List dataset versions
     #[command(after_help = "Examples:\n  covey dataset list\n  covey dataset list flight_delay")]
     List {
@@ -124,63 +132,6 @@ impl std::str::FromStr for VersionedName {
     }
 }
 
-/// Options of `covey dataset build`.
-#[derive(Debug, clap::Args)]
-pub struct Build {
-    /// Name of the dataset
-    name: String,
-    /// Feature service that defines the features to join
-    #[arg(long)]
-    service: String,
-    /// Read training examples from this feature view. Requires --from and --until
-    #[arg(
-        long,
-        value_name = "VIEW",
-        required_unless_present_any = ["spine_file", "spine_deployment"],
-        requires_all = ["from", "until"]
-    )]
-    spine_view: Option<String>,
-    /// Read training examples from this file, in any format that `covey feature push` supports. Requires --timestamp
-    #[arg(
-        long,
-        value_name = "FILE",
-        conflicts_with = "spine_view",
-        requires = "timestamp"
-    )]
-    spine_file: Option<PathBuf>,
-    #[command(flatten)]
-    format: FormatFlags,
-    /// Use this deployment's logged predictions as training examples, with the feature values that were served
-    #[arg(long, value_name = "DEPLOYMENT", conflicts_with_all = ["spine_view", "spine_file", "timestamp"])]
-    spine_deployment: Option<String>,
-    /// Timestamp column for the point-in-time join [default: the event time, with --spine-view]
-    #[arg(long, value_name = "COLUMN")]
-    timestamp: Option<String>,
-    /// Only include examples at or after this time
-    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp, conflicts_with = "spine_file")]
-    from: Option<Timestamp>,
-    /// Only include examples before this time
-    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp, conflicts_with = "spine_file")]
-    until: Option<Timestamp>,
-    /// Label column. With --spine-deployment, the name to give the label column
-    #[arg(long, value_name = "COLUMN")]
-    label: Option<String>,
-    /// Keep all rows of the spine view that share an entity and event time, instead of only the last
-    #[arg(long, requires = "spine_view")]
-    keep_ties: bool,
-    /// Keep only this fraction of the negative examples, and add a weight column. Requires a binary label
-    #[arg(long, value_name = "FRACTION", requires = "label")]
-    negative_fraction: Option<f64>,
-    /// Seed that selects the negative examples to keep [default: 0]
-    #[arg(long, value_name = "SEED", requires = "negative_fraction")]
-    sampling_seed: Option<u64>,
-    /// After the build, export the part files to this empty /PATH on the node or s3://BUCKET/PATH, like `covey dataset export`
-    #[arg(long, value_name = "LOCATION", conflicts_with = "no_wait")]
-    export_to: Option<String>,
-    #[command(flatten)]
-    job: JobFlags,
-}
-
 impl Dataset {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
@@ -200,6 +151,7 @@ impl Dataset {
                 let job = job.inheriting(&earlier);
                 build_and_print(&client, earlier.spec.unwrap_or_default(), job, access.output).await?;
             }
+            Self::Backtest(options) => options.run(access).await?,
             Self::List { name } => {
                 let name = name.unwrap_or_default();
                 listing(&versions(&client, &name).await?).print(access.output);
@@ -237,79 +189,6 @@ impl Dataset {
             Self::Verify { dataset } => return verify(&client, dataset, access.output).await,
         }
         Ok(())
-    }
-}
-
-impl Build {
-    async fn spec(self, client: &Client) -> Result<v1::DatasetSpec, CliError> {
-        let timestamp = self.timestamp.unwrap_or_default();
-        let kind = match (self.spine_view, self.spine_file) {
-            _ if self.spine_deployment.is_some() => Kind::Served(ServedSpine {
-                deployment: self.spine_deployment.unwrap_or_default(),
-                from_micros: self.from.map(Timestamp::micros),
-                until_micros: self.until.map(Timestamp::micros),
-            }),
-            (Some(view), _) => Kind::View(ViewSpine {
-                keep_ties: self.keep_ties,
-                view,
-                timestamp,
-                from_micros: self.from.map_or(i64::MIN, Timestamp::micros),
-                until_micros: self.until.map_or(i64::MAX, Timestamp::micros),
-            }),
-            (None, Some(file)) => {
-                let examples = Examples {
-                    service: &self.service,
-                    timestamp: &timestamp,
-                    label: self.label.as_deref(),
-                    format: self.format.options()?,
-                };
-                let artifact = Some(examples.upload(client, &file).await?);
-                Kind::File(FileSpine { artifact, timestamp })
-            }
-            (None, None) => {
-                return Err(CliError::usage(
-                    "no spine is given",
-                    "add --spine-view, --spine-file or --spine-deployment",
-                ));
-            }
-        };
-        let spine = Some(v1::Spine { kind: Some(kind) });
-        Ok(v1::DatasetSpec {
-            name: self.name,
-            service: self.service,
-            spine,
-            label: self.label.unwrap_or_default(),
-            negative_sampling: self.negative_fraction.map(|fraction| v1::NegativeSampling {
-                fraction,
-                seed: self.sampling_seed.unwrap_or(0),
-            }),
-        })
-    }
-}
-
-/// The column roles in a file of examples.
-struct Examples<'a> {
-    service: &'a str,
-    timestamp: &'a str,
-    label: Option<&'a str>,
-    format: FormatOptions,
-}
-
-impl Examples<'_> {
-    /// Uploads a file of examples as Parquet. The label gets the narrowest type that holds all of its values.
-    async fn upload(&self, client: &Client, path: &Path) -> Result<v1::Artifact, CliError> {
-        let mut types = request_types(&catalog(client).await?, self.service);
-        types.insert(self.timestamp.to_owned(), DataType::Timestamp);
-        let columns = ColumnSelection {
-            types,
-            renames: self
-                .label
-                .iter()
-                .map(|&label| (label.to_owned(), label.to_owned()))
-                .collect(),
-            undeclared: UndeclaredColumns::Ignore,
-        };
-        table_upload::upload_with_format(client, path, columns, &self.format).await
     }
 }
 
@@ -434,95 +313,6 @@ pub(crate) async fn up_to_date(
     };
     reply.warnings.iter().for_each(|warning| warn(warning));
     Ok(Some(reply.version).filter(|version| *version > 0))
-}
-
-fn listing(manifests: &[v1::DatasetManifest]) -> Listing {
-    let mut headers = vec![
-        "dataset", "version", "rows", "columns", "service", "label", "built", "sha256",
-    ];
-    // Most clusters have never erased one.
-    let some_erased = manifests
-        .iter()
-        .any(|manifest| manifest.erased_at_micros.is_some());
-    headers.extend(some_erased.then_some("erased"));
-    let mut listing = Listing::new(&headers);
-    for manifest in manifests {
-        let spec = manifest.spec.clone().unwrap_or_default();
-        let fields: [Json; 8] = [
-            spec.name.into(),
-            manifest.version.into(),
-            manifest.rows.into(),
-            manifest.columns.len().into(),
-            spec.service.into(),
-            spec.label.into(),
-            timestamp_json(manifest.created_at_micros),
-            manifest.content_sha256.get(..12).unwrap_or_default().into(),
-        ];
-        let erased = some_erased.then(|| timestamp_json(manifest.erased_at_micros.unwrap_or_default()));
-        listing.row(fields.into_iter().chain(erased));
-    }
-    listing
-}
-
-fn card(manifest: &v1::DatasetManifest) -> Card {
-    let spec = manifest.spec.clone().unwrap_or_default();
-    let spine = match spec.spine.and_then(|spine| spine.kind) {
-        Some(Kind::View(view)) => {
-            let (from, until) = (
-                timestamp_json(view.from_micros),
-                timestamp_json(view.until_micros),
-            );
-            let text = |at: &Json| at.as_str().unwrap_or("-").to_owned();
-            format!("view {}, {} to {}", view.view, text(&from), text(&until))
-        }
-        Some(Kind::Served(served)) => format!("deployment {}, as it was served", served.deployment),
-        Some(Kind::File(file)) => format!(
-            "file {}",
-            file.artifact.map(|artifact| artifact.name).unwrap_or_default()
-        ),
-        None => String::new(),
-    };
-    let positions: Map<String, Json> = manifest
-        .log_indexes
-        .iter()
-        .map(|position| (format!("g{}", position.group), position.index.into()))
-        .collect();
-    let versions: Map<String, Json> = manifest
-        .view_versions
-        .iter()
-        .map(|(view, version)| (view.clone(), (*version).into()))
-        .collect();
-    Card::default()
-        .with("dataset", spec.name)
-        .with("version", manifest.version)
-        .with("service", spec.service)
-        .with(
-            "service revision",
-            covey_cli_core::output::version(manifest.service_revision),
-        )
-        .with("stale features", manifest.stale_features.clone())
-        .with("spine", spine)
-        .with("label", spec.label)
-        .with("negative fraction", spec.negative_sampling.map(|it| it.fraction))
-        .with("weight column", manifest.weight_column.clone())
-        .with(
-            "label policy",
-            crate::definition::labels::policy_json(manifest.label_policy.as_ref()),
-        )
-        .with("mature until", timestamp_json(manifest.label_cutoff_micros))
-        .with("rows", manifest.rows)
-        .with("partitions", manifest.partitions.len())
-        .with("columns", manifest.columns.clone())
-        .with("masked columns", manifest.masked.clone())
-        .with("log positions", positions)
-        .with("schema versions", versions)
-        .with("bytes", manifest.artifact.as_ref().map_or(0, |file| file.bytes))
-        .with("sha256", manifest.content_sha256.clone())
-        .with("built", timestamp_json(manifest.created_at_micros))
-        .with(
-            "erased",
-            timestamp_json(manifest.erased_at_micros.unwrap_or_default()),
-        )
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod assembly;
 mod destination;
 mod examples;
 mod file_spine;
+mod grid_spine;
 mod inputs;
 pub mod job;
 mod join;
@@ -31,6 +32,7 @@ use covey_state::dataset::{DatasetManifest, DatasetSpec};
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection};
 use tokio::time::Instant;
 
+pub use grid_spine::grid_rows;
 use inputs::BuildInputs;
 pub use rebuild::{for_model, rebuild};
 

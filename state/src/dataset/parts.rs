@@ -75,6 +75,9 @@ pub enum SpinePosition {
     /// In a prediction log: the day, log index and ordinal of a record.
     #[n(2)]
     Served(#[n(0)] Timestamp, #[n(1)] u64, #[n(2)] u32),
+    /// In a grid: the number of an origin, from 0.
+    #[n(3)]
+    Grid(#[n(0)] u64),
 }
 
 /// The sort key of an example from a view.

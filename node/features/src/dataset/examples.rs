@@ -12,6 +12,7 @@ use covey_state::{DataType, Timestamp, Value};
 
 use super::assembly::BuildMemory;
 use super::file_spine::FileSpine;
+use super::grid_spine::GridExamples;
 use super::inputs::Build;
 use super::served_spine::ServedSpine;
 use super::view_spine::ViewSpine;
@@ -34,7 +35,7 @@ pub(super) struct ExampleColumn {
 pub(super) struct ExampleSchema {
     /// The join keys, the request features and the label.
     pub(super) columns: Vec<ExampleColumn>,
-    /// The names of the join keys.
+    /// The names of the join keys, and of other columns that identify an example.
     pub(super) keys: Vec<String>,
     /// The name of the column with the time.
     pub(super) timestamp: String,
@@ -106,6 +107,8 @@ pub(super) enum ExampleSource {
     File(Box<FileSpine>),
     /// The prediction log of a deployment.
     Served(Box<ServedSpine>),
+    /// The entities of a view at regular origins.
+    Grid(Box<GridExamples>),
 }
 
 impl ExampleSource {
@@ -115,6 +118,7 @@ impl ExampleSource {
             Spine::View { .. } => Self::View(Box::new(ViewSpine::open(build, part)?)),
             Spine::File { .. } => Self::File(Box::new(FileSpine::open(build, part).await?)),
             Spine::Served { .. } => Self::Served(Box::new(ServedSpine::open(build, part)?)),
+            Spine::Grid(grid) => Self::Grid(Box::new(GridExamples::open(build, grid, part)?)),
         })
     }
 
@@ -123,6 +127,7 @@ impl ExampleSource {
         match Self::open(build, &DatasetPart::default()).await? {
             Self::View(spine) => spine.census(build, unmarked_rows_max).await,
             Self::File(mut spine) => spine.census(build).await,
+            Self::Grid(mut spine) => spine.census(build).await,
             Self::Served(mut spine) => spine.census(build).await,
         }
     }
@@ -131,6 +136,7 @@ impl ExampleSource {
         match self {
             Self::View(spine) => &spine.schema,
             Self::File(spine) => &spine.schema,
+            Self::Grid(spine) => &spine.schema,
             Self::Served(spine) => &spine.schema,
         }
     }
@@ -144,6 +150,7 @@ impl ExampleSource {
     ) -> Result<Option<RecordBatch>, Failure> {
         match self {
             Self::View(spine) => spine.next(build, rows, memory).await,
+            Self::Grid(spine) => spine.next(build, rows, memory).await,
             Self::File(spine) => spine.next(build.ctx, rows).await,
             Self::Served(spine) => spine.next(build, rows).await,
         }

@@ -17,7 +17,7 @@ use covey_state::revision::ServiceRef;
 use covey_state::{ClusterVersion, GroupId, Rejection};
 use futures::future::try_join_all;
 
-use super::{MaskPredicate, with_step_deadline};
+use super::{MaskPredicate, grid_spine, with_step_deadline};
 use crate::group::{self, Bounds, Query, Reply};
 use crate::{retention, schema};
 
@@ -77,15 +77,16 @@ impl BuildInputs {
         spec: &mut DatasetSpec,
         hidden: MaskPredicate<'_>,
     ) -> Result<Self, Failure> {
+        grid_spine::prepare(spec, ctx.control.current().version(), ctx.clock.now())?;
         check_sampling(spec, ctx.control.current().version())?;
         let (definitions, service_revision) = revisions::pin(ctx, caller, &spec.service).await?;
         let views = definitions.views.into_iter();
         let mut schemas: Schemas = views.map(|(name, view)| (name, Arc::new(view))).collect();
         let plan = Arc::new(ServicePlan::resolve(&definitions.service, &schemas)?);
-        if let Spine::View { view, .. } = &spec.spine
+        if let Some(view) = spec.spine.view()
             && !schemas.contains_key(view)
         {
-            schemas.insert(view.clone(), schema::usable(ctx, caller, view).await?);
+            schemas.insert(view.to_owned(), schema::usable(ctx, caller, view).await?);
         }
         let mut groups: BTreeSet<GroupId> = schemas.values().flat_map(|view| view.span.iter()).collect();
         let mut labels = None;
@@ -212,10 +213,7 @@ fn masked(
     (plan, schemas): (&ServicePlan, &Schemas),
     hidden: MaskPredicate<'_>,
 ) -> Result<Vec<String>, Failure> {
-    let view = match &spec.spine {
-        Spine::View { view, .. } => schemas.get(view),
-        Spine::File { .. } | Spine::Served { .. } => None,
-    };
+    let view = spec.spine.view().and_then(|view| schemas.get(view));
     let columns = view.into_iter().flat_map(|view| &view.definition.columns);
     let names = plan.names.iter().chain(columns.map(|column| &column.name));
     let masked: BTreeSet<&String> = names.filter(|name| hidden(name)).collect();

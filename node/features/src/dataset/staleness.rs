@@ -87,6 +87,7 @@ pub async fn row_warnings(
             until,
             ..
         } if view != name || timestamp.is_none() => *until,
+        Spine::Grid(grid) => grid.until,
         _ => Timestamp::MAX,
     };
     let views: Vec<_> = dataset

@@ -1,6 +1,7 @@
 //! Queries for training sets, whose replies are Arrow batches of bounded size. They need cluster version 3.
 
 mod examples;
+mod grid;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::{ReserveMemory, ViewRead, ViewValues, spine, vectors};
 use crate::arrays::{self, WireBatch};
 pub use examples::{ExampleOutput, ExamplePage, ExampleQuery, ScanCursor};
+pub use grid::{GridPage, GridQuery, GridSeries};
 
 /// The limit for the memory of the strings in a feature read of more than one row.
 const STRING_BYTES_MAX: u64 = 6 << 20;
@@ -30,6 +32,8 @@ pub enum BulkQuery {
     Examples(Box<ExampleQuery>),
     /// The values of features.
     Features(FeatureRead),
+    /// A page of the examples in a grid.
+    Grid(Box<GridQuery>),
 }
 
 /// The reply to a [`BulkQuery`].
@@ -39,6 +43,8 @@ pub enum BulkReply {
     Examples(Box<ExamplePage>),
     /// One column for each feature; `None` if their strings are too long, and fewer rows must be requested.
     Features(Option<WireBatch>),
+    /// See [`BulkQuery::Grid`].
+    Grid(GridPage),
 }
 
 /// A read of at least one feature of a view. On the wire, each entity key occurs once.
@@ -56,13 +62,14 @@ impl BulkQuery {
         match self {
             Self::Examples(query) => query.page.view,
             Self::Features(features) => features.read.view.id,
+            Self::Grid(query) => query.view,
         }
     }
 
     /// An upper bound on the reply's memory, excluding the strings of features.
     pub(super) fn reply_bytes(&self) -> u64 {
         match self {
-            Self::Examples(_) => spine::PAGE_BYTES_MAX as u64,
+            Self::Examples(_) | Self::Grid(_) => spine::PAGE_BYTES_MAX as u64,
             Self::Features(FeatureRead { read, .. }) => {
                 memory::estimate_table(read.rows.len(), read.sources.len())
             }
@@ -79,6 +86,7 @@ impl BulkQuery {
         Ok(match self {
             Self::Examples(query) => BulkReply::Examples(Box::new(query.scan(group, through)?)),
             Self::Features(read) => BulkReply::Features(read.execute(group, through, reserve)?),
+            Self::Grid(query) => BulkReply::Grid(query.scan(group, through, reserve)?),
         })
     }
 }
@@ -89,6 +97,7 @@ impl BulkReply {
         let batch = match self {
             Self::Examples(page) => &page.rows,
             Self::Features(batch) => batch,
+            Self::Grid(page) => return page.series.iter().map(GridSeries::bytes).sum(),
         };
         batch.as_ref().map_or(0, |batch| arrays::bytes(batch.0.columns()))
     }

@@ -1,0 +1,185 @@
+//! The options of `covey dataset build`, and the specification that they describe.
+
+use std::path::{Path, PathBuf};
+
+use covey_cli_core::error::CliError;
+use covey_client::Client;
+use covey_files::{ColumnSelection, FormatOptions, UndeclaredColumns};
+use covey_proto::v1;
+use covey_proto::v1::spine::{FileSpine, GridSpine, Kind, ServedSpine, ViewSpine};
+use covey_state::dataset::LabelFunction;
+use covey_state::{DataType, TimeSpan, Timestamp};
+
+use crate::cell;
+use crate::commands::dataset_build::JobFlags;
+use crate::commands::feature::{catalog, request_types};
+use crate::commands::input::FormatFlags;
+use crate::commands::table_upload;
+
+/// Options of `covey dataset build`.
+#[derive(Debug, clap::Args)]
+pub struct Build {
+    /// Name of the dataset
+    name: String,
+    /// Feature service that defines the features to join
+    #[arg(long)]
+    service: String,
+    /// Read training examples from this feature view. Requires --from and --until
+    #[arg(
+        long,
+        value_name = "VIEW",
+        required_unless_present_any = ["spine_file", "spine_deployment"],
+        requires_all = ["from", "until"]
+    )]
+    spine_view: Option<String>,
+    /// Read training examples from this file, in any format that `covey feature push` supports. Requires --timestamp
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "spine_view",
+        requires = "timestamp"
+    )]
+    spine_file: Option<PathBuf>,
+    #[command(flatten)]
+    format: FormatFlags,
+    /// Use this deployment's logged predictions as training examples, with the feature values that were served
+    #[arg(long, value_name = "DEPLOYMENT", conflicts_with_all = ["spine_view", "spine_file", "timestamp"])]
+    spine_deployment: Option<String>,
+    /// Timestamp column for the point-in-time join [default: the event time, with --spine-view]
+    #[arg(long, value_name = "COLUMN")]
+    timestamp: Option<String>,
+    /// Only include examples at or after this time
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp, conflicts_with = "spine_file")]
+    from: Option<Timestamp>,
+    /// Only include examples before this time
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp, conflicts_with = "spine_file")]
+    until: Option<Timestamp>,
+    /// Label column. With --spine-deployment, the name to give the label column
+    #[arg(long, value_name = "COLUMN")]
+    label: Option<String>,
+    /// Keep all rows of the spine view that share an entity and event time, instead of only the last
+    #[arg(long, requires = "spine_view")]
+    keep_ties: bool,
+    #[command(flatten)]
+    grid: GridFlags,
+    /// Keep only this fraction of the negative examples, and add a weight column. Requires a binary label
+    #[arg(long, value_name = "FRACTION", requires = "label")]
+    negative_fraction: Option<f64>,
+    /// Seed that selects the negative examples to keep [default: 0]
+    #[arg(long, value_name = "SEED", requires = "negative_fraction")]
+    sampling_seed: Option<u64>,
+    /// After the build, export the part files to this empty /PATH on the node or s3://BUCKET/PATH, like `covey dataset export`
+    #[arg(long, value_name = "LOCATION", conflicts_with = "no_wait")]
+    pub(super) export_to: Option<String>,
+    #[command(flatten)]
+    pub(super) job: JobFlags,
+}
+
+/// Options that turn the spine view into a grid for forecasting.
+#[derive(Debug, clap::Args)]
+struct GridFlags {
+    /// Build a forecasting grid with target periods of this length: every entity of --spine-view at regular origins from --from
+    #[arg(long, value_name = "LENGTH", requires_all = ["spine_view", "horizons"], conflicts_with_all = ["timestamp", "keep_ties"])]
+    period: Option<TimeSpan>,
+    /// Target periods of each origin of a grid, separated by commas. Horizon 1 starts at the origin
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', requires = "period")]
+    horizons: Vec<u32>,
+    /// Time between the origins of a grid [default: --period]
+    #[arg(long, value_name = "LENGTH", requires = "period")]
+    every: Option<TimeSpan>,
+    /// Function that aggregates the label over a target period: sum, count, mean, min, max or last [default: sum]
+    #[arg(long, value_name = "FUNCTION", requires = "period")]
+    label_function: Option<LabelFunction>,
+    /// Time after the end of a target period by which all its rows have arrived [default: 0s]
+    #[arg(long, value_name = "LENGTH", requires = "period")]
+    label_delay: Option<TimeSpan>,
+}
+
+impl Build {
+    /// The specification. Uploads a file of examples.
+    pub(super) async fn spec(self, client: &Client) -> Result<v1::DatasetSpec, CliError> {
+        let timestamp = self.timestamp.unwrap_or_default();
+        let kind = match (self.spine_view, self.spine_file) {
+            _ if self.spine_deployment.is_some() => Kind::Served(ServedSpine {
+                deployment: self.spine_deployment.unwrap_or_default(),
+                from_micros: self.from.map(Timestamp::micros),
+                until_micros: self.until.map(Timestamp::micros),
+            }),
+            (Some(view), _) if self.grid.period.is_some() => Kind::Grid(GridSpine {
+                view,
+                from_micros: self.from.map_or(i64::MIN, Timestamp::micros),
+                until_micros: self.until.map_or(i64::MAX, Timestamp::micros),
+                every_micros: self.grid.every.or(self.grid.period).map_or(0, TimeSpan::micros),
+                period_micros: self.grid.period.map_or(0, TimeSpan::micros),
+                horizons: self.grid.horizons,
+                function: self
+                    .grid
+                    .label_function
+                    .unwrap_or(LabelFunction::Sum)
+                    .name()
+                    .to_owned(),
+                delay_micros: self.grid.label_delay.map_or(0, TimeSpan::micros),
+            }),
+            (Some(view), _) => Kind::View(ViewSpine {
+                keep_ties: self.keep_ties,
+                view,
+                timestamp,
+                from_micros: self.from.map_or(i64::MIN, Timestamp::micros),
+                until_micros: self.until.map_or(i64::MAX, Timestamp::micros),
+            }),
+            (None, Some(file)) => {
+                let examples = Examples {
+                    service: &self.service,
+                    timestamp: &timestamp,
+                    label: self.label.as_deref(),
+                    format: self.format.options()?,
+                };
+                let artifact = Some(examples.upload(client, &file).await?);
+                Kind::File(FileSpine { artifact, timestamp })
+            }
+            (None, None) => {
+                return Err(CliError::usage(
+                    "no spine is given",
+                    "add --spine-view, --spine-file or --spine-deployment",
+                ));
+            }
+        };
+        let spine = Some(v1::Spine { kind: Some(kind) });
+        Ok(v1::DatasetSpec {
+            name: self.name,
+            service: self.service,
+            spine,
+            label: self.label.unwrap_or_default(),
+            negative_sampling: self.negative_fraction.map(|fraction| v1::NegativeSampling {
+                fraction,
+                seed: self.sampling_seed.unwrap_or(0),
+            }),
+        })
+    }
+}
+
+/// The column roles in a file of examples.
+struct Examples<'a> {
+    service: &'a str,
+    timestamp: &'a str,
+    label: Option<&'a str>,
+    format: FormatOptions,
+}
+
+impl Examples<'_> {
+    /// Uploads a file of examples as Parquet. The label gets the narrowest type that holds all of its values.
+    async fn upload(&self, client: &Client, path: &Path) -> Result<v1::Artifact, CliError> {
+        let mut types = request_types(&catalog(client).await?, self.service);
+        types.insert(self.timestamp.to_owned(), DataType::Timestamp);
+        let columns = ColumnSelection {
+            types,
+            renames: self
+                .label
+                .iter()
+                .map(|&label| (label.to_owned(), label.to_owned()))
+                .collect(),
+            undeclared: UndeclaredColumns::Ignore,
+        };
+        table_upload::upload_with_format(client, path, columns, &self.format).await
+    }
+}
