@@ -1,4 +1,5 @@
-//! Retraining pipelines: dataset, training, gate against the champion, promotion; every step an entry in the log.
+//! Pipelines that retrain a model (dataset, training, gate, promotion) or write batch predictions to a view. Every step is an
+//! entry in the log.
 //!
 //! Invariants: a pipeline has at most one open run; stages only move forward; a stale driver's transition is rejected, because
 //! each transition names its source stage.
@@ -8,6 +9,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::access::{Method, Principal};
 use crate::comparison::Comparison;
 use crate::custom_job::Program;
 use crate::id::Timestamp;
@@ -87,12 +89,87 @@ pub struct Pipeline {
     #[n(16)]
     #[serde(skip)]
     pub label_maturity_micros: Option<i64>,
+    /// A batch prediction to run instead of retraining.
+    #[n(17)]
+    #[serde(skip)]
+    pub predict: Option<Box<Predict>>,
+    /// Whether the schedule starts no runs.
+    #[n(18)]
+    #[cbor(skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub paused: bool,
+}
+
+/// A batch prediction whose result is written to a view.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Predict {
+    /// The deployment whose models and outputs are used.
+    #[n(0)]
+    pub deployment: String,
+    /// The rows to score.
+    #[n(1)]
+    pub input: PredictInput,
+    /// The view to write.
+    #[n(2)]
+    pub into: String,
+    /// The user whose permissions apply to each run; `None` if authentication was off.
+    #[n(3)]
+    pub declared_by: Option<Declarer>,
+}
+
+/// The rows that a pipeline scores.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum PredictInput {
+    /// The newest row of each entity in this view.
+    #[n(0)]
+    Entities(#[n(0)] String),
+    /// The entities and horizons of this dataset's grid spine, at the run's forecast origin.
+    #[n(1)]
+    Grid(#[n(0)] String),
+}
+
+/// A stored [`Principal`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Declarer {
+    #[n(0)]
+    name: String,
+    #[n(1)]
+    method: Method,
+    #[n(2)]
+    groups: Vec<String>,
+    #[n(3)]
+    role: Option<String>,
+}
+
+impl Declarer {
+    /// The stored form of a principal; `None` if it is not authenticated.
+    pub fn of(principal: &Principal) -> Option<Self> {
+        (principal.method != Method::Claimed).then(|| Self {
+            name: principal.name.clone(),
+            method: principal.method,
+            groups: principal.groups.iter().cloned().collect(),
+            role: principal.role.clone(),
+        })
+    }
+
+    /// The principal to authorize.
+    pub fn principal(&self) -> Principal {
+        Principal {
+            name: self.name.clone(),
+            method: self.method,
+            groups: self.groups.iter().cloned().collect(),
+            role: self.role.clone(),
+        }
+    }
 }
 
 impl Pipeline {
     /// Whether it uses a field or metric of cluster version 3.
     pub(crate) fn needs_v3(&self) -> bool {
-        self.label_maturity_micros.is_some() || !LEGACY_GATE_METRICS.contains(&self.gate_metric.as_str())
+        self.predict.is_some()
+            || self.paused
+            || self.label_maturity_micros.is_some()
+            || !LEGACY_GATE_METRICS.contains(&self.gate_metric.as_str())
     }
 }
 
@@ -127,7 +204,7 @@ pub struct FinishGate {
 /// The stage of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum Stage {
-    /// Building the dataset.
+    /// Building the dataset, or the input of a batch prediction.
     #[n(0)]
     Dataset,
     /// Training on it.
@@ -180,6 +257,26 @@ pub enum Stage {
         #[n(0)]
         reason: String,
     },
+    /// Running a batch prediction and writing its result.
+    #[n(6)]
+    Predicting {
+        /// The job.
+        #[n(0)]
+        job: String,
+    },
+    /// The predictions are in the view.
+    #[n(7)]
+    Written {
+        /// The job.
+        #[n(0)]
+        job: String,
+        /// The number of rows that the view has from this run.
+        #[n(1)]
+        rows: u64,
+        /// The number of rows without a prediction, or that the view rejected.
+        #[n(2)]
+        skipped_rows: u64,
+    },
 }
 
 impl Stage {
@@ -187,9 +284,9 @@ impl Stage {
     pub const fn rank(&self) -> u8 {
         match self {
             Self::Dataset => 0,
-            Self::Training { .. } => 1,
+            Self::Training { .. } | Self::Predicting { .. } => 1,
             Self::Gate { .. } => 2,
-            Self::Promoted { .. } | Self::Kept { .. } | Self::Failed { .. } => 3,
+            Self::Promoted { .. } | Self::Kept { .. } | Self::Failed { .. } | Self::Written { .. } => 3,
         }
     }
 

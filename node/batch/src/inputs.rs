@@ -239,6 +239,7 @@ mod tests {
             rows: 0,
             piece_rows: 0,
             service: None,
+            pinned_deployment: None,
             raw,
             as_of,
         }

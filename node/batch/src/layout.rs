@@ -1,20 +1,25 @@
 //! The output columns: the input file's columns followed by the predictions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType as ArrowType, Field, Schema, SchemaRef};
 use covey_files::chunks::ParquetChunkWriter;
+use covey_files::{arrow_array, arrow_type};
 use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_serving::Prediction;
+use covey_state::outputs::OutputColumn;
+use covey_state::value::embedding;
+use covey_state::{DataType, Value};
 
 /// The column for the model's primary output.
-const PREDICTION: &str = "prediction";
+pub(super) const PREDICTION: &str = "prediction";
 /// The column for the model version number.
-const VERSION: &str = "model_version";
+pub(super) const VERSION: &str = "model_version";
 /// The column with the reason why a row has no prediction.
-const REASON: &str = "reason";
+pub(super) const REASON: &str = "reason";
 
 /// The columns of a result.
 #[derive(Debug, Clone)]
@@ -22,6 +27,10 @@ pub(super) struct Layout {
     schema: SchemaRef,
     /// The number of additional outputs per row.
     width: usize,
+    /// The dimension, if these outputs are one vector.
+    dimension: Option<u16>,
+    /// The deployment's output expressions.
+    expressions: Vec<OutputColumn>,
 }
 
 /// The predictions for a batch of rows. Rejected rows have a reason, and their values are ignored.
@@ -29,30 +38,37 @@ pub(super) struct Layout {
 pub(super) struct RowPredictions {
     scores: ModelScores,
     reasons: Vec<String>,
+    /// The values of each output expression; empty until a row has them.
+    expressions: Vec<Vec<Value>>,
 }
 
 impl Layout {
-    /// The columns for a file with this schema, and a model with these additional outputs.
-    pub(super) fn new(file: &Schema, outputs: &[String]) -> Self {
-        let output_names = names(outputs);
+    /// The columns for a file with this schema, a model with these additional outputs, and a deployment with these expressions.
+    pub(super) fn new(file: &Schema, outputs: &[String], expressions: &[OutputColumn]) -> Self {
+        let dimension = embedding::dimension(outputs);
+        let mut additional: Vec<(&str, DataType)> = match dimension {
+            Some(dimension) => vec![(embedding::NAME, DataType::Vector(dimension))],
+            None => outputs
+                .iter()
+                .map(|name| (name.as_str(), DataType::Float64))
+                .collect(),
+        };
+        additional.extend(expressions.iter().map(|it| (it.name.as_str(), it.data_type)));
+        let added = added_fields(&additional);
         let input = file.fields().iter().map(|field| {
             let mut name = field.name().clone();
-            while output_names.contains(&name) {
+            while added.iter().any(|added| *added.name() == name) {
                 name = format!("given_{name}");
             }
             Arc::new(field.as_ref().clone().with_name(name).with_nullable(true))
         });
-        let added = output_names.iter().map(|name| {
-            let data_type = match name.as_str() {
-                VERSION => ArrowType::Int64,
-                REASON => ArrowType::Utf8,
-                _ => ArrowType::Float64,
-            };
-            Arc::new(Field::new(name, data_type, true))
-        });
         Self {
-            schema: Arc::new(Schema::new(input.chain(added).collect::<Vec<_>>())),
+            schema: Arc::new(Schema::new(
+                input.chain(added.iter().cloned()).collect::<Vec<_>>(),
+            )),
             width: outputs.len(),
+            dimension,
+            expressions: expressions.to_vec(),
         }
     }
 
@@ -76,7 +92,11 @@ impl Layout {
     pub(super) fn batch(
         &self,
         rows: &RecordBatch,
-        RowPredictions { scores, reasons }: &RowPredictions,
+        RowPredictions {
+            scores,
+            reasons,
+            expressions,
+        }: &RowPredictions,
         version: u64,
     ) -> Result<RecordBatch, Failure> {
         let is_predicted = |row: &usize| reasons[*row].is_empty();
@@ -86,7 +106,24 @@ impl Layout {
         };
         let mut columns = rows.columns().to_vec();
         columns.push(column(&scores.predictions, 0, 1));
-        columns.extend((0..self.width).map(|index| column(&scores.outputs, index, self.width)));
+        match self.dimension {
+            Some(dimension) => {
+                let mut vectors = embedding::values(&scores.outputs, dimension);
+                let rejected = (0..rows.num_rows()).filter(|row| !is_predicted(row));
+                rejected.for_each(|row| vectors[row] = Value::Null);
+                columns.push(arrow_array(
+                    embedding::NAME,
+                    DataType::Vector(dimension),
+                    &vectors,
+                )?);
+            }
+            None => columns.extend((0..self.width).map(|index| column(&scores.outputs, index, self.width))),
+        }
+        let nulls = vec![Value::Null; rows.num_rows()];
+        for (index, output) in self.expressions.iter().enumerate() {
+            let values = expressions.get(index).unwrap_or(&nulls);
+            columns.push(arrow_array(&output.name, output.data_type, values)?);
+        }
         let version = i64::try_from(version).unwrap_or(i64::MAX);
         columns.push(Arc::new(Int64Array::from(vec![version; rows.num_rows()])));
         let reasons = reasons
@@ -98,15 +135,20 @@ impl Layout {
     }
 }
 
-/// The unique names of the prediction columns.
-fn names(outputs: &[String]) -> Vec<String> {
-    let fixed = [PREDICTION, VERSION, REASON];
-    let additional = outputs.iter().map(|name| match fixed.contains(&name.as_str()) {
-        true => format!("output_{name}"),
-        false => name.clone(),
-    });
-    let (first, last) = (PREDICTION.to_owned(), [VERSION, REASON].map(str::to_owned));
-    std::iter::once(first).chain(additional).chain(last).collect()
+/// The prediction columns, with unique names.
+fn added_fields(additional: &[(&str, DataType)]) -> Vec<Arc<Field>> {
+    let field = |name: &str, data_type: ArrowType| Arc::new(Field::new(name, data_type, true));
+    let mut fields = vec![field(PREDICTION, ArrowType::Float64)];
+    let mut taken = BTreeSet::from([PREDICTION, VERSION, REASON].map(str::to_owned));
+    for (name, data_type) in additional {
+        let mut name = (*name).to_owned();
+        while !taken.insert(name.clone()) {
+            name = format!("output_{name}");
+        }
+        fields.push(field(&name, arrow_type(*data_type)));
+    }
+    fields.extend([field(VERSION, ArrowType::Int64), field(REASON, ArrowType::Utf8)]);
+    fields
 }
 
 impl RowPredictions {
@@ -115,6 +157,7 @@ impl RowPredictions {
         Self {
             scores: ModelScores::nan(errors.len(), width),
             reasons: errors,
+            expressions: Vec::new(),
         }
     }
 
@@ -122,6 +165,16 @@ impl RowPredictions {
     pub(super) fn add(&mut self, rows: &[usize], prediction: Prediction) {
         self.scores
             .put(rows, &prediction.scores, prediction.outputs.len());
+        if let Some(outputs) = prediction.output_values {
+            let count = self.reasons.len();
+            self.expressions
+                .resize_with(outputs.values.len(), || vec![Value::Null; count]);
+            for (column, values) in self.expressions.iter_mut().zip(outputs.values) {
+                rows.iter()
+                    .zip(values)
+                    .for_each(|(to, value)| column[*to] = value);
+            }
+        }
         for (reason, to) in prediction.reasons.into_iter().zip(rows) {
             self.reasons[*to] = reason;
         }
@@ -153,7 +206,7 @@ mod tests {
     #[test]
     fn prediction_columns_are_appended_with_unique_names() {
         let columns = |names: &[&str]| {
-            let layout = Layout::new(&rows().schema(), &outputs(names));
+            let layout = Layout::new(&rows().schema(), &outputs(names), &[]);
             layout.check().unwrap();
             let fields = layout.schema.fields().iter();
             fields
@@ -172,7 +225,7 @@ mod tests {
 
     #[test]
     fn rejected_row_has_a_reason_and_no_predictions() {
-        let layout = Layout::new(&rows().schema(), &outputs(&["cat", "dog"]));
+        let layout = Layout::new(&rows().schema(), &outputs(&["cat", "dog"]), &[]);
         let errors = vec![String::new(), "it is no number".to_owned(), String::new()];
         let mut results = RowPredictions::new(errors, 2);
         results.scores = ModelScores {

@@ -13,12 +13,14 @@ mod inputs;
 mod layout;
 mod partition;
 mod row_file;
+mod scheduled;
 mod scheduler;
 mod stored_features;
 mod task;
 pub mod throttle;
 mod worker;
 
+use covey_auth::PiiPolicy;
 use covey_features::consistency::Freshness;
 use covey_files::ColumnTypes;
 use covey_proto::node::v1 as node_v1;
@@ -30,7 +32,7 @@ use covey_runtime::memory::LeaseOwner;
 use covey_runtime::running_jobs::wake_coordinator;
 use covey_runtime::service_plan::ServicePlan;
 use covey_runtime::supervisor;
-use covey_serving::{PinnedVersion, PredictQuery};
+use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery};
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
 use covey_state::registry::{FeatureKind, ModelVersion};
@@ -40,6 +42,7 @@ use inputs::InputColumns;
 use row_file::RowFile;
 
 pub use coordinator::run_coordinators;
+pub use scheduled::pipeline_step;
 
 /// The name under which batch predictions read features and reserve memory.
 const NAME: &str = "batch prediction";
@@ -53,12 +56,13 @@ pub async fn spawn(context: &Context) -> Result<(), Failure> {
 }
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
-/// rejected.
+/// rejected. The result omits the outputs that derive from features which `policy` hides.
 pub async fn submit(
     context: &Context,
     caller: &Caller,
     id: &str,
     requested: JobSpec,
+    policy: &PiiPolicy,
 ) -> Result<Job, Failure> {
     let Some(batch) = requested.batch.clone() else {
         return Err(Failure::invalid("spec.batch", "it is missing"));
@@ -78,9 +82,8 @@ pub async fn submit(
             with_dataset(batch, dataset)
         }
     };
-    let (version, service) = covey_serving::version_of(context, caller, &batch.deployment).await?;
     let file = RowFile::open(context, &batch.file).await?;
-    let pinned = PinnedVersion::load(context, caller, &version, service.as_ref()).await?;
+    let (selection, pinned) = pin_models(context, caller, &batch.deployment, policy).await?;
     let set = (spec.dataset.as_str(), spec.dataset_version);
     // The job keeps `raw` as requested, so that a repeated request matches it.
     let effective = BatchPrediction {
@@ -88,12 +91,13 @@ pub async fn submit(
         ..batch.clone()
     };
     check(context, caller, (&effective, &file), &pinned).await?;
-    spec.model = version.model;
+    spec.model = selection.primary.model;
     spec.batch = Some(BatchPrediction {
-        version: version.number,
+        version: selection.primary.number,
         rows: file.rows(),
         piece_rows: file.partition_rows(),
-        service,
+        service: selection.service,
+        pinned_deployment: selection.deployment,
         ..batch
     });
     let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
@@ -110,6 +114,30 @@ pub async fn submit(
         Err(failure) => return Err(failure),
     }
     check_same_job(covey_training::job(context, caller, id).await?, &requested)
+}
+
+/// Selects and loads the models of a deployment, without the outputs that `policy` hides.
+async fn pin_models(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+    policy: &PiiPolicy,
+) -> Result<(ModelSelection, PinnedDeployment), Failure> {
+    let mut selection = covey_serving::select_models(context, caller, deployment).await?;
+    let pinned = PinnedDeployment::load(context, caller, &selection).await?;
+    let hidden: Vec<String> = pinned
+        .output_columns()
+        .iter()
+        .filter(|output| output.sources.iter().any(|source| policy.hides(source)))
+        .map(|output| output.name.clone())
+        .collect();
+    let Some(spec) = selection.deployment.as_mut().filter(|_| !hidden.is_empty()) else {
+        return Ok((selection, pinned));
+    };
+    spec.outputs
+        .retain(|output| !hidden.iter().any(|name| name == output.name()));
+    let pinned = PinnedDeployment::load(context, caller, &selection).await?;
+    Ok((selection, pinned))
 }
 
 /// Handles `NodePeer.PredictPiece`, for either kind of job. Dropping this future stops the work soon after.
@@ -129,7 +157,7 @@ async fn check(
     context: &Context,
     caller: &Caller,
     (batch, file): (&BatchPrediction, &RowFile),
-    pinned: &PinnedVersion,
+    pinned: &PinnedDeployment,
 ) -> Result<(), Failure> {
     if file.rows() == 0 {
         return Err(Failure::invalid("batch.file", "it has no rows"));
@@ -143,7 +171,7 @@ async fn check(
     }
     let types = input_types(context, pinned.version(), batch.raw)?;
     let input_columns = InputColumns::new(&types, batch, context.clock.now(), file.schema())?;
-    layout::Layout::new(file.schema(), pinned.outputs()).check()?;
+    layout::Layout::new(file.schema(), pinned.outputs(), pinned.output_columns()).check()?;
     // An empty query surfaces only the errors that would affect every row.
     let rows = (input_columns.empty_table()?, batch.raw);
     let empty_query = PredictQuery::from_rows(&batch.deployment, rows, Vec::new(), Freshness::Local);
@@ -169,7 +197,7 @@ fn input_types(context: &Context, version: &ModelVersion, raw: bool) -> Result<C
     };
     let plan = ServicePlan::from_catalog(&context.control.current(), service);
     let plan = plan.map_err(|failure| context.control.adjust_not_found(failure))?;
-    let keys = plan.views.iter().flat_map(|view| &view.keys);
+    let keys = plan.request_keys();
     let keys = keys.map(|key| (key.name.clone(), key.data_type));
     let request = plan.request.iter();
     Ok(keys
@@ -196,13 +224,22 @@ fn only_batch(spec: JobSpec) -> JobSpec {
     JobSpec {
         dataset: spec.dataset,
         dataset_version: spec.dataset_version,
+        ..batch_job(spec.batch)
+    }
+}
+
+/// A job with only this batch prediction.
+fn batch_job(batch: Option<BatchPrediction>) -> JobSpec {
+    JobSpec {
+        dataset: String::new(),
+        dataset_version: 0,
         algorithm: String::new(),
         parameters: [].into(),
         seed: 0,
         exclude: Vec::new(),
         model: String::new(),
         alias: None,
-        batch: spec.batch,
+        batch,
         text_parameters: [].into(),
         search: None,
         run: None,
@@ -219,7 +256,7 @@ fn check_same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
     if let (Some(normalized), Some(requested)) = (&mut normalized.batch, &requested.batch) {
         (normalized.version, normalized.rows, normalized.piece_rows) =
             (requested.version, requested.rows, requested.piece_rows);
-        normalized.service = None;
+        (normalized.service, normalized.pinned_deployment) = (None, None);
         if requested.file.is_empty() {
             normalized.file.clear();
         }

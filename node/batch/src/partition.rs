@@ -17,7 +17,7 @@ use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{LeaseOwner, Purpose};
-use covey_serving::{PinnedVersion, PredictQuery, ReplicaTable};
+use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, ReplicaTable};
 use covey_state::GroupId;
 use covey_state::job::{BatchPrediction, Job};
 use covey_state::registry::VersionId;
@@ -49,7 +49,7 @@ pub(super) struct LoadedJob {
     batch: BatchPrediction,
     file: RowFile,
     inputs: InputColumns,
-    pinned: PinnedVersion,
+    pinned: PinnedDeployment,
     layout: Layout,
     replica_table: ReplicaTable,
 }
@@ -60,11 +60,15 @@ impl LoadedJob {
         let caller = Caller::internal(NAME);
         let batch = job.spec.batch;
         let mut batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"))?;
-        let version = VersionId {
-            model: job.spec.model,
-            number: batch.version,
+        let selection = ModelSelection {
+            primary: VersionId {
+                model: job.spec.model,
+                number: batch.version,
+            },
+            service: batch.service.clone(),
+            deployment: batch.pinned_deployment.clone(),
         };
-        let pinned = PinnedVersion::load(context, &caller, &version, batch.service.as_ref()).await;
+        let pinned = PinnedDeployment::load(context, &caller, &selection).await;
         let pinned = pinned.map_err(external::map_node_rejection)?;
         let file = RowFile::open(context, &batch.file).await?;
         // Loading the model may have used up the first deadline.
@@ -75,7 +79,7 @@ impl LoadedJob {
         Ok(Self {
             group: context.groups.group_of_name(&job.id),
             inputs: InputColumns::new(&types, &batch, job.submitted_at, file.schema())?,
-            layout: Layout::new(file.schema(), pinned.outputs()),
+            layout: Layout::new(file.schema(), pinned.outputs(), pinned.output_columns()),
             replica_table: covey_serving::replica_table(context).await?,
             batch,
             file,

@@ -10,7 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
-use covey_serving::PinnedVersion;
+use covey_serving::PinnedDeployment;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, RowTime};
 use covey_state::registry::VersionSpec;
@@ -26,7 +26,7 @@ pub(super) async fn is_raw(
     caller: &Caller,
     (name, version): (&str, u64),
     (batch, file): (&BatchPrediction, &RowFile),
-    pinned: &PinnedVersion,
+    pinned: &PinnedDeployment,
 ) -> Result<bool, Failure> {
     let model = &pinned.version().spec;
     let Some(service) = model.pinned_service().filter(|_| !batch.raw && !name.is_empty()) else {
@@ -41,7 +41,7 @@ pub(super) async fn is_raw(
         (Some(model.signature.as_slice()), &rows),
     )
     .await?;
-    let keys = plan.views.iter().flat_map(|view| &view.keys);
+    let keys = plan.request_keys();
     let missing: Vec<&String> = keys
         .map(|key| &key.name)
         .filter(|key| rows.column(key).is_none())

@@ -18,7 +18,7 @@ use covey_state::read::{Cutoff, ReadTime};
 use covey_state::{DataType, GroupId, Timestamp, Value};
 
 use crate::group::{FeatureStatus, ViewRead, ViewValues};
-use keys::{KeyColumns, RowKey, key_columns};
+use keys::{KeyColumns, LookedUp, RowKey, key_columns};
 
 /// The maximum number of keys to preallocate for.
 const PREALLOCATED_KEYS_MAX: usize = 1_024;
@@ -87,10 +87,30 @@ pub struct Vectors {
     pub statuses: Vec<Vec<FeatureStatus>>,
 }
 
-/// Splits the rows of a table into reads for the groups. `read_times` must have a time for each row of the whole table.
+/// Splits the rows of a table into the first stage's reads for the groups. `read_times` must have a time for each row of the
+/// whole table.
 pub fn split_by_group(
     plan: &ServicePlan,
     table: &TableRows,
+    range: Range<usize>,
+    read_times: &ReadTimes,
+) -> Result<Vec<GroupReads>, Failure> {
+    split((plan, 0), (table, (&[], &[])), range, read_times)
+}
+
+/// Like [`split_by_group`], for any stage and all rows. `vectors` has the results of the earlier stages.
+pub(crate) fn split_stage(
+    (plan, stage): (&ServicePlan, usize),
+    (table, vectors): (&TableRows, &Vectors),
+    read_times: &ReadTimes,
+) -> Result<Vec<GroupReads>, Failure> {
+    let looked_up = (plan.names.as_slice(), vectors.columns.as_slice());
+    split((plan, stage), (table, looked_up), 0..table.len(), read_times)
+}
+
+fn split(
+    (plan, stage): (&ServicePlan, usize),
+    (table, looked_up): (&TableRows, LookedUp<'_>),
     range: Range<usize>,
     read_times: &ReadTimes,
 ) -> Result<Vec<GroupReads>, Failure> {
@@ -102,8 +122,8 @@ pub fn split_by_group(
         .max()
         .unwrap_or(0);
     let mut position_of_group: Vec<Option<usize>> = vec![None; usize::try_from(end).unwrap_or(0)];
-    for view in &plan.views {
-        let keys = key_columns(view, table)?;
+    for view in plan.views_in(stage) {
+        let keys = key_columns(view, table, looked_up)?;
         // For each key seen so far: the position of its group and its entity index there.
         let mut seen: HashMap<RowKey<'_>, (usize, usize)> =
             HashMap::with_capacity(range.len().min(PREALLOCATED_KEYS_MAX));
@@ -259,7 +279,12 @@ fn request_column(
 
 /// The validation error of each row, if any. A missing column fails the whole request.
 pub fn row_errors(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
-    let keys = plan.views.iter().map(|view| key_columns(view, table));
+    // Looked-up keys are not known yet, and always have the right type.
+    let unknown = plan.views.iter().flat_map(ViewPlan::lookup_keys);
+    let unknown = unknown.map(|key| (key.name.clone(), vec![Value::Null; table.len()]));
+    let (names, nulls): (Vec<String>, Vec<Vec<Value>>) = unknown.unzip();
+    let looked_up = (names.as_slice(), nulls.as_slice());
+    let keys = plan.views.iter().map(|view| key_columns(view, table, looked_up));
     let keys: Vec<KeyColumns<'_>> = keys.collect::<Result<_, _>>()?;
     for feature in &plan.request {
         request_column(feature, table, 0..0)?;

@@ -8,16 +8,16 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::Timestamp;
 use covey_state::read::Cutoff;
 use covey_state::registry::SignatureField;
 use covey_state::revision::ServiceRef;
+use covey_state::{GroupId, Timestamp};
 
 use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{self, Bounds, FeatureStatus, Query, Reply};
 use crate::lookup::{self, ReadTimes, Times, Vectors};
 use crate::plan;
-use crate::{retention, transform};
+use crate::{future, retention, snapshot, transform};
 
 /// The maximum number of entities in a request.
 pub const READ_ROWS_MAX: usize = 10_000;
@@ -127,7 +127,14 @@ async fn execute(
     let _trace_guard = caller.span("read features", rows.len());
     check_size(rows)?;
     let read_times = resolve_read_times(ctx, as_of, rows.len())?;
-    retention::check_online(&plan, &read_times, rows.len(), ctx.clock.now())?;
+    let now = ctx.clock.now();
+    retention::check_online(&plan, &read_times, rows.len(), now)?;
+    future::check(&plan, &read_times, 0..rows.len(), now)?;
+    let is_chained = plan.stages() > 1;
+    if is_chained && plan.views.iter().any(|read| read.view.kept_since.is_some()) {
+        // A read at a fixed log index does not report incomplete history in its statuses.
+        retention::check(&plan, &read_times, 0..rows.len(), now)?;
+    }
     let bytes = memory::estimate_table(rows.len(), plan.names.len());
     caller.reserve(&ctx.memory.requests, group::READING, bytes)?;
     let mut vectors = Vectors::unfilled(&plan, rows, 0..rows.len())?;
@@ -143,10 +150,14 @@ async fn execute(
             (reads.group, bounds, Query::Vectors(reads.reads)),
         )
     };
-    let (destinations, queries): (Vec<_>, Vec<_>) = reads.into_iter().map(to_query).unzip();
+    let (destinations, mut queries): (Vec<_>, Vec<_>) = reads.into_iter().map(to_query).unzip();
+    if is_chained {
+        pin_later_stages(&plan, &consistency, &mut queries);
+    }
     let replies = group::run_queries(ctx, caller, queries).await?;
     let (mut read_point, mut results) = (ReadPoints::default(), Vec::new());
-    for (destinations, (reply, point)) in destinations.into_iter().zip(replies) {
+    replies.iter().for_each(|(_, point)| read_point.add(point));
+    for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
         let Reply::Vectors(values) = reply else {
             return Err(Failure::internal(
                 "reading features",
@@ -154,15 +165,45 @@ async fn execute(
             ));
         };
         results.extend(destinations.into_iter().zip(values));
-        read_point.add(&point);
     }
     vectors.fill_all(rows.len(), results);
+    if is_chained {
+        let (pinned, table) = ((&*plan, &read_point.positions), (rows, &read_times));
+        // Boxed, so that the future of a read without chained lookups is small.
+        Box::pin(snapshot::read_stages(
+            ctx,
+            caller,
+            (pinned, 1),
+            table,
+            &mut vectors,
+        ))
+        .await?;
+    }
     let vectors = transform::apply(ctx, caller, (&plan, &read_times, rows.len()), vectors).await?;
     Ok(OnlineVectors {
         vectors,
         read_point,
         plan,
     })
+}
+
+/// Extends the first stage's queries to every group that a later stage may read, so that one call yields all log positions.
+fn pin_later_stages(
+    plan: &ServicePlan,
+    consistency: &Freshness,
+    queries: &mut Vec<(GroupId, Bounds, Query)>,
+) {
+    for read in plan.views.iter().filter(|read| read.stage > 0) {
+        for group in read.view.span.iter() {
+            let known = queries.iter().position(|(known, ..)| *known == group);
+            let position = known.unwrap_or_else(|| {
+                queries.push((group, Bounds::fresh(consistency.for_group(group)), Query::Point));
+                queries.len() - 1
+            });
+            let bounds = &mut queries[position].1;
+            *bounds = bounds.with_load_of(&read.view, group);
+        }
+    }
 }
 
 fn check_size(rows: &TableRows) -> Result<(), Failure> {

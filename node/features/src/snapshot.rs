@@ -17,7 +17,7 @@ use covey_state::{GroupId, Timestamp, Value};
 
 use crate::group::{self, Bounds, Query, READING, Reply};
 use crate::lookup::{self, ReadTimes, Times, Vectors};
-use crate::{retention, transform};
+use crate::{future, retention, transform};
 
 /// A log index of each group that includes every acknowledged write.
 pub async fn pin(
@@ -51,30 +51,49 @@ pub async fn read(
         cutoff: Cutoff::of(ctx.control.current().version()),
     };
     retention::check(plan, &read_times, 0..count, ctx.clock.now())?;
+    future::check(plan, &read_times, 0..count, ctx.clock.now())?;
     let bytes = memory::estimate_table(count, plan.names.len() + rows.names().len());
     caller.reserve(&ctx.memory.requests, READING, bytes)?;
     let mut vectors = Vectors::new(plan, &rows, 0..count)?;
-    let (mut destinations, mut queries) = (Vec::new(), Vec::new());
-    for reads in lookup::split_by_group(plan, &rows, 0..count, &read_times)? {
-        let Some(index) = indexes.get(&reads.group) else {
-            return Err(Failure::invalid(
-                "snapshot",
-                format!("it has no log index for {}", reads.group),
-            ));
-        };
-        destinations.push(reads.destinations);
-        queries.push((reads.group, Bounds::through(*index), Query::Vectors(reads.reads)));
-    }
-    let replies = group::run_queries(ctx, caller, queries).await?;
-    for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
-        let Reply::Vectors(values) = reply else {
-            return Err(Failure::internal(
-                "joining features",
-                "unexpected reply type from a group",
-            ));
-        };
-        vectors.fill(destinations, values);
-    }
+    let (pinned, table) = ((&**plan, indexes), (&rows, &read_times));
+    read_stages(ctx, caller, (pinned, 0), table, &mut vectors).await?;
     let vectors = transform::apply(ctx, caller, (plan, &read_times, count), vectors).await?;
     Ok(vectors.columns)
+}
+
+/// A plan with the log index at which each group is read.
+type PinnedPlan<'a> = (&'a ServicePlan, &'a BTreeMap<GroupId, u64>);
+
+/// Reads the stages from `first` on into `vectors`, whose stored features must have a value for each row.
+pub(crate) async fn read_stages(
+    ctx: &Context,
+    caller: &Caller,
+    ((plan, indexes), first): (PinnedPlan<'_>, usize),
+    (rows, read_times): (&TableRows, &ReadTimes),
+    vectors: &mut Vectors,
+) -> Result<(), Failure> {
+    for stage in first..plan.stages() {
+        let (mut destinations, mut queries) = (Vec::new(), Vec::new());
+        for reads in lookup::split_stage((plan, stage), (rows, &*vectors), read_times)? {
+            let Some(index) = indexes.get(&reads.group) else {
+                return Err(Failure::invalid(
+                    "snapshot",
+                    format!("it has no log index for {}", reads.group),
+                ));
+            };
+            destinations.push(reads.destinations);
+            queries.push((reads.group, Bounds::through(*index), Query::Vectors(reads.reads)));
+        }
+        let replies = group::run_queries(ctx, caller, queries).await?;
+        for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
+            let Reply::Vectors(values) = reply else {
+                return Err(Failure::internal(
+                    "joining features",
+                    "unexpected reply type from a group",
+                ));
+            };
+            vectors.fill(destinations, values);
+        }
+    }
+    Ok(())
 }

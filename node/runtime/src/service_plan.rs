@@ -1,6 +1,7 @@
 //! The plan for reading a feature service: the positions of its features in their views, instead of their names.
 
 mod pinned;
+mod stages;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,12 +34,14 @@ pub enum FeatureSource {
 pub struct ViewPlan {
     /// The view with the schema version to read.
     pub view: Arc<InstalledView>,
-    /// Its join keys, with the names that they have in requests.
+    /// Its join keys, each with its name in requests or the name of the feature that supplies it.
     pub keys: Vec<JoinKey>,
     /// Its features, in vector order.
     pub sources: Arc<[FeatureSource]>,
     /// The position of the first of these features in the vector.
     pub first: usize,
+    /// The number of reads that must precede this one: 0 unless a feature supplies one of its join keys.
+    pub stage: usize,
 }
 
 /// A transformation with the positions of its inputs.
@@ -157,7 +160,7 @@ impl ServicePlan {
         }
     }
 
-    /// The features that a model reads through transformations.
+    /// The features that a model reads through transformations and chained lookups.
     fn transitive_inputs<'a>(&'a self, model: &[SignatureField]) -> BTreeSet<&'a String> {
         let mut read = BTreeSet::new();
         for ComputedFeature { formula, .. } in self.computed.iter().rev() {
@@ -165,6 +168,7 @@ impl ServicePlan {
                 read.extend(&formula.inputs);
             }
         }
+        self.add_lookup_keys(model, &mut read);
         read
     }
 
@@ -198,9 +202,11 @@ impl ServicePlan {
             name: selection.key_name(&key.name).to_owned(),
             data_type: key.data_type,
         };
+        let keys: Vec<JoinKey> = view.join_keys.iter().map(key).collect();
         self.views.push(ViewPlan {
             view: Arc::clone(view),
-            keys: view.join_keys.iter().map(key).collect(),
+            stage: self.stage_after(&keys)?,
+            keys,
             sources: sources.into(),
             first,
         });
@@ -216,7 +222,7 @@ impl ServicePlan {
         let is_provided = |name: &str| provided.column(name).is_some();
         let names_of = |view: &ViewPlan| view.first..view.first + view.sources.len();
         let keeps_view = |view: &&ViewPlan| {
-            view.keys.iter().all(|key| is_provided(&key.name))
+            view.request_keys().all(|key| is_provided(&key.name))
                 || self.names[names_of(view)].iter().any(is_read)
         };
         let keeps_feature = |feature: &&RequestFeature| is_provided(&feature.name) || is_read(&feature.name);
@@ -230,6 +236,9 @@ impl ServicePlan {
             ..Self::default()
         };
         for view in self.views.iter().filter(keeps_view) {
+            if !view.lookup_keys().all(|key| pruned.names.contains(&key.name)) {
+                continue;
+            }
             let first = pruned.names.len();
             pruned.names.extend_from_slice(&self.names[names_of(view)]);
             pruned
@@ -266,7 +275,7 @@ impl ServicePlan {
 
     /// The required columns with their types.
     pub fn typed_inputs(&self) -> Vec<(&str, DataType)> {
-        let join_keys = self.views.iter().flat_map(|plan| &plan.keys);
+        let join_keys = self.request_keys();
         let join_keys = join_keys.map(|key| (key.name.as_str(), key.data_type));
         let request = self
             .request

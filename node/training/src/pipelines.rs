@@ -11,6 +11,8 @@ mod ranges;
 mod run;
 mod schedule;
 
+use std::sync::Arc;
+
 use covey_cluster::Consistency;
 use covey_ml::quality::Metric;
 use covey_runtime::caller::Caller;
@@ -21,30 +23,44 @@ use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
 use covey_runtime::supervisor;
 use covey_state::catalog::Removable;
-use covey_state::pipeline::{Pipeline, PipelineRun};
+use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
 use covey_state::schedule::Schedule;
 use covey_state::{Command, GroupId, Key, Record, Timestamp};
+use futures::future::BoxFuture;
 
 pub use self::diagnosis::{ignored_parameters, predictable_failures};
 pub use self::gate::ineffective_margin;
 pub use self::run::build_job_spec;
 
+/// Does the work of the current stage of a run with `predict`, and returns the next stage; `None` to be called again. Batch
+/// predictions depend on this crate, so the node supplies the function.
+pub type PredictStep =
+    Arc<dyn Fn(PipelineRun) -> BoxFuture<'static, Result<Option<Stage>, Failure>> + Send + Sync>;
+
 /// Starts the pipeline driver of this node.
-pub async fn spawn(context: &Context) -> Result<(), Failure> {
+pub async fn spawn(context: &Context, predict: PredictStep) -> Result<(), Failure> {
     let node = context.groups.node();
-    let driver = supervisor::actor_factory(format!("{node}-pipelines"), || driver::Driver, context.clone());
+    let driver = supervisor::actor_factory(
+        format!("{node}-pipelines"),
+        || driver::Driver,
+        (context.clone(), predict),
+    );
     supervisor::supervise(node, "pipelines", vec![driver]).await
 }
 
 /// Creates or changes a pipeline.
 pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -> Result<Pipeline, Failure> {
-    if let Err(error) = pipeline.gate_metric.parse::<Metric>() {
+    if pipeline.predict.is_none()
+        && let Err(error) = pipeline.gate_metric.parse::<Metric>()
+    {
         return Err(Failure::invalid("gate_metric", error.to_string()));
     }
     if let Some(schedule) = &mut pipeline.schedule {
         schedule::check(schedule)?;
         let catalog = context.control.current();
         let existing = catalog.pipelines.get(&pipeline.name);
+        // Runs that were due during a pause are not caught up.
+        let existing = existing.filter(|existing| existing.paused == pipeline.paused);
         let existing = existing.and_then(|existing| existing.schedule.as_ref());
         let is_same = |existing: &&Schedule| {
             let Schedule { cron, time_zone, .. } = existing;

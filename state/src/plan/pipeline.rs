@@ -2,6 +2,8 @@
 //!
 //! Invariants: a pipeline has at most one open run; a run's stage only moves forward; open runs are indexed.
 
+mod predict;
+
 use std::ops::ControlFlow;
 
 use crate::comparison::Outcome;
@@ -33,6 +35,9 @@ const EXCLUDED_MAX: usize = 10_000;
 pub(super) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> PlanResult {
     topology::cluster(draft)?;
     check(pipeline, draft.version)?;
+    if let Some(predict) = &pipeline.predict {
+        predict::check_views(draft, predict)?;
+    }
     let key = Key::Pipeline(pipeline.name.clone());
     if draft.get::<Pipeline>(&key)?.as_ref() != Some(pipeline) {
         draft.put(key, pipeline.clone());
@@ -230,7 +235,9 @@ fn check_stage(stage: &Stage) -> Result<(), Rejection> {
             check_finite("stage.evidence", *champion)
         }
         Stage::Failed { reason } => check_text("stage.reason", reason),
-        Stage::Training { job, .. } => check_token("stage.job", job),
+        Stage::Training { job, .. } | Stage::Predicting { job } | Stage::Written { job, .. } => {
+            check_token("stage.job", job)
+        }
         Stage::Dataset | Stage::Gate { .. } => Ok(()),
     }
 }
@@ -243,11 +250,40 @@ fn stage_name(stage: &Stage) -> &'static str {
         Stage::Promoted { .. } => "promoted",
         Stage::Kept { .. } => "kept",
         Stage::Failed { .. } => "failed",
+        Stage::Predicting { .. } => "predicting",
+        Stage::Written { .. } => "written",
     }
 }
 
 fn check(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), Rejection> {
     check_name("name", &pipeline.name)?;
+    ensure(!pipeline.paused || pipeline.schedule.is_some(), "paused", || {
+        "only a pipeline with a `schedule` can be paused".to_owned()
+    })?;
+    let Some(predict) = &pipeline.predict else {
+        return check_retraining(pipeline, version);
+    };
+    predict::check(pipeline, predict)?;
+    check_cooldown(pipeline)?;
+    check_schedule(pipeline)
+}
+
+fn check_cooldown(pipeline: &Pipeline) -> Result<(), Rejection> {
+    let cooldown = pipeline.cooldown_micros;
+    ensure(cooldown >= 0, "cooldown_micros", || {
+        format!("{cooldown} is below zero")
+    })
+}
+
+fn check_schedule(pipeline: &Pipeline) -> Result<(), Rejection> {
+    let Some(schedule) = &pipeline.schedule else {
+        return Ok(());
+    };
+    Cron::parse(&schedule.cron).map_err(|reason| invalid("schedule.cron", reason))?;
+    check_token("schedule.time_zone", &schedule.time_zone)
+}
+
+fn check_retraining(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), Rejection> {
     check_name("model", &pipeline.model)?;
     check_name("alias", &pipeline.alias)?;
     check_name("dataset", &pipeline.dataset)?;
@@ -280,15 +316,9 @@ fn check(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), Rejection> 
     ensure(holdout > 0, "holdout_micros", || {
         format!("{holdout} is not above zero")
     })?;
-    let cooldown = pipeline.cooldown_micros;
-    ensure(cooldown >= 0, "cooldown_micros", || {
-        format!("{cooldown} is below zero")
-    })?;
+    check_cooldown(pipeline)?;
     check_finite("gate_margin", pipeline.gate_margin)?;
-    if let Some(schedule) = &pipeline.schedule {
-        Cron::parse(&schedule.cron).map_err(|reason| invalid("schedule.cron", reason))?;
-        check_token("schedule.time_zone", &schedule.time_zone)?;
-    }
+    check_schedule(pipeline)?;
     let maturity = pipeline.label_maturity_micros.unwrap_or_default();
     ensure(maturity >= 0, "label_maturity_micros", || {
         format!("{maturity} is below zero")

@@ -13,7 +13,8 @@ use arrow_select::concat::concat;
 use arrow_select::take::take;
 use covey_files::arrow_type;
 use covey_runtime::error::Failure;
-use covey_runtime::service_plan::ViewPlan;
+use covey_runtime::service_plan::{ServicePlan, ViewPlan};
+use covey_state::dataset::Spine;
 use covey_state::{DataType, GroupId, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -23,7 +24,7 @@ use super::inputs::Build;
 use crate::group::bulk::{BulkQuery, BulkReply, FeatureRead};
 use crate::group::{Query, Reply, ViewRead};
 use crate::lookup::{ReadTimes, Times};
-use crate::{arrays, retention};
+use crate::{arrays, future, retention};
 use grouping::Grouping;
 
 /// The maximum number of values in one query.
@@ -46,28 +47,70 @@ pub(super) async fn stored_features(
         cutoff: build.inputs.pinned.cutoff,
     };
     retention::check(plan, &earliest, 0..1, build.ctx.clock.now())?;
-    let views = plan.views.iter().filter(|view| !view.sources.is_empty());
-    let reads: Vec<_> = views
-        .map(|view| read_view(build, view, (schema, examples), memory))
-        .collect();
-    let columns: Vec<Vec<ArrayRef>> = stream::iter(reads)
-        .buffered(CONCURRENT_VIEWS)
-        .try_collect()
-        .await?;
+    check_future(build, examples)?;
+    // The columns of each view, in the order of the plan.
+    let mut columns: Vec<Vec<ArrayRef>> = vec![Vec::new(); plan.views.len()];
+    for stage in 0..plan.stages() {
+        let (mut positions, mut reads) = (Vec::new(), Vec::new());
+        for (position, view) in plan.views.iter().enumerate() {
+            if view.stage == stage && !view.sources.is_empty() {
+                let keys = key_columns((&**plan, view), (schema, examples), &columns)?;
+                positions.push(position);
+                reads.push(read_view(build, view, (keys, examples), memory));
+            }
+        }
+        let found: Vec<Vec<ArrayRef>> = stream::iter(reads)
+            .buffered(CONCURRENT_VIEWS)
+            .try_collect()
+            .await?;
+        for (position, found) in positions.into_iter().zip(found) {
+            columns[position] = found;
+        }
+    }
     Ok(columns.concat())
+}
+
+/// Rejects examples whose windows end in the future.
+fn check_future(build: Build<'_>, examples: &RecordBatch) -> Result<(), Failure> {
+    let Some(latest) = arrays::micros(examples.column(0)).iter().copied().max() else {
+        return Ok(());
+    };
+    // The examples of a view are events that the cluster has accepted from producers whose clocks may be ahead.
+    let skew_micros = match matches!(build.spec.spine, Spine::View { .. }) {
+        true => future::DEFAULT_TOLERANCE_MICROS,
+        false => future::CLOCK_SKEW_MICROS_MAX,
+    };
+    let (at, now) = (Timestamp::from_micros(latest), build.ctx.clock.now());
+    future::check_time(&build.inputs.plan, at, (now, skew_micros))
+}
+
+/// The join keys of a view with their types: columns of the examples, or unmasked features of earlier stages.
+fn key_columns(
+    (plan, view): (&ServicePlan, &ViewPlan),
+    (schema, examples): (&ExampleSchema, &RecordBatch),
+    features: &[Vec<ArrayRef>],
+) -> Result<Vec<(ArrayRef, DataType)>, Failure> {
+    let mut keys = Vec::with_capacity(view.keys.len());
+    for key in &view.keys {
+        let views = plan.views.iter().zip(features);
+        let mut named = views.flat_map(|(view, columns)| plan.names[view.first..].iter().zip(columns));
+        keys.push(match named.find(|(name, _)| **name == key.name) {
+            Some((_, column)) => (Arc::clone(column), key.data_type),
+            None => {
+                let (position, data_type) = schema.find(&key.name)?;
+                (Arc::clone(examples.column(position)), data_type)
+            }
+        });
+    }
+    Ok(keys)
 }
 
 async fn read_view(
     build: Build<'_>,
     view: &ViewPlan,
-    (schema, examples): (&ExampleSchema, &RecordBatch),
+    (keys, examples): (Vec<(ArrayRef, DataType)>, &RecordBatch),
     memory: &BuildMemory,
 ) -> Result<Vec<ArrayRef>, Failure> {
-    let mut keys = Vec::with_capacity(view.keys.len());
-    for key in &view.keys {
-        let (position, data_type) = schema.find(&key.name)?;
-        keys.push((Arc::clone(examples.column(position)), data_type));
-    }
     let (plan, at, compute) = (view.clone(), Arc::clone(examples.column(0)), &build.ctx.compute);
     let grouping = Arc::new(compute.run(move || Grouping::new(plan, &keys, at)).await?);
     let data_types = &build.inputs.plan.data_types[view.first..view.first + view.sources.len()];

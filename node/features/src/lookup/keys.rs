@@ -6,6 +6,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ViewPlan;
 use covey_state::Value;
+use covey_state::catalog::is_lookup_key;
 use covey_state::entity::EntityKey;
 
 use crate::push::entity_key;
@@ -16,11 +17,25 @@ pub(super) struct KeyColumns<'a> {
     columns: Vec<&'a [Value]>,
 }
 
-/// Finds the join key columns, or returns an error naming the missing one.
-pub(super) fn key_columns<'a>(plan: &'a ViewPlan, table: &'a TableRows) -> Result<KeyColumns<'a>, Failure> {
+/// The names and columns of the features that earlier stages have read.
+pub(super) type LookedUp<'a> = (&'a [String], &'a [Vec<Value>]);
+
+/// Finds the join key columns, or returns an error naming the missing one. A request cannot replace a looked-up key.
+pub(super) fn key_columns<'a>(
+    plan: &'a ViewPlan,
+    table: &'a TableRows,
+    (names, features): LookedUp<'a>,
+) -> Result<KeyColumns<'a>, Failure> {
     let mut columns = Vec::with_capacity(plan.keys.len());
     for key in &plan.keys {
-        let column = table.column(&key.name).ok_or_else(|| {
+        let column = match plan.stage > 0 && is_lookup_key(&key.name) {
+            true => {
+                let found = names.iter().zip(features).find(|(name, _)| **name == key.name);
+                found.map(|(_, column)| column.as_slice())
+            }
+            false => table.column(&key.name),
+        };
+        let column = column.ok_or_else(|| {
             let (view, given) = (&plan.view.definition.name, table.quoted_names());
             let (name, data_type) = (&key.name, key.data_type);
             let reason =

@@ -76,7 +76,7 @@ impl FeatureSource {
         match self {
             Self::Aggregate(position) => {
                 let aggregate = view.stored().aggregates.get(position)?;
-                Some(aggregate.window_micros + aggregate.hop().micros())
+                Some(aggregate.lookback_micros())
             }
             Self::Column(_) => view.definition.ttl_micros,
             Self::EventTime => Some(0),

@@ -1,6 +1,7 @@
 //! An actor on each node that starts a runner for every open run in the groups that this node leads.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -13,7 +14,7 @@ use covey_state::{GroupId, Key, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
 use super::run::{AdvanceRun, Runner, RunnerState};
-use super::schedule;
+use super::{PredictStep, schedule};
 
 /// How often the groups are checked for open runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -27,6 +28,7 @@ pub(super) struct PollRuns;
 /// The state of the actor.
 pub(super) struct State {
     context: Context,
+    predict: PredictStep,
     groups: LedGroups,
     runners: BTreeMap<(String, u64), ActorRef<AdvanceRun>>,
     /// The scheduled time that was last handled, by pipeline.
@@ -36,17 +38,18 @@ pub(super) struct State {
 impl Actor for Driver {
     type Msg = PollRuns;
     type State = State;
-    type Arguments = Context;
+    type Arguments = (Context, PredictStep);
 
     async fn pre_start(
         &self,
         myself: ActorRef<PollRuns>,
-        context: Context,
+        (context, predict): (Context, PredictStep),
     ) -> Result<State, ActorProcessingErr> {
         cast!(myself, PollRuns)?;
         Ok(State {
             groups: LedGroups::new(context.groups.clone()),
             context,
+            predict,
             runners: BTreeMap::new(),
             last_handled: BTreeMap::new(),
         })
@@ -97,7 +100,7 @@ impl State {
     /// Starts a pipeline that is due, if this node leads its group.
     async fn start_if_due(&mut self, pipeline: &Pipeline) {
         let (name, groups) = (&pipeline.name, &self.context.groups);
-        let Some(schedule) = &pipeline.schedule else {
+        let Some(schedule) = pipeline.schedule.as_ref().filter(|_| !pipeline.paused) else {
             return;
         };
         if !groups.leads(groups.group_of_name(name)) {
@@ -148,6 +151,7 @@ impl State {
         }
         let state = RunnerState {
             context: self.context.clone(),
+            predict: Arc::clone(&self.predict),
             pipeline: run.0.clone(),
             number: run.1,
         };

@@ -100,6 +100,8 @@ mod tests {
         let pipeline = Pipeline {
             lookback_micros,
             label_maturity_micros: maturity,
+            predict: None,
+            paused: false,
             ..pipeline("auc", 0.0)
         };
         let first = training(

@@ -15,7 +15,7 @@ use covey_state::{ClusterVersion, Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
 
-use super::{deterministic_caller, gate, leakage, ranges};
+use super::{PredictStep, deterministic_caller, gate, leakage, ranges};
 use crate::custom_jobs;
 use crate::evaluate::score_rows;
 
@@ -33,6 +33,7 @@ pub(super) struct AdvanceRun;
 /// The arguments of the actor, which are also its whole state; everything else is in the log.
 pub(super) struct RunnerState {
     pub(super) context: Context,
+    pub(super) predict: PredictStep,
     pub(super) pipeline: String,
     pub(super) number: u64,
 }
@@ -118,6 +119,10 @@ impl RunnerState {
     }
 
     async fn step(&self, run: &PipelineRun) -> Result<Step, Failure> {
+        if run.pipeline.predict.is_some() {
+            let next = (self.predict)(run.clone()).await?;
+            return Ok(next.map_or(Step::Wait, Step::Enter));
+        }
         match &run.stage {
             Stage::Dataset => self.build(run).await,
             Stage::Training { dataset_version, job } => self.train(run, *dataset_version, job).await,
@@ -125,7 +130,11 @@ impl RunnerState {
                 dataset_version,
                 candidate,
             } => self.gate(run, *dataset_version, *candidate).await,
-            Stage::Promoted { .. } | Stage::Kept { .. } | Stage::Failed { .. } => Ok(Step::Wait),
+            Stage::Promoted { .. }
+            | Stage::Kept { .. }
+            | Stage::Failed { .. }
+            | Stage::Predicting { .. }
+            | Stage::Written { .. } => Ok(Step::Wait),
         }
     }
 

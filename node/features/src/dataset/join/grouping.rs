@@ -190,6 +190,7 @@ mod tests {
             view,
             sources: [FeatureSource::Column(0)].into(),
             first: 0,
+            stage: 0,
         }
     }
 

@@ -1,0 +1,174 @@
+//! The stages of a pipeline run with `predict`: builds the input file, runs a batch prediction, and writes the result to a view.
+//!
+//! Invariants: every stage is idempotent, so a new leader repeats it and the view gets each row once; a run has the current
+//! permissions of the user who declared the pipeline.
+
+mod input;
+mod output;
+
+use std::sync::Arc;
+
+use covey_auth::{Authorizer, PiiPolicy};
+use covey_features::push::EVENT_TIME;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_serving::PinnedDeployment;
+use covey_state::Rejection;
+use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::job::{BatchPrediction, Job, JobState, RowTime};
+use covey_state::pipeline::{PipelineRun, Predict, PredictInput, Stage};
+use covey_training::pipelines::PredictStep;
+use futures::FutureExt as _;
+
+/// The function with which the pipeline driver advances these runs.
+pub fn pipeline_step(context: Context, authorizer: Authorizer) -> PredictStep {
+    Arc::new(move |run: PipelineRun| advance(context.clone(), authorizer.clone(), run).boxed())
+}
+
+/// A run and what it needs.
+struct Run<'a> {
+    context: &'a Context,
+    authorizer: &'a Authorizer,
+    record: &'a PipelineRun,
+    predict: &'a Predict,
+}
+
+async fn advance(
+    context: Context,
+    authorizer: Authorizer,
+    record: PipelineRun,
+) -> Result<Option<Stage>, Failure> {
+    let predict = record.pipeline.predict.as_deref();
+    let run = Run {
+        context: &context,
+        authorizer: &authorizer,
+        record: &record,
+        predict: predict.ok_or_else(|| Failure::invalid("predict", "it is missing"))?,
+    };
+    let id = run.job_id();
+    if record.stage == Stage::Dataset {
+        if run.job().await?.is_none() {
+            match run.submit().await {
+                // The previous leader's submission has arrived.
+                Ok(()) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        return Ok(Some(Stage::Predicting { job: id }));
+    }
+    let job = run.job().await?.ok_or_else(|| Failure::not_found("job", &id))?;
+    let failed = |reason: String| Err(Failure::invalid("predict", reason));
+    match &job.state {
+        JobState::Pending | JobState::Running => Ok(None),
+        JobState::Failed { reason } => failed(format!("job `{id}` failed: {reason}")),
+        JobState::Cancelled => failed(format!("job `{id}` was cancelled")),
+        JobState::Succeeded { .. } => {
+            run.authorize()?;
+            let (rows, skipped_rows) = output::write(&run, &job).await?;
+            if rows == 0 {
+                return failed(format!(
+                    "none of the {skipped_rows} rows was written; see the `reason` column in the result of job `{id}`, and the dead letters of view `{}`",
+                    run.predict.into
+                ));
+            }
+            Ok(Some(Stage::Written {
+                job: id,
+                rows,
+                skipped_rows,
+            }))
+        }
+    }
+}
+
+impl Run<'_> {
+    fn job_id(&self) -> String {
+        format!("{}-{}", self.record.pipeline.name, self.record.number)
+    }
+
+    /// The name under which the run submits its job and writes its rows.
+    fn author(&self) -> String {
+        format!("pipeline {}", self.record.pipeline.name)
+    }
+
+    /// The run's job, if it was submitted. Another user's job with the same id is an error.
+    async fn job(&self) -> Result<Option<Job>, Failure> {
+        let (id, caller) = (self.job_id(), Caller::internal(&self.author()));
+        match covey_training::job(self.context, &caller, &id).await {
+            Ok(job) if job.submitted_by == self.author() => Ok(Some(job)),
+            Ok(_) => Err(Failure::invalid(
+                "job",
+                format!("another job has the id `{id}`; start a new run"),
+            )),
+            Err(Failure::NotFound { .. }) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Checks the declarer's current permissions, and returns the PII policy.
+    fn authorize(&self) -> Result<PiiPolicy, Failure> {
+        let declarer = self.predict.declared_by.as_ref();
+        let Some(declarer) = declarer.filter(|_| self.authorizer.is_auth_enabled()) else {
+            return Ok(PiiPolicy::unrestricted());
+        };
+        let requester = self.authorizer.stored_requester(declarer.principal())?;
+        let input = match &self.predict.input {
+            PredictInput::Entities(view) => Object::named(ObjectKind::View, view),
+            PredictInput::Grid(dataset) => Object::named(ObjectKind::Dataset, dataset),
+        };
+        let permissions = [
+            (Action::Read, input),
+            (
+                Action::Predict,
+                Object::named(ObjectKind::Deployment, &self.predict.deployment),
+            ),
+            (Action::Write, Object::named(ObjectKind::View, &self.predict.into)),
+        ];
+        let request = Caller::internal(&self.author()).request_id;
+        self.authorizer.authorize(&requester, request, &permissions)?;
+        Ok(PiiPolicy::for_request(self.authorizer, &requester, request))
+    }
+
+    /// Builds the input file and submits the job.
+    async fn submit(&self) -> Result<(), Failure> {
+        let (context, policy) = (self.context, self.authorize()?);
+        let (deployment, caller) = (&self.predict.deployment, Caller::internal(&self.author()));
+        let into = covey_features::schema::usable(context, &caller, &self.predict.into).await?;
+        let selection = covey_serving::select_models(context, &caller, deployment).await?;
+        let models = PinnedDeployment::load(context, &caller, &selection).await?;
+        for output in models.output_columns() {
+            let is_written = into
+                .definition
+                .columns
+                .iter()
+                .any(|column| column.name == output.name);
+            if is_written && output.sources.iter().any(|source| policy.hides(source)) {
+                return Err(hidden_error(&output.name));
+            }
+        }
+        let raw = models.version().spec.pinned_service().is_none();
+        let inputs = super::input_types(context, models.version(), raw)?;
+        let is_wanted = |name: &str| inputs.contains_key(name) || output::column_type(&into, name).is_some();
+        let batch = BatchPrediction {
+            deployment: deployment.clone(),
+            version: 0,
+            file: vec![input::build(self, &policy, &is_wanted).await?],
+            rows: 0,
+            piece_rows: 0,
+            raw,
+            as_of: Some(RowTime::Column(EVENT_TIME.to_owned())),
+            service: None,
+            pinned_deployment: None,
+        };
+        let (caller, spec) = (Caller::internal(&self.author()), super::batch_job(Some(batch)));
+        super::submit(context, &caller, &self.job_id(), spec, &policy)
+            .await
+            .map(drop)
+    }
+}
+
+/// A masked value would silently change a prediction or replace a stored value, so the run fails instead.
+fn hidden_error(column: &str) -> Failure {
+    let reason = format!("`{column}` has personal data that the user who applied the pipeline may not read");
+    Failure::Denied { reason }
+}

@@ -1,0 +1,73 @@
+//! Chained lookups: a view whose join key is a feature of another view is read in a later stage.
+//!
+//! Invariant: the view that supplies a key precedes the view that uses it, both in the vector and in the stages.
+
+use std::collections::BTreeSet;
+
+use covey_state::catalog::{JoinKey, is_lookup_key};
+use covey_state::registry::SignatureField;
+
+use super::{ServicePlan, ViewPlan};
+use crate::error::Failure;
+
+impl ViewPlan {
+    /// The join keys that the caller supplies.
+    pub fn request_keys(&self) -> impl Iterator<Item = &JoinKey> {
+        let is_requested = |key: &&JoinKey| self.stage == 0 || !is_lookup_key(&key.name);
+        self.keys.iter().filter(is_requested)
+    }
+
+    /// The join keys that features of earlier stages supply.
+    pub fn lookup_keys(&self) -> impl Iterator<Item = &JoinKey> {
+        self.keys.iter().filter(|key| is_lookup_key(&key.name))
+    }
+}
+
+impl ServicePlan {
+    /// The number of consecutive reads that a vector needs: 1 without chained lookups.
+    pub fn stages(&self) -> usize {
+        self.views.iter().map(|view| view.stage + 1).max().unwrap_or(1)
+    }
+
+    /// The views that are read in a stage.
+    pub fn views_in(&self, stage: usize) -> impl Iterator<Item = &ViewPlan> {
+        self.views.iter().filter(move |view| view.stage == stage)
+    }
+
+    /// The join keys that the caller supplies, once for each view that uses them.
+    pub fn request_keys(&self) -> impl Iterator<Item = &JoinKey> {
+        self.views.iter().flat_map(ViewPlan::request_keys)
+    }
+
+    /// The stage of a view with these join keys, which follows the views in the plan.
+    pub(super) fn stage_after(&self, keys: &[JoinKey]) -> Result<usize, Failure> {
+        let mut stage = 0;
+        for JoinKey { name, data_type } in keys.iter().filter(|key| is_lookup_key(&key.name)) {
+            let position = self
+                .position(name)
+                .filter(|at| self.data_types[*at] == *data_type);
+            let supplier = position.and_then(|at| {
+                let has_feature =
+                    |view: &&ViewPlan| (view.first..view.first + view.sources.len()).contains(&at);
+                self.views.iter().find(has_feature)
+            });
+            let supplier = supplier.ok_or_else(|| {
+                let reason = format!("lookup key `{name}` is not a {data_type} feature of an earlier view");
+                Failure::invalid("service", reason)
+            })?;
+            stage = stage.max(supplier.stage + 1);
+        }
+        Ok(stage)
+    }
+
+    /// Adds the features that supply the join keys of the model's inputs, and of the features that are already in `read`.
+    pub(super) fn add_lookup_keys<'a>(&'a self, model: &[SignatureField], read: &mut BTreeSet<&'a String>) {
+        for view in self.views.iter().rev().filter(|view| view.stage > 0) {
+            let is_read =
+                |name: &String| read.contains(name) || model.iter().any(|field| field.feature() == name);
+            if self.names[view.first..][..view.sources.len()].iter().any(is_read) {
+                read.extend(view.lookup_keys().map(|key| &key.name));
+            }
+        }
+    }
+}
