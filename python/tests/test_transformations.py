@@ -32,9 +32,22 @@ coalesce(i, x, 0); nullif(i, j); least(i, j, x); greatest(s, t);
 s || '-' || t; upper(s); lower(s); length(s); starts_with(s, t); ends_with(s, t); contains(s, t);
 substring(s, 2); substring(s, 2, 3); split_part(s, '@', 2); split_part(s, '.', -1);
 epoch(m); year(m); month(m); day(m); hour(m); minute(m); dayofweek(m); extract(hour from m);
-cast(x as bigint); cast(b as bigint); i::double; cast(s as double); cast(i as varchar); b::varchar
+cast(x as bigint); cast(b as bigint); i::double; cast(s as double); cast(i as varchar); b::varchar;
+trim(s); ltrim(s, t); rtrim(s, t); trim(s, t); left(s, i); right(s, i); lpad(s, i * 3, t); rpad(s, i * 3, t);
+replace(s, t, 'xy'); reverse(s); strpos(s, t); concat(s, '-', t); levenshtein(s, t);
+s like '%' || t; s like '%.%_c'; s not like '_'; s ilike 'é%E'; s like '%' || t || '%r_';
+second(m); quarter(m); week(m); dayofyear(m); isodow(m); isoyear(m); date_part('doy', m);
+week(make_date(2020 + i, 1, j + 1)); isoyear(make_date(2020 + i, 12, 27 + j)); epoch(last_day(m));
+epoch(to_timestamp(x)); epoch(m + interval 3 days); epoch(m - interval '1 month 36 hours');
+epoch(interval (i) year + m); epoch(make_date(2024, 1, 31) + interval (i) months);
+m > timestamp '1999-12-31 23:00:00'; date_diff('day', date '2025-12-24', m);
+epoch(m at time zone 'UTC' at time zone 'America/New_York');
+hour(m at time zone 'UTC' at time zone case when b then 'Asia/Kolkata' else 'Australia/Sydney' end)
 """
+UNITS = ["year", "quarter", "month", "week", "day", "hour", "minute", "second", "millisecond"]
 EXPRESSIONS = [each.strip() for each in EXPRESSION_LIST.split(";")]
+EXPRESSIONS += [f"epoch(date_trunc('{unit}', m))" for unit in UNITS]
+EXPRESSIONS += [f"date_diff('{unit}', m, m + interval (i * 100003) seconds)" for unit in UNITS]
 DUCKDB_SCRIPT = """
 import duckdb, json
 for expression in json.load(open("expressions.json")):

@@ -83,6 +83,16 @@ impl RowVersion {
         ordinal: 0,
     };
 
+    /// A version that sorts in the opposite order. It is its own inverse.
+    pub(crate) const fn inverted(self) -> Self {
+        Self {
+            event_time: Timestamp::from_micros(!self.event_time.micros()),
+            created_time: Timestamp::from_micros(!self.created_time.micros()),
+            log_index: !self.log_index,
+            ordinal: !self.ordinal,
+        }
+    }
+
     /// The maximum version with this event time.
     pub const fn newest_at(event_time: Timestamp) -> Self {
         Self {
@@ -95,11 +105,12 @@ impl RowVersion {
 }
 
 impl Row {
-    /// A copy with the first `columns` values.
+    /// A copy with the first `columns` values, which reuses the allocation of `values`.
     #[inline]
-    pub(crate) fn truncated(&self, columns: usize) -> Self {
+    pub(crate) fn truncated(&self, columns: usize, mut values: Vec<Value>) -> Self {
         let kept = &self.values[..columns.min(self.values.len())];
-        let mut values = Vec::with_capacity(kept.len());
+        values.clear();
+        values.reserve_exact(kept.len());
         kept.iter().for_each(|value| value.copy_to(&mut values));
         Self { values, ..*self }
     }

@@ -224,7 +224,7 @@ impl Tile {
         pad_to(&mut lists.recent, layout.recent.len());
         for (recent, source) in lists.recent.iter_mut().zip(&layout.recent) {
             if let Some(value) = source.value(row) {
-                recent.add(row.version(), value, source.last_n);
+                recent.add(source.rank(row.version()), value, source.kept.count);
             }
         }
     }

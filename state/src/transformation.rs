@@ -12,6 +12,7 @@ mod float32;
 mod formula;
 mod function;
 mod signature;
+mod strings;
 
 use std::collections::BTreeSet;
 
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::value::Value;
 
+pub use calendar::{TimeUnit, is_time_zone, parse_utc};
 pub(crate) use float32::Float32Features;
 pub use formula::Formula;
 pub use function::Function;
@@ -67,6 +69,11 @@ pub enum Expression {
 }
 
 impl Expression {
+    /// Whether it calls a function that release 0.2 lacks.
+    pub(crate) fn needs_v3(&self) -> bool {
+        matches!(self, Self::Call(function, arguments) if function.needs_v3() || arguments.iter().any(Self::needs_v3))
+    }
+
     /// The names of the features that it reads.
     pub fn features(&self) -> BTreeSet<&str> {
         match self {

@@ -1,7 +1,7 @@
 //! Windows over event time: the aggregates, the hops that their tiles have, and the parts that a window is computed from.
 //!
 //! A window of length `w` as of `t` covers event times from `floor(t - w)` to `t`, where `floor` rounds down to the window's
-//! step. This is Chronon's sawtooth window.
+//! step. This is Chronon's sawtooth window. With an offset `o`, it covers `floor(t - o - w)` to `floor(t - o)`.
 
 pub mod condition;
 
@@ -26,8 +26,12 @@ pub const HOUR: i64 = 60 * MINUTE;
 pub const DAY: i64 = 24 * HOUR;
 /// The shortest window that can be declared without a step.
 pub const WINDOW_MICROS_MIN: i64 = MINUTE;
-/// The longest window that can be declared.
+/// The longest monitoring window, and the longest aggregate window before cluster version 3.
 pub const WINDOW_MICROS_MAX: i64 = 90 * DAY;
+/// The longest aggregate window other than [`LIFETIME_MICROS`], and the largest offset: ten years.
+pub const LONG_WINDOW_MICROS_MAX: i64 = 3_653 * DAY;
+/// The length of a window over all of an entity's rows: 100,000 years, so that reads need no special case.
+pub const LIFETIME_MICROS: i64 = 36_500_000 * DAY;
 /// Maximum length of a list-valued aggregate.
 pub const LIST_LENGTH_MAX: u16 = 100;
 /// The finest step of a window.
@@ -112,6 +116,15 @@ pub enum Function {
     /// The newest values as a list, the newest first.
     #[n(11)]
     LastN,
+    /// The oldest value; null when there is none.
+    #[n(12)]
+    First,
+    /// The seconds from the newest value's event time to the read time; null when there is no value.
+    #[n(13)]
+    TimeSinceLast,
+    /// The same for the oldest value.
+    #[n(14)]
+    TimeSinceFirst,
 }
 
 impl Function {
@@ -126,7 +139,10 @@ impl Function {
             | Self::Last
             | Self::Variance
             | Self::Stddev
-            | Self::Quantile => DataType::Float64,
+            | Self::Quantile
+            | Self::TimeSinceLast
+            | Self::TimeSinceFirst => DataType::Float64,
+            Self::First => column,
             Self::TopK | Self::LastN => Element::new(column).map_or(column, DataType::List),
         }
     }
@@ -135,7 +151,7 @@ impl Function {
     pub const fn accepts(self, data_type: DataType) -> bool {
         match self {
             Self::DistinctCount => true,
-            Self::TopK | Self::LastN => Element::new(data_type).is_some(),
+            _ if self.keeps_values() => Element::new(data_type).is_some(),
             _ => data_type.can_be_summed(),
         }
     }
@@ -145,18 +161,30 @@ impl Function {
         matches!(self, Self::TopK | Self::LastN)
     }
 
-    /// Whether its result exposes values, rather than only their count.
+    /// Whether it needs only the oldest or the newest value with its event time. These need cluster version 3.
+    pub(crate) const fn reads_one_value(self) -> bool {
+        matches!(self, Self::First | Self::TimeSinceLast | Self::TimeSinceFirst)
+    }
+
+    /// Whether tiles hold some of the column's values unchanged.
+    pub(crate) const fn keeps_values(self) -> bool {
+        self.yields_list() || self.reads_one_value()
+    }
+
+    /// Whether its result exposes values, rather than only their count or event time.
     pub const fn exposes_values(self) -> bool {
-        !matches!(self, Self::Count | Self::DistinctCount)
+        !matches!(
+            self,
+            Self::Count | Self::DistinctCount | Self::TimeSinceLast | Self::TimeSinceFirst
+        )
     }
 
     /// Whether release 0.1 supports it.
     const fn is_legacy(self) -> bool {
-        match self {
-            Self::Count | Self::Sum | Self::Mean | Self::Min | Self::Max | Self::Last => true,
-            Self::Variance | Self::Stddev | Self::DistinctCount | Self::Quantile => false,
-            Self::TopK | Self::LastN => false,
-        }
+        matches!(
+            self,
+            Self::Count | Self::Sum | Self::Mean | Self::Min | Self::Max | Self::Last
+        )
     }
 }
 
@@ -175,6 +203,9 @@ impl fmt::Display for Function {
             Self::Quantile => "quantile",
             Self::TopK => "top_k",
             Self::LastN => "last_n",
+            Self::First => "first",
+            Self::TimeSinceLast => "time_since_last",
+            Self::TimeSinceFirst => "time_since_first",
         })
     }
 }
@@ -188,7 +219,7 @@ pub struct Aggregate {
     /// The aggregate function.
     #[n(1)]
     pub function: Function,
-    /// The window's length in microseconds.
+    /// The window's length in microseconds, or [`LIFETIME_MICROS`].
     #[n(2)]
     pub window_micros: i64,
     /// Only rows that meet all of these count.
@@ -214,14 +245,15 @@ pub struct Aggregate {
     #[cbor(skip_if = "is_zero")]
     #[serde(skip)]
     pub count: u16,
+    /// How long before the read time the window ends, in microseconds.
+    #[n(8)]
+    #[cbor(skip_if = "is_zero")]
+    #[serde(skip)]
+    pub offset_micros: i64,
 }
 
-#[allow(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "the encoder passes a reference to each field"
-)]
-const fn is_zero(number: &u16) -> bool {
-    *number == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 impl Aggregate {
@@ -236,10 +268,11 @@ impl Aggregate {
             step_micros: None,
             title: None,
             count: 0,
+            offset_micros: 0,
         }
     }
 
-    /// The feature's name, for instance `delay_mean_3h`, `delay_p95_3h` or `carrier_top3_3h`.
+    /// The feature's name, for instance `delay_mean_3h`, `delay_p95_3h` or `units_sum_1d_offset_6d`.
     pub fn name(&self) -> String {
         if let Some(title) = &self.title {
             return title.clone();
@@ -251,11 +284,34 @@ impl Aggregate {
             (Function::LastN, _) => format!("last{}", self.count),
             (function, _) => function.to_string(),
         };
-        format!(
-            "{}_{function}_{}",
-            self.column,
-            format_time_span(self.window_micros)
-        )
+        let name = format!("{}_{function}_{}", self.column, self.length());
+        match self.offset_micros {
+            0 => name,
+            offset => format!("{name}_offset_{}", format_time_span(offset)),
+        }
+    }
+
+    /// Whether it covers all of an entity's rows.
+    pub const fn is_lifetime(&self) -> bool {
+        self.window_micros == LIFETIME_MICROS
+    }
+
+    /// The window's length as it is declared.
+    pub fn length(&self) -> String {
+        match self.is_lifetime() {
+            true => "lifetime".to_owned(),
+            false => format_time_span(self.window_micros),
+        }
+    }
+
+    /// Whether it has a function or a field that release 0.2 cannot decode, or is a lifetime window.
+    pub(crate) const fn needs_v3(&self) -> bool {
+        self.function.reads_one_value() || self.offset_micros != 0 || self.is_lifetime()
+    }
+
+    /// How far before the read time it needs rows, in microseconds.
+    pub const fn lookback_micros(&self) -> i64 {
+        self.offset_micros + self.window_micros + self.hop().micros()
     }
 
     /// Whether release 0.1 supports it.
@@ -282,12 +338,18 @@ impl Aggregate {
         }
     }
 
+    /// The granularity of the window's boundaries, in microseconds.
+    pub fn step(&self) -> i64 {
+        self.step_micros.unwrap_or(self.hop().micros())
+    }
+
     /// The event times of the window as of `at`.
+    #[inline]
     pub fn span(&self, at: Timestamp) -> Span {
-        let step = self.step_micros.unwrap_or(self.hop().micros());
+        let end = at.plus_micros(-self.offset_micros);
         Span {
-            tail: at.plus_micros(-self.window_micros).floor_to(step),
-            at,
+            tail: end.plus_micros(-self.window_micros).floor_to(self.step()),
+            end: (self.offset_micros > 0).then(|| end.floor_to(self.step())),
         }
     }
 }
@@ -297,8 +359,8 @@ impl Aggregate {
 pub struct Span {
     /// The window's start, a multiple of its step.
     pub tail: Timestamp,
-    /// The window's end.
-    pub at: Timestamp,
+    /// The exclusive end of a window with an offset, also a multiple of its step. Other windows end at the read time.
+    pub end: Option<Timestamp>,
 }
 
 /// Formats a duration in the largest unit that divides it, for instance `90m` or `7d`.

@@ -1,14 +1,14 @@
 //! Parses SQL transformation expressions into the tree stored in the log.
-//!
-//! Uses the `sqlparser` grammar with only a few reserved keywords, so a feature may be called `user` or `date`.
+
+mod keywords;
+mod time;
 
 use covey_state::Value;
 use covey_state::transformation::{DEPTH_MAX, Expression, Function, Transformation};
 use sqlparser::ast::{self, BinaryOperator as Binary, Expr, UnaryOperator as Unary};
 use sqlparser::dialect::GenericDialect;
-use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::InvalidField;
 use crate::v1;
@@ -18,23 +18,19 @@ const TEXT_BYTES_MAX: usize = 4_096;
 /// Maximum number of characters of rejected input quoted in an error.
 const QUOTED_MAX: usize = 60;
 
-#[rustfmt::skip]
-const KEYWORDS: [Keyword; 19] = {
-    use Keyword as K;
-    [
-        K::AND, K::OR, K::NOT, K::IS, K::NULL, K::TRUE, K::FALSE, K::IN, K::BETWEEN, K::DISTINCT, K::FROM,
-        K::CASE, K::WHEN, K::THEN, K::ELSE, K::END, K::CAST, K::AS, K::EXTRACT,
-    ]
-};
-
 /// Function aliases used by other SQL databases.
-const ALIASES: [(&str, Function); 6] = [
+const ALIASES: [(&str, Function); 11] = [
     ("pow", Function::Power),
     ("ceiling", Function::Ceil),
     ("substr", Function::Substring),
     ("ifnull", Function::Coalesce),
     ("dow", Function::DayOfWeek),
     ("list_contains", Function::Contains),
+    ("doy", Function::DayOfYear),
+    ("weekofyear", Function::Week),
+    ("datediff", Function::DateDiff),
+    ("datetrunc", Function::DateTrunc),
+    ("instr", Function::Position),
 ];
 
 /// Type names accepted in casts.
@@ -90,7 +86,7 @@ pub fn parse(text: &str) -> ParseResult {
     if tokens.iter().any(|token| token.token == Token::LBracket) {
         return Err(unsupported(&Token::LBracket));
     }
-    tokens.iter_mut().for_each(normalize_identifier);
+    keywords::normalize(&mut tokens);
     let parser = Parser::new(&GenericDialect).with_recursion_limit(DEPTH_MAX);
     let mut parser = parser.with_tokens_with_locations(tokens);
     let parsed = parser.parse_expr().map_err(|error| match error {
@@ -103,17 +99,6 @@ pub fn parse(text: &str) -> ParseResult {
             "expected end of expression, found `{}`{}",
             trailing.token, trailing.span.start
         )),
-    }
-}
-
-/// Turns every unreserved word into an identifier. Unquoted identifiers are case-insensitive.
-fn normalize_identifier(token: &mut TokenWithSpan) {
-    if let Token::Word(word) = &mut token.token
-        && word.quote_style.is_none()
-        && !KEYWORDS.contains(&word.keyword)
-    {
-        word.keyword = Keyword::NoKeyword;
-        word.value.make_ascii_lowercase();
     }
 }
 
@@ -134,8 +119,13 @@ fn negated(is_negated: bool, expression: Expression) -> Expression {
 }
 
 fn call<'a>(function: Function, arguments: impl IntoIterator<Item = &'a Expr>, depth: usize) -> ParseResult {
-    let arguments = arguments.into_iter().map(|argument| convert(argument, depth + 1));
-    Ok(Expression::Call(function, arguments.collect::<Result<_, _>>()?))
+    let arguments = convert_all(arguments, depth)?;
+    time::check_arguments(function, &arguments)?;
+    Ok(Expression::Call(function, arguments))
+}
+
+fn convert_all<'a>(arguments: impl IntoIterator<Item = &'a Expr>, depth: usize) -> Result<Vec<Expression>, String> {
+    arguments.into_iter().map(|argument| convert(argument, depth + 1)).collect()
 }
 
 fn convert(parsed: &Expr, depth: usize) -> ParseResult {
@@ -195,6 +185,22 @@ fn convert(parsed: &Expr, depth: usize) -> ParseResult {
         Expr::Cast { expr, data_type, .. } => apply(cast_to(&data_type.to_string())?, &[expr]),
         Expr::Extract { field, expr, .. } => apply(resolve_function(&field.to_string())?, &[expr]),
         Expr::Function(function) => convert_function_call(function, depth),
+        other => convert_string_or_time(other, depth),
+    }
+}
+
+fn convert_string_or_time(parsed: &Expr, depth: usize) -> ParseResult {
+    match parsed {
+        Expr::Like { negated: not, any: false, expr, pattern, escape_char: None } => {
+            Ok(negated(*not, call(Function::Like, [&**expr, &**pattern], depth)?))
+        }
+        Expr::ILike { negated: not, any: false, expr, pattern, escape_char: None } => {
+            let lower = |text: &Expr| call(Function::Lower, [text], depth + 1);
+            Ok(negated(*not, Expression::Call(Function::Like, vec![lower(expr)?, lower(pattern)?])))
+        }
+        Expr::AtTimeZone { timestamp, time_zone } => call(Function::TimeZone, [&**time_zone, &**timestamp], depth),
+        Expr::TypedString(literal) => time::literal(literal),
+        Expr::Interval(_) => Err(time::MISPLACED_INTERVAL.to_owned()),
         other => Err(unsupported(other)),
     }
 }
@@ -218,6 +224,10 @@ fn constant(value: &ast::Value) -> Result<Value, String> {
 }
 
 fn binary(operator: &Binary, left: &Expr, right: &Expr, depth: usize) -> ParseResult {
+    if let (Binary::Plus | Binary::Minus, at, Expr::Interval(interval)) | (Binary::Plus, Expr::Interval(interval), at) = (operator, left, right) {
+        let sign = if *operator == Binary::Plus { 1 } else { -1 };
+        return time::add_interval(convert(at, depth + 1)?, interval, sign, depth);
+    }
     let (function, arguments) = match operator {
         Binary::Plus => (Function::Add, [left, right]),
         Binary::Minus => (Function::Subtract, [left, right]),
@@ -255,6 +265,7 @@ fn convert_function_call(function: &ast::Function, depth: usize) -> ParseResult 
     });
     match function.name.to_string().as_str() {
         "now" if list.args.is_empty() => Ok(Expression::Now),
+        "date_part" => time::date_part(convert_all(arguments.collect::<Result<Vec<_>, _>>()?, depth)?),
         name => call(
             resolve_function(name)?,
             arguments.collect::<Result<Vec<_>, _>>()?,

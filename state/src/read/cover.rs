@@ -1,9 +1,8 @@
 //! Divides the windows of one read into time ranges.
 //!
-//! All windows of a read end at the same time, so they are nested. The interval between two window starts is read once and
-//! contributes to every window that contains it.
+//! The interval between two window boundaries is read once and contributes to every window that contains it.
 //!
-//! Invariant: a cover's segments do not overlap, and together they span the longest window.
+//! Invariant: a cover's segments do not overlap, and together they reach from the earliest window start to the read time.
 
 use crate::id::Timestamp;
 use crate::read::ReadTime;
@@ -13,7 +12,7 @@ use crate::window::Hop;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cover {
     pub(super) read_time: ReadTime,
-    /// The distinct window starts, longest window first.
+    /// The distinct window starts, and the ends of windows with an offset, in ascending order.
     pub(super) starts: Vec<Timestamp>,
     /// The start of the last few minutes, which cached sums exclude.
     pub(super) head_from: Timestamp,

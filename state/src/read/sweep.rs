@@ -28,6 +28,8 @@ const ROWS_PER_TILE_READ: usize = 128;
 const ROWS_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of window starts whose sums are taken from tiles.
 const EARLIER_SUMS_MAX: usize = 4_096;
+/// Maximum number of row allocations that are kept for the next sweep.
+const SPARE_ROWS_MAX: usize = 4_096;
 
 /// Receives a read time's index, the newest row at that time, and the plan's aggregate values, which it may take.
 pub type SweepVisitor<'a> = &'a mut dyn FnMut(usize, Option<&Row>, &mut Vec<Value>) -> Result<(), Fault>;
@@ -111,6 +113,7 @@ impl<'a> Sweep<'a> {
         let mut earlier_budget = ROWS_PER_TILE_READ * (1 + self.earlier_starts_max());
         let (mut bytes, mut outcome) = (0, Scanned::Everything);
         let width = plan.columns.last().map_or(0, |last| last.saturating_add(1));
+        let mut spare = plan.spare_values.take();
         self.rows.reserve(2 * self.read_times.len() + 16);
         let (scope, columns) = ((entity, plan.installed.id), Columns::Only(&plan.columns));
         view.history(scope, last.newest(), columns, &mut |row| {
@@ -126,7 +129,7 @@ impl<'a> Sweep<'a> {
             if !(as_of.includes(row) && last.sees(row)) {
                 return ControlFlow::Continue(());
             }
-            let kept = row.truncated(width);
+            let kept = row.truncated(width, spare.pop().unwrap_or_default());
             bytes += kept.bytes();
             self.rows.push(kept);
             // The oldest row needed is the one current at the first read time, or the one before its windows.
@@ -135,6 +138,7 @@ impl<'a> Sweep<'a> {
                 false => ControlFlow::Continue(()),
             }
         })?;
+        plan.spare_values.set(spare);
         Ok(outcome)
     }
 
@@ -145,12 +149,11 @@ impl<'a> Sweep<'a> {
             self.read_times[self.read_times.len() - 1].at(),
         );
         let starts = self.plan.windows.iter().map(|window| {
-            let step = window.step_micros.unwrap_or(window.hop().micros());
             let steps = last
                 .micros()
                 .saturating_sub(first.micros())
                 .min(window.window_micros)
-                / step;
+                / window.step();
             self.read_times
                 .len()
                 .min(usize::try_from(steps + 2).unwrap_or(usize::MAX))
@@ -159,10 +162,13 @@ impl<'a> Sweep<'a> {
     }
 
     /// Replaces the rows that the first read time sees with sums. Returns `false` if they cannot be: there are too many sums or
-    /// late rows, or the row that is current at the first read time was not reached.
+    /// late rows, a window has an offset, or the row that is current at the first read time was not reached.
     fn sum_earlier_rows(&mut self, windows: &Windows<'_>) -> Result<bool, Fault> {
         let (first, last) = (self.read_times[0], self.read_times[self.read_times.len() - 1]);
         let (end, plan) = (first.newest().plus_micros(1), self.plan);
+        if plan.windows.iter().any(|window| window.offset_micros > 0) {
+            return Ok(false);
+        }
         let mut starts = Vec::new();
         for window in &plan.windows {
             let tails = self.read_times.iter().map(|it| window.span(it.at()).tail);
@@ -217,7 +223,7 @@ impl<'a> Sweep<'a> {
                 .iter_mut()
                 .for_each(|queue| queue.advance(self, index, end));
             values.clear();
-            values.extend(self.plan.values_of(|window| &queues[window].sum));
+            values.extend(self.plan.values_of(read_time.at(), |window| &queues[window].sum));
             visit(index, newest, &mut values)?;
         }
         Ok(())
@@ -244,5 +250,14 @@ impl<'a> Sweep<'a> {
     fn earlier_sum(&self, start: Timestamp) -> Option<&Tile> {
         let index = self.earlier.binary_search_by_key(&start, |(start, _)| *start);
         index.ok().map(|index| &self.earlier[index].1)
+    }
+}
+
+impl Drop for Sweep<'_> {
+    fn drop(&mut self) {
+        let mut spare = self.plan.spare_values.take();
+        spare.extend(self.rows.drain(..).map(|row| row.values));
+        spare.truncate(SPARE_ROWS_MAX);
+        self.plan.spare_values.set(spare);
     }
 }

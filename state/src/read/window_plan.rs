@@ -1,13 +1,16 @@
 //! The entity-independent part of a window read: the requested windows and the view's tile layout.
 
+use std::cell::Cell;
+
 use crate::catalog::InstalledView;
+use crate::id::Timestamp;
 use crate::read::ReadTime;
 use crate::read::cover::Cover;
 use crate::read::tiling::Tiling;
 use crate::state_reader::{Fault, StateReader};
 use crate::tile::{Layout, Tile};
 use crate::value::Value;
-use crate::window::Aggregate;
+use crate::window::{Aggregate, Span};
 
 /// The requested windows of a view, and the metadata to compute them.
 pub struct WindowPlan<'a> {
@@ -15,11 +18,13 @@ pub struct WindowPlan<'a> {
     /// The tile layout.
     pub(super) layout: Layout<'a>,
     pub(super) tiling: Tiling,
-    /// One aggregate for each distinct window length and step.
+    /// One aggregate for each distinct window length, step and offset.
     pub(super) windows: Vec<&'a Aggregate>,
     requested: Vec<Option<Requested<'a>>>,
     /// The positions of the columns that are read.
     pub(super) columns: Vec<usize>,
+    /// The allocations of the last sweep's rows, which the next one reuses.
+    pub(super) spare_values: Cell<Vec<Vec<Value>>>,
 }
 
 struct Requested<'a> {
@@ -43,7 +48,7 @@ impl<'a> WindowPlan<'a> {
         let mut columns: Vec<usize> = layout.positions().chain(columns.iter().copied()).collect();
         columns.sort_unstable();
         columns.dedup();
-        let shape = |window: &Aggregate| (window.window_micros, window.step_micros);
+        let shape = |window: &Aggregate| (window.window_micros, window.step_micros, window.offset_micros);
         let mut windows: Vec<&'a Aggregate> = Vec::new();
         let mut request = |aggregate: &'a Aggregate| Requested {
             aggregate,
@@ -70,39 +75,55 @@ impl<'a> WindowPlan<'a> {
             windows,
             requested,
             columns,
+            spare_values: Cell::default(),
         })
     }
 
-    /// The length of the longest window, in microseconds; 0 if there is none.
+    /// How far back the windows reach, in microseconds; 0 if there is none.
     pub fn lookback_micros(&self) -> i64 {
         self.windows
             .iter()
-            .map(|window| window.window_micros)
+            .map(|window| window.offset_micros + window.window_micros)
             .max()
             .unwrap_or(0)
     }
 
     /// The time ranges of these windows at a read time.
     pub fn cover(&self, read_time: ReadTime) -> Cover {
-        let starts = self.windows.iter().map(|window| window.span(read_time.at()).tail);
+        let spans = self.windows.iter().map(|window| window.span(read_time.at()));
+        let starts = spans.flat_map(|span| span.end.into_iter().chain([span.tail]));
         Cover::new(read_time, starts.collect())
     }
 
     /// Computes the window values from the sums between a cover's starts.
     pub(super) fn values(&self, cover: &Cover, parts: &mut [Tile]) -> Vec<Value> {
+        let at = cover.read_time.at();
+        let part = |start: Timestamp| cover.starts.partition_point(|other| *other < start);
+        let mut offset_sums = Vec::new();
+        for (index, span) in self.windows.iter().map(|window| window.span(at)).enumerate() {
+            if let Some(end) = span.end {
+                offset_sums.resize(index + 1, Tile::EMPTY);
+                let within = &parts[part(span.tail)..part(end)];
+                within.iter().for_each(|part| offset_sums[index].merge(part));
+            }
+        }
         accumulate(parts);
-        let (parts, at) = (&*parts, cover.read_time.at());
-        let sum = |window: usize| {
-            let start = self.windows[window].span(at).tail;
-            &parts[cover.starts.partition_point(|other| *other < start)]
+        let parts = &*parts;
+        let sum = |window: usize| match self.windows[window].span(at) {
+            Span { end: Some(_), .. } => &offset_sums[window],
+            Span { tail, .. } => &parts[part(tail)],
         };
-        self.values_of(sum).collect()
+        self.values_of(at, sum).collect()
     }
 
-    /// The requested values, given the sum of each of [`Self::windows`].
-    pub(super) fn values_of<'t>(&self, sum: impl Fn(usize) -> &'t Tile) -> impl Iterator<Item = Value> {
+    /// The requested values as of `at`, given the sum of each of [`Self::windows`].
+    pub(super) fn values_of<'t>(
+        &self,
+        at: Timestamp,
+        sum: impl Fn(usize) -> &'t Tile,
+    ) -> impl Iterator<Item = Value> {
         self.requested.iter().map(move |requested| match requested {
-            Some(it) => self.layout.value_at((it.aggregate, it.part), sum(it.window)),
+            Some(it) => self.layout.value_at((it.aggregate, it.part), sum(it.window), at),
             None => Value::Null,
         })
     }

@@ -3,12 +3,13 @@
 //! Invariant: two versions of a view can share tiles if each of the earlier version's lists is a prefix of the later one's.
 
 use crate::catalog::FeatureView;
-use crate::row::Row;
+use crate::id::Timestamp;
+use crate::row::{Row, RowVersion};
 use crate::tile::{Frequent, Recent, Tile};
 use crate::value::Value;
 use crate::value::list::{Element, List};
 use crate::window::condition::{Condition, to_text};
-use crate::window::{Aggregate, Function};
+use crate::window::{Aggregate, Function, SECOND};
 
 /// See [`Layout::shape`].
 pub(crate) type Shape = (usize, [usize; 5]);
@@ -24,8 +25,15 @@ pub struct Source<'a> {
     condition_positions: Vec<usize>,
     /// The list element type for this column, if its values can form lists.
     element: Option<Element>,
-    /// The number of values to keep for `last_n`.
-    pub(super) last_n: u16,
+    pub(super) kept: KeptValues,
+}
+
+/// The values that a [`Recent`] part keeps.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct KeptValues {
+    /// 0 for other kinds of parts.
+    pub(super) count: u16,
+    is_oldest: bool,
 }
 
 /// The parts of a tile, in the order in which aggregates first need them.
@@ -91,7 +99,9 @@ impl<'a> Layout<'a> {
             Function::DistinctCount => &mut self.distinct,
             Function::Quantile => &mut self.ranked,
             Function::TopK => &mut self.frequent,
-            Function::LastN => &mut self.recent,
+            Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
+                &mut self.recent
+            }
         }
     }
 
@@ -173,19 +183,26 @@ impl<'a> Layout<'a> {
             Function::DistinctCount => &self.distinct,
             Function::Quantile => &self.ranked,
             Function::TopK => &self.frequent,
-            Function::LastN => &self.recent,
+            Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
+                &self.recent
+            }
         };
         part_index(parts, aggregate)
     }
 
-    /// The value of an aggregate from the merged tile of its window.
-    pub fn value(&self, aggregate: &Aggregate, merged: &Tile) -> Value {
-        self.value_at((aggregate, self.index_of(aggregate)), merged)
+    /// The value of an aggregate as of `at`, from the merged tile of its window.
+    pub fn value(&self, aggregate: &Aggregate, merged: &Tile, at: Timestamp) -> Value {
+        self.value_at((aggregate, self.index_of(aggregate)), merged, at)
     }
 
     /// Like [`Self::value`], given [`Self::index_of`] the aggregate. A part that the tile lacks counts as empty.
     #[inline]
-    pub(crate) fn value_at(&self, (aggregate, index): (&Aggregate, Option<usize>), merged: &Tile) -> Value {
+    pub(crate) fn value_at(
+        &self,
+        (aggregate, index): (&Aggregate, Option<usize>),
+        merged: &Tile,
+        at: Timestamp,
+    ) -> Value {
         let number = |number: Option<f64>| number.map_or(Value::Null, Value::Float64);
         let count = |count: u64| Value::Int64(i64::try_from(count).unwrap_or(i64::MAX));
         let column = || merged.columns.get(index?);
@@ -208,7 +225,20 @@ impl<'a> Layout<'a> {
             Function::TopK | Function::LastN => index
                 .and_then(|index| self.list(aggregate, index, merged))
                 .unwrap_or(Value::Null),
+            Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => index
+                .and_then(|index| self.one_value((aggregate, index), merged, at))
+                .unwrap_or(Value::Null),
         }
+    }
+
+    /// The oldest or newest value, or its age at `at`; `None` for an empty window.
+    fn one_value(&self, (aggregate, index): (&Aggregate, usize), merged: &Tile, at: Timestamp) -> Option<Value> {
+        let (source, (rank, value)) = (&self.recent[index], merged.details.lists.recent.get(index)?.newest()?);
+        if aggregate.function == Function::First {
+            return Some(value.clone().read_as(source.element?.data_type()));
+        }
+        let age = at.micros().saturating_sub(source.rank(*rank).event_time.micros());
+        Some(Value::Float64(age as f64 / SECOND as f64))
     }
 
     /// The list that an aggregate yields; `None` if the window has more values than are kept.
@@ -239,17 +269,19 @@ fn part_index(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
     let is_match = |source: &Source<'_>| {
         source.column == aggregate.column
             && source.conditions == aggregate.conditions
-            && source.last_n == last_n_count(aggregate)
+            && source.kept == kept_values(aggregate)
     };
     sources.iter().position(is_match)
 }
 
-/// How many of the newest values an aggregate needs.
-const fn last_n_count(aggregate: &Aggregate) -> u16 {
-    match aggregate.function {
-        Function::LastN => aggregate.count,
-        _ => 0,
-    }
+const fn kept_values(aggregate: &Aggregate) -> KeptValues {
+    let (count, is_oldest) = match aggregate.function {
+        Function::LastN => (aggregate.count, false),
+        Function::TimeSinceLast => (1, false),
+        Function::First | Function::TimeSinceFirst => (1, true),
+        _ => (0, false),
+    };
+    KeptValues { count, is_oldest }
 }
 
 impl<'a> Source<'a> {
@@ -265,8 +297,13 @@ impl<'a> Source<'a> {
             position,
             condition_positions: condition_positions.collect::<Option<_>>()?,
             element: Element::new(view.columns[position].data_type),
-            last_n: last_n_count(aggregate),
+            kept: kept_values(aggregate),
         })
+    }
+
+    /// Converts between a row's version and the version under which a [`Recent`] part keeps its value.
+    pub(super) const fn rank(&self, version: RowVersion) -> RowVersion {
+        if self.kept.is_oldest { version.inverted() } else { version }
     }
 
     /// The value to aggregate; `None` if the row has none or does not meet the conditions.

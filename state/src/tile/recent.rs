@@ -1,4 +1,4 @@
-//! The newest values of a column.
+//! The newest values of a column. With inverted row versions, they are the oldest.
 
 use std::cmp::Reverse;
 
@@ -38,6 +38,11 @@ impl Recent {
         self.values.extend_from_slice(&other.values);
         self.values.sort_by_key(|(version, _)| Reverse(*version));
         self.values.truncate(usize::from(self.most));
+    }
+
+    /// The newest value with its row version.
+    pub(super) fn newest(&self) -> Option<&(RowVersion, Value)> {
+        self.values.first()
     }
 
     /// The values, the newest first.

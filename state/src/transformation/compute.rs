@@ -6,18 +6,16 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::calendar;
+use super::calendar::{self, TimeUnit};
 use super::formula::{Row, Term};
 use super::function::Function;
 use super::function::Function as F;
+use super::strings;
 use crate::id::Timestamp;
 use crate::value::Value;
-use crate::value::Value::{Bool, Float64, Int64, Null, String as Text};
+use crate::value::Value::{Bool, Float64, Int64, Null, String as Text, Timestamp as Time};
 use crate::value::vector::Vector;
 use crate::window::DAY;
-
-/// Maximum length of a `||` result, in bytes; a longer one is null.
-const CONCAT_BYTES_MAX: usize = 64 << 10;
 
 /// Widens a value to its expression type.
 pub(super) fn widened(value: Cow<'_, Value>) -> Cow<'_, Value> {
@@ -58,6 +56,13 @@ pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>)
         }
         F::Coalesce => values().find(|value| !value.is_null()),
         F::NullIf => Some(value(0)).filter(|first| equal(first, &value(1)) != Some(true)),
+        F::Concat => {
+            let parts = values().filter_map(|value| match value.into_owned() {
+                Text(text) => Some(text),
+                _ => None,
+            });
+            strings::concat(parts).map(|text| Cow::Owned(Text(text)))
+        }
         F::Least => extreme(Ordering::Less),
         F::Greatest => extreme(Ordering::Greater),
         F::And | F::Or | F::In | F::Between | F::IsNull | F::IsDistinct => {
@@ -147,6 +152,12 @@ fn eval_unary(function: Function, value: &Value) -> Option<Value> {
         (F::ToText, Bool(_) | Int64(_)) => Some(Text(value.to_string())),
         (F::Lower, Text(text)) => Some(Text(text.to_lowercase())),
         (F::Upper, Text(text)) => Some(Text(text.to_uppercase())),
+        (F::Reverse, Text(text)) => Some(Text(text.chars().rev().collect())),
+        (F::Trim | F::LeftTrim | F::RightTrim, Text(text)) => Some(Text(strings::trim(function, text, None))),
+        (F::LastDay, Time(at)) => calendar::last_day(*at).map(Time),
+        (F::ToTimestamp, Float64(seconds)) => {
+            float_to_integer((seconds * 1e6).round()).map(|micros| Time(Timestamp::from_micros(micros)))
+        }
         (F::Length, Text(text)) => count(text.chars().count()),
         (F::Length, Value::List(list)) => count(list.values().count()),
         (F::Epoch, Value::Timestamp(at)) => Some(Float64(at.micros() as f64 / 1e6)),
@@ -205,9 +216,16 @@ fn eval_binary(function: Function, left: &Value, right: &Value) -> Option<Value>
         (F::Power, Float64(left), Float64(right)) => finite(libm::pow(*left, *right)),
         (F::Atan2, Float64(left), Float64(right)) => finite(libm::atan2(*left, *right)),
         (F::Round, Float64(number), Int64(digits)) => finite(round_to(*number, *digits)),
-        (F::Join, Text(left), Text(right)) => {
-            (left.len() + right.len() <= CONCAT_BYTES_MAX).then(|| Text(format!("{left}{right}")))
+        (F::Join, Text(left), Text(right)) => strings::concat([left, right]).map(Text),
+        (F::Like, Text(text), Text(pattern)) => strings::like(text, pattern).map(Bool),
+        (F::Position, Text(text), Text(part)) => count(strings::position(text, part)),
+        (F::Levenshtein, Text(left), Text(right)) => count(strings::levenshtein(left, right)?),
+        (F::Left | F::Right, Text(text), Int64(count)) => Some(Text(strings::end(function, text, *count))),
+        (F::Trim | F::LeftTrim | F::RightTrim, Text(text), Text(characters)) => {
+            Some(Text(strings::trim(function, text, Some(characters))))
         }
+        (F::DateTrunc, Text(unit), Time(at)) => TimeUnit::named(unit)?.truncate(*at).map(Time),
+        (F::TimeZone, Text(zone), Time(at)) => calendar::local_time(zone, *at).map(Time),
         (F::StartsWith, Text(text), Text(part)) => Some(Bool(text.starts_with(part))),
         (F::EndsWith, Text(text), Text(part)) => Some(Bool(text.ends_with(part))),
         (F::Contains, Text(text), Text(part)) => Some(Bool(text.contains(part))),
@@ -215,7 +233,7 @@ fn eval_binary(function: Function, left: &Value, right: &Value) -> Option<Value>
             let mut items = list.values().map(|item| widened(Cow::Owned(item)));
             Some(Bool(items.any(|item| equal(&item, needle) == Some(true))))
         }
-        (F::Substring, Text(text), Int64(first)) => substring(text, *first, i64::MAX),
+        (F::Substring, Text(text), Int64(first)) => strings::substring(text, *first, i64::MAX).map(Text),
         (F::DotProduct, Value::Vector(left), Value::Vector(right)) => finite(dot(left, right)),
         (F::CosineSimilarity, Value::Vector(left), Value::Vector(right)) => {
             let cosine = dot(left, right) / (dot(left, left) * dot(right, right)).sqrt();
@@ -232,15 +250,13 @@ fn eval_ternary(
     third_arg: &Value,
 ) -> Option<Value> {
     match (function, first_arg, second_arg, third_arg) {
-        (F::Substring, Text(text), Int64(first), Int64(length)) => substring(text, *first, *length),
-        (F::SplitPart, Text(text), Text(delimiter), Int64(number)) if !delimiter.is_empty() => {
-            let index = usize::try_from(number.unsigned_abs().checked_sub(1)?).ok()?;
-            let part = match number.is_negative() {
-                true => text.rsplit(delimiter).nth(index),
-                false => text.split(delimiter).nth(index),
-            };
-            Some(Text(part.unwrap_or_default().to_owned()))
-        }
+        (F::Substring, Text(text), Int64(first), Int64(length)) => strings::substring(text, *first, *length).map(Text),
+        (F::SplitPart, Text(text), Text(delimiter), Int64(number)) => strings::split_part(text, delimiter, *number).map(Text),
+        (F::Replace, Text(text), Text(old), Text(new)) => strings::replace(text, old, new).map(Text),
+        (F::LeftPad | F::RightPad, Text(text), Int64(length), Text(padding)) => strings::pad(function, text, *length, padding).map(Text),
+        (F::MakeDate, Int64(year), Int64(month), Int64(day)) => calendar::make_date(*year, *month, *day).map(Time),
+        (F::DateDiff, Text(unit), Time(start), Time(end)) => TimeUnit::named(unit)?.count_between(*start, *end).map(Int64),
+        (F::AddInterval, Time(at), Int64(months), Int64(micros)) => calendar::add_interval(*at, *months, *micros).map(Time),
         (..) => None,
     }
 }
@@ -253,13 +269,6 @@ fn round_to(number: f64, digits: i64) -> f64 {
         false if (number * scale).is_finite() => (number * scale).round() / scale,
         false => number,
     }
-}
-
-/// Up to `length` characters, starting at the 1-based position `first`.
-fn substring(text: &str, first: i64, length: i64) -> Option<Value> {
-    let skipped = usize::try_from(first.checked_sub(1)?).ok()?;
-    let characters = text.chars().skip(skipped).take(length.try_into().ok()?);
-    Some(Text(characters.collect()))
 }
 
 fn dot(left: &Vector, right: &Vector) -> f64 {

@@ -31,15 +31,19 @@ impl Float32Features {
         }
         for aggregate in &view.definition.aggregates {
             let features = match aggregate.function {
-                Aggregation::Min | Aggregation::Max | Aggregation::Last | Aggregation::Quantile => {
-                    &mut self.numbers
-                }
+                Aggregation::Min
+                | Aggregation::Max
+                | Aggregation::First
+                | Aggregation::Last
+                | Aggregation::Quantile => &mut self.numbers,
                 Aggregation::TopK | Aggregation::LastN => &mut self.lists,
                 Aggregation::Count
                 | Aggregation::Sum
                 | Aggregation::Mean
                 | Aggregation::Variance
                 | Aggregation::Stddev
+                | Aggregation::TimeSinceLast
+                | Aggregation::TimeSinceFirst
                 | Aggregation::DistinctCount => continue,
             };
             let (name, position) = (aggregate.name(), view.stored().column_position(&aggregate.column));

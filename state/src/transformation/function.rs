@@ -8,7 +8,8 @@ macro_rules! functions {
         /// An operator or a function. Ids never change meaning.
         ///
         /// The arguments of [`Function::Case`] are condition-result pairs, then a default result. Those of [`Function::Switch`]
-        /// start with a value, which the first item of each pair is compared with.
+        /// start with a value, which the first item of each pair is compared with. [`Function::AddInterval`] takes a timestamp,
+        /// months and microseconds.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
         #[cbor(index_only)]
         pub enum Function {
@@ -19,6 +20,15 @@ macro_rules! functions {
         impl Function {
             /// The functions that are called by name.
             pub const CALLED: &[Self] = &[$(Self::$called),*];
+
+            /// Whether release 0.2 lacks it.
+            pub(super) const fn needs_v3(self) -> bool {
+                let id = match self {
+                    $(Self::$name => $number,)*
+                    $(Self::$called => $called_number,)*
+                };
+                matches!(id, 22..100 | 138..)
+            }
 
             /// Its SQL name.
             pub const fn word(self) -> &'static str {
@@ -54,6 +64,8 @@ functions! {
     19 ToFloat "cast",
     20 ToInteger "cast",
     21 ToText "cast",
+    22 Like "like",
+    23 AddInterval "interval",
     ;
     100 Coalesce "coalesce",
     101 NullIf "nullif",
@@ -93,4 +105,28 @@ functions! {
     135 DayOfWeek "dayofweek",
     136 DotProduct "dot_product",
     137 CosineSimilarity "cosine_similarity",
+    138 Second "second",
+    139 Quarter "quarter",
+    140 Week "week",
+    141 DayOfYear "dayofyear",
+    142 IsoDayOfWeek "isodow",
+    143 IsoYear "isoyear",
+    144 LastDay "last_day",
+    145 MakeDate "make_date",
+    146 ToTimestamp "to_timestamp",
+    147 DateTrunc "date_trunc",
+    148 DateDiff "date_diff",
+    149 TimeZone "timezone",
+    150 Trim "trim",
+    151 LeftTrim "ltrim",
+    152 RightTrim "rtrim",
+    153 Left "left",
+    154 Right "right",
+    155 LeftPad "lpad",
+    156 RightPad "rpad",
+    157 Replace "replace",
+    158 Reverse "reverse",
+    159 Position "strpos",
+    160 Concat "concat",
+    161 Levenshtein "levenshtein",
 }

@@ -58,24 +58,43 @@ pub(super) fn resolve(function: Function, actual: &[Type]) -> Option<Signature> 
             cases(actual, 1, self::common(compared)?)
         }
         (F::ToFloat | F::ToInteger | F::ToText, 1) => cast(function, actual),
-        (F::Join, _) => fixed(&[Text, Text], Text),
-        (F::Lower | F::Upper, _) => fixed(&[Text], Text),
         (F::Length | F::Contains, _) if matches!(actual.first(), Some(Some(DataType::List(_)))) => {
             list_signature(function, actual)
         }
-        (F::Length, _) => fixed(&[Text], Int64),
-        (F::StartsWith | F::EndsWith | F::Contains, _) => fixed(&[Text, Text], Bool),
-        (F::Substring, 2) => fixed(&[Text, Int64], Text),
-        (F::Substring, _) => fixed(&[Text, Int64, Int64], Text),
-        (F::SplitPart, _) => fixed(&[Text, Text, Int64], Text),
-        (F::Epoch, _) => fixed(&[Timestamp], Float64),
-        (F::Year | F::Month | F::Day | F::Hour | F::Minute | F::DayOfWeek, _) => fixed(&[Timestamp], Int64),
+        (F::Concat, 1..) => fixed(&vec![Text; count], Text),
         (F::DotProduct | F::CosineSimilarity, _) => match actual {
             [Some(vector @ DataType::Vector(_)), _] => fixed(&[*vector, *vector], Float64),
             _ => None,
         },
-        (_, _) => None,
+        (_, _) => string_or_time(function, count).and_then(|(parameters, result)| fixed(parameters, result)),
     }
+}
+
+/// The parameter and result types of a string or time function with this many arguments.
+const fn string_or_time(function: Function, count: usize) -> Option<(&'static [DataType], DataType)> {
+    use Function as F;
+    Some(match (function, count) {
+        (F::Lower | F::Upper | F::Reverse, _) | (F::Trim | F::LeftTrim | F::RightTrim, 1) => (&[Text], Text),
+        (F::Join | F::Trim | F::LeftTrim | F::RightTrim, _) => (&[Text, Text], Text),
+        (F::Length, _) => (&[Text], Int64),
+        (F::StartsWith | F::EndsWith | F::Contains | F::Like, _) => (&[Text, Text], Bool),
+        (F::Position | F::Levenshtein, _) => (&[Text, Text], Int64),
+        (F::Substring, 2) | (F::Left | F::Right, _) => (&[Text, Int64], Text),
+        (F::Substring, _) => (&[Text, Int64, Int64], Text),
+        (F::SplitPart, _) => (&[Text, Text, Int64], Text),
+        (F::LeftPad | F::RightPad, _) => (&[Text, Int64, Text], Text),
+        (F::Replace, _) => (&[Text, Text, Text], Text),
+        (F::Epoch, _) => (&[Timestamp], Float64),
+        (F::Year | F::Quarter | F::Month | F::Week | F::Day | F::Hour | F::Minute | F::Second, _)
+        | (F::DayOfWeek | F::IsoDayOfWeek | F::DayOfYear | F::IsoYear, _) => (&[Timestamp], Int64),
+        (F::LastDay, _) => (&[Timestamp], Timestamp),
+        (F::MakeDate, _) => (&[Int64, Int64, Int64], Timestamp),
+        (F::ToTimestamp, _) => (&[Float64], Timestamp),
+        (F::DateTrunc | F::TimeZone, _) => (&[Text, Timestamp], Timestamp),
+        (F::DateDiff, _) => (&[Text, Timestamp, Timestamp], Int64),
+        (F::AddInterval, _) => (&[Timestamp, Int64, Int64], Timestamp),
+        (_, _) => return None,
+    })
 }
 
 /// The scalar type that all of these types coerce to.

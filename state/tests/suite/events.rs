@@ -205,9 +205,7 @@ fn expected(visible: &[Version], function: Function, tail: Timestamp) -> Value {
             let position = sorted.len().div_ceil(2).checked_sub(1);
             number(position.map(|position| sorted[position]))
         }
-        Function::Mean | Function::Stddev | Function::TopK | Function::LastN => {
-            unreachable!("the view has no such window")
-        }
+        _ => unreachable!("the view has no such window"),
     }
 }
 

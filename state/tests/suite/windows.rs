@@ -190,12 +190,7 @@ fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
         Function::Min => number(values.reduce(f64::min)),
         Function::Max => number(values.reduce(f64::max)),
         Function::Last => number(numbers.last().map(|(_, number)| *number)),
-        Function::Variance
-        | Function::Stddev
-        | Function::DistinctCount
-        | Function::Quantile
-        | Function::TopK
-        | Function::LastN => unreachable!("tested separately"),
+        _ => unreachable!("tested separately"),
     }
 }
 

@@ -22,6 +22,9 @@ fn features() -> Vec<(&'static str, DataType, Value)> {
         ("date", DataType::Date, Value::Date(-1)),
         ("small", DataType::Float32, Value::Float32(0.5)),
         ("with-dash", DataType::Int32, Value::Int32(7)),
+        ("interval", DataType::Int64, Value::Int64(2)),
+        ("like", DataType::Bool, Value::Bool(true)),
+        ("zone", DataType::String, Value::String("Asia/Tokyo".to_owned())),
         ("missing", DataType::Float64, Value::Null),
         ("taste", DataType::Vector(2), vector(&[3.0, 4.0])),
         ("item", DataType::Vector(2), vector(&[4.0, 3.0])),
@@ -80,6 +83,12 @@ fn expressions_follow_sql_semantics() {
         ("epoch(now()) - epoch(date)", Float64(1_709_300_700.0)),
         ("cosine_similarity(taste, item)", Float64(0.96)),
         ("small::int + '12'::int", Int64(12)),
+        ("interval - 1", Int64(1)),
+        ("not like", Bool(false)),
+        ("like and user not like 'Z_e%'", Bool(true)),
+        ("hour(now() at time zone zone)", Int64(22)),
+        ("day(now() + interval (interval) years)", Int64(28)),
+        ("date_diff('day', date '2024-02-01', now())", Int64(28)),
     ] {
         assert_eq!(evaluate(expression), Ok(expected), "{expression}");
     }
@@ -99,6 +108,13 @@ fn undefined_results_are_null_instead_of_errors() {
         "cast('many' as float64)",
         "cast('nan' as float64)",
         "substring(user, 0)",
+        "now() at time zone user",
+        "now() + interval 9223372036854775807 months",
+        "now() + interval 9000000 years",
+        "make_date(2023, 2, 29)",
+        "make_date(-9223372036854775807 - 1, 1, 1)",
+        "lpad(user, 9223372036854775807, 'x')",
+        "to_timestamp(1e300)",
         &long,
     ] {
         assert_eq!(evaluate(expression), Ok(Value::Null), "{expression}");
@@ -130,6 +146,12 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         ("1 << 2", "`<<` is not supported in transformations"),
         ("taste", "it gives vector(2), which no model reads"),
         ("null", "it is always null"),
+        ("now() at time zone 'Europe/Pariss'", "unknown time zone `Europe/Pariss`"),
+        ("now() at time zone zone at time zone zone", "is a local time already"),
+        ("date_trunc('fortnight', now())", "unknown time unit `fortnight`"),
+        ("now() - date > interval 1 day", "use `date_diff`"),
+        ("now() + interval '1.5 days'", "`1.5 days` is not an interval"),
+        ("timestamp '2024-01-01 10:00+02'", "is not a UTC time"),
         ("1e999", "`1e999` is not a finite number"),
     ] {
         let error = evaluate(expression).unwrap_err();
@@ -152,6 +174,8 @@ fn no_input_overflows_the_stack_or_hangs_the_parser() {
         "1 in (",
         "[",
         "1::int",
+        "interval (",
+        "date at time zone ",
     ] {
         for tail in ["", "1"] {
             let text = part.repeat((TEXT_BYTES_MAX - 1) / part.len()) + tail;

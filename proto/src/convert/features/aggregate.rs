@@ -1,6 +1,6 @@
 //! The aggregates of a feature view.
 
-use covey_state::window::{Aggregate, Function, condition};
+use covey_state::window::{Aggregate, Function, LIFETIME_MICROS, condition};
 
 use crate::convert::InvalidField;
 use crate::v1;
@@ -22,6 +22,9 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             Ok(v1::AggregateFunction::Quantile) => Function::Quantile,
             Ok(v1::AggregateFunction::TopK) => Function::TopK,
             Ok(v1::AggregateFunction::LastN) => Function::LastN,
+            Ok(v1::AggregateFunction::First) => Function::First,
+            Ok(v1::AggregateFunction::TimeSinceLast) => Function::TimeSinceLast,
+            Ok(v1::AggregateFunction::TimeSinceFirst) => Function::TimeSinceFirst,
             Ok(v1::AggregateFunction::Unspecified) => {
                 return Err(InvalidField::new("function", "no function is given"));
             }
@@ -31,10 +34,19 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             }
         };
         let conditions = condition::from_text(&aggregate.condition);
+        let window_micros = match (aggregate.lifetime, aggregate.window_micros) {
+            (false, micros) => micros,
+            (true, 0) => LIFETIME_MICROS,
+            (true, micros) => {
+                let reason = format!("`{micros}` must be 0 for a lifetime window");
+                return Err(InvalidField::new("window_micros", reason));
+            }
+        };
         Ok(Self {
             column: aggregate.column,
             function,
-            window_micros: aggregate.window_micros,
+            window_micros,
+            offset_micros: aggregate.offset_micros,
             conditions: conditions.map_err(|reason| InvalidField::new("condition", reason))?,
             quantile_permille: permille(aggregate.quantile)?,
             step_micros: (aggregate.step_micros != 0).then_some(aggregate.step_micros),
@@ -73,11 +85,17 @@ impl From<Aggregate> for v1::Aggregate {
             Function::Quantile => v1::AggregateFunction::Quantile,
             Function::TopK => v1::AggregateFunction::TopK,
             Function::LastN => v1::AggregateFunction::LastN,
+            Function::First => v1::AggregateFunction::First,
+            Function::TimeSinceLast => v1::AggregateFunction::TimeSinceLast,
+            Function::TimeSinceFirst => v1::AggregateFunction::TimeSinceFirst,
         };
+        let lifetime = aggregate.is_lifetime();
         Self {
             column: aggregate.column,
             function: function.into(),
-            window_micros: aggregate.window_micros,
+            window_micros: if lifetime { 0 } else { aggregate.window_micros },
+            lifetime,
+            offset_micros: aggregate.offset_micros,
             condition: condition::to_text(&aggregate.conditions),
             quantile: f64::from(aggregate.quantile_permille) / 1_000.0,
             step_micros: aggregate.step_micros.unwrap_or(0),

@@ -12,17 +12,18 @@ use crate::rejection::Rejection;
 use crate::tile::Layout;
 use crate::value::vector::DIMENSION_MAX;
 use crate::value::{DataType, Value};
+use crate::version::ClusterVersion;
 use crate::window::condition::CONDITIONS_MAX;
 use crate::window::{
-    Aggregate, DAY, Function, LIST_LENGTH_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN,
+    Aggregate, DAY, Function, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN,
     format_time_span,
 };
 
 /// Maximum TTL and future tolerance: 100 years.
 const LIFETIME_MICROS_MAX: i64 = 36_500 * DAY;
 
-/// Validates the view in isolation.
-pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rejection> {
+/// Validates the view in isolation, by the rules of a cluster version.
+pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey], version: ClusterVersion) -> Result<(), Rejection> {
     check_text("description", &view.description)?;
     ensure(!view.columns.is_empty(), "columns", || {
         "a feature view needs at least one column".to_owned()
@@ -61,6 +62,7 @@ pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rej
     for (position, aggregate) in view.aggregates.iter().enumerate() {
         let field = format!("aggregates[{position}]");
         check_aggregate(&field, view, aggregate)?;
+        check_window(&field, aggregate, version)?;
         check_unique(&mut names, &field, aggregate.name())?;
     }
     check_event_key(view)?;
@@ -107,6 +109,10 @@ fn check_event_key(view: &FeatureView) -> Result<(), Rejection> {
 
 /// Checks that retention covers every read as of now.
 fn check_retention(view: &FeatureView, retention: i64) -> Result<(), Rejection> {
+    if let Some(aggregate) = view.aggregates.iter().find(|it| it.is_lifetime()) {
+        let reason = format!("`{}` needs all rows; remove the retention or shorten the window", aggregate.name());
+        return Err(invalid("retention_micros", reason));
+    }
     let Some(lookback) = view.lookback_micros() else {
         let reason = "a view whose rows are current for ever keeps them for ever; declare a `ttl` too";
         return Err(invalid("retention_micros", reason.to_owned()));
@@ -262,8 +268,7 @@ fn check_aggregate(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Re
     }
     check_quantile(&format!("{field}.quantile"), aggregate)?;
     check_count(&format!("{field}.count"), aggregate)?;
-    check_conditions(&format!("{field}.condition"), view, aggregate)?;
-    check_window(field, aggregate)
+    check_conditions(&format!("{field}.condition"), view, aggregate)
 }
 
 /// Checks that the quantile parameter is set for quantile aggregates only.
@@ -310,8 +315,8 @@ fn check_conditions(field: &str, view: &FeatureView, aggregate: &Aggregate) -> R
     Ok(())
 }
 
-/// Checks that tiles and rows can support the window's length and step.
-fn check_window(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
+/// Checks that tiles and rows can support the window's length, step and offset.
+fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> Result<(), Rejection> {
     let (window, hop) = (aggregate.window_micros, aggregate.hop().micros());
     let shortest = aggregate.step_micros.unwrap_or(WINDOW_MICROS_MIN);
     if let Some(step) = aggregate.step_micros {
@@ -324,18 +329,25 @@ fn check_window(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
             )
         })?;
     }
+    let (offset, step) = (aggregate.offset_micros, aggregate.step());
+    let is_valid = (0..=LONG_WINDOW_MICROS_MAX).contains(&offset) && offset % step == 0;
+    ensure(is_valid, &format!("{field}.offset_micros"), || {
+        let [offset, step, longest] = [offset, step, LONG_WINDOW_MICROS_MAX].map(format_time_span);
+        format!("{offset} must be from 0s to {longest}, and a multiple of the window's step, {step}")
+    })?;
     let field = format!("{field}.window_micros");
-    ensure((shortest..=WINDOW_MICROS_MAX).contains(&window), &field, || {
-        let (shortest, longest) = (format_time_span(shortest), format_time_span(WINDOW_MICROS_MAX));
+    let longest = match version < ClusterVersion::V3 {
+        true => WINDOW_MICROS_MAX,
+        false => LONG_WINDOW_MICROS_MAX,
+    };
+    ensure((shortest..=longest).contains(&window) || aggregate.is_lifetime(), &field, || {
+        let (shortest, longest) = (format_time_span(shortest), format_time_span(longest));
         format!(
             "{} is not a window from {shortest} to {longest}",
             format_time_span(window)
         )
     })?;
-    let (step, what) = match aggregate.step_micros {
-        Some(step) => (step, "its step"),
-        None => (hop, "the width of its tiles"),
-    };
+    let what = aggregate.step_micros.map_or("the width of its tiles", |_| "its step");
     ensure(window % step == 0, &field, || {
         format!(
             "{} is not a multiple of {}, {what}",

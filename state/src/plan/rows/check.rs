@@ -218,7 +218,12 @@ impl Limits {
         let windows = || head.aggregates.iter().filter(|window| window.column == *name);
         let magnitudes = windows().filter_map(|window| match window.function {
             Function::Variance | Function::Stddev => Some(SQUARED_MAGNITUDE_MAX),
-            Function::DistinctCount | Function::TopK | Function::LastN => None,
+            Function::DistinctCount
+            | Function::TopK
+            | Function::LastN
+            | Function::First
+            | Function::TimeSinceLast
+            | Function::TimeSinceFirst => None,
             Function::Count
             | Function::Sum
             | Function::Mean
@@ -227,7 +232,7 @@ impl Limits {
             | Function::Last
             | Function::Quantile => Some(AGGREGATED_MAGNITUDE_MAX),
         });
-        let is_listed = windows().any(|window| window.function.yields_list());
+        let is_listed = windows().any(|window| window.function.keeps_values());
         let magnitude = magnitudes.reduce(f64::min);
         Self {
             magnitude,

@@ -6,6 +6,7 @@
 
 use super::Sweep;
 use crate::id::Timestamp;
+use crate::read::ReadTime;
 use crate::tile::Tile;
 use crate::window::Aggregate;
 
@@ -23,6 +24,8 @@ pub(super) struct Queue<'a> {
     start: Option<Timestamp>,
     /// The first row of the window at the last read time.
     first: usize,
+    /// For a window with an offset, the first row after it at the last read time.
+    end: Option<usize>,
     /// The first row that is aggregated forwards.
     pivot: usize,
     /// For each upcoming window start, the aggregate from that row to the pivot. The next start is last. Empty if the stacks are
@@ -42,6 +45,7 @@ impl<'a> Queue<'a> {
             window,
             start: None,
             first: 0,
+            end: None,
             pivot: 0,
             older: Vec::new(),
             late: Vec::new(),
@@ -53,7 +57,7 @@ impl<'a> Queue<'a> {
     /// Adds a row that has become known.
     #[inline]
     pub(super) fn add(&mut self, sweep: &Sweep<'_>, row: usize) {
-        if self.start.is_none() || row < self.first {
+        if self.start.is_none() || row < self.first || self.end.is_some_and(|end| row >= end) {
             return;
         }
         self.sum.observe(&sweep.rows[row], &sweep.plan.layout);
@@ -68,7 +72,8 @@ impl<'a> Queue<'a> {
     #[inline]
     pub(super) fn advance(&mut self, sweep: &Sweep<'_>, index: usize, end: usize) {
         let (read_time, layout) = (sweep.read_times[index], &sweep.plan.layout);
-        let start = self.window.span(read_time.at()).tail;
+        let span = self.window.span(read_time.at());
+        let (start, end) = (span.tail, span.end.map_or(end, |until| self.extend(sweep, read_time, until)));
         let previous = self.start.replace(start);
         if previous == Some(start) {
             return;
@@ -100,6 +105,17 @@ impl<'a> Queue<'a> {
         if let Some(earlier) = sweep.earlier_sum(start) {
             self.sum.merge(earlier);
         }
+    }
+
+    /// Adds the known rows before `until` to a window with an offset. Returns the first row after them.
+    fn extend(&mut self, sweep: &Sweep<'_>, read_time: ReadTime, until: Timestamp) -> usize {
+        let from = self.end.unwrap_or(0);
+        let end = sweep.first_row(from, until);
+        self.end = Some(end);
+        for row in (from..end).filter(|row| read_time.sees(&sweep.rows[*row])) {
+            self.add(sweep, row);
+        }
+        end
     }
 
     /// Moves the pivot to `end`, and aggregates the rows before it backwards.

@@ -12,7 +12,7 @@ use covey_state::invariants::violations;
 use covey_state::read::{AsOf, ReadTime};
 use covey_state::value::list::{Element, List};
 use covey_state::window::condition::from_text;
-use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE, SECOND};
+use covey_state::window::{Aggregate, DAY, Function, HOUR, LIFETIME_MICROS, MINUTE, SECOND};
 use covey_state::{ClusterVersion, Command, DataType, Request, Row, Value};
 
 use super::{as_of, assert_same_bits, every_window, facts, ingest, is_visible, read, row, rows_of};
@@ -52,6 +52,42 @@ const WINDOWS: [(i64, Option<i64>); 8] = [
     (20 * DAY, None),
 ];
 
+/// The length, step and offset of windows that need cluster version 3.
+const SHIFTED_WINDOWS: [(i64, Option<i64>, i64); 8] = [
+    (10 * SECOND, Some(SECOND), 5 * SECOND),
+    (HOUR, None, 0),
+    (3 * HOUR, None, 10 * MINUTE),
+    (DAY, None, DAY),
+    (12 * DAY, None, 2 * DAY),
+    (800 * DAY, None, 0),
+    (LIFETIME_MICROS, None, 0),
+    (LIFETIME_MICROS, Some(MINUTE), HOUR),
+];
+
+/// A view with the same columns and the window types added in release 0.3.
+pub(super) fn shifted_windows() -> FeatureView {
+    use Function::{DistinctCount, First, Last, Sum, TimeSinceFirst, TimeSinceLast};
+    let mut aggregates = Vec::new();
+    for (number, (window, step_micros, offset_micros)) in SHIFTED_WINDOWS.into_iter().enumerate() {
+        for (rule, (text, _)) in RULES.into_iter().enumerate().take(2) {
+            for function in [Sum, Last, DistinctCount, First, TimeSinceLast, TimeSinceFirst] {
+                let column = if (number + rule) % 2 == 0 { "x" } else { "n" };
+                aggregates.push(Aggregate {
+                    conditions: from_text(text).expect("valid condition"),
+                    step_micros,
+                    offset_micros,
+                    title: Some(format!("s{number}_{rule}_{function}")),
+                    ..samples::aggregate(column, function, window)
+                });
+            }
+        }
+    }
+    FeatureView {
+        aggregates,
+        ..every_window()
+    }
+}
+
 /// A view with the same columns and the window types added after release 0.1.
 pub(super) fn extended_windows() -> FeatureView {
     let mut aggregates = Vec::new();
@@ -76,9 +112,9 @@ pub(super) fn extended_windows() -> FeatureView {
     }
 }
 
-/// The value of an aggregate over these rows, computed from its definition.
-fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
-    let at = as_of.read_time.at();
+/// The rows in an aggregate's window that meet its conditions, oldest first.
+fn rows_in_window<'a>(rows: &'a [Row], aggregate: &Aggregate, as_of: AsOf) -> Vec<&'a Row> {
+    let at = as_of.read_time.at().plus_micros(-aggregate.offset_micros);
     let step = aggregate.step_micros.unwrap_or(aggregate.hop().micros());
     let from = at.plus_micros(-aggregate.window_micros).floor_to(step);
     let text = covey_state::window::condition::to_text(&aggregate.conditions);
@@ -92,11 +128,20 @@ fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
             Value::Int64(n) => Some(n),
             _ => None,
         };
-        row.event_time >= from && is_visible(row, as_of) && rule(row.values[0].as_number(), n)
+        let is_before_end = aggregate.offset_micros == 0 || row.event_time < at.floor_to(step);
+        row.event_time >= from && is_before_end && is_visible(row, as_of) && rule(row.values[0].as_number(), n)
     };
     let mut rows: Vec<&Row> = rows.iter().filter(counts).collect();
     rows.sort_by_key(|row| row.version());
+    rows
+}
+
+/// The value of an aggregate over these rows, computed from its definition.
+fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
     let position = usize::from(aggregate.column == "n");
+    let mut rows = rows_in_window(rows, aggregate, as_of);
+    rows.retain(|row| !row.values[position].is_null());
+    let age = |row: &&Row| (as_of.read_time.at().micros() - row.event_time.micros()) as f64 / 1e6;
     let values: Vec<f64> = rows
         .iter()
         .filter_map(|row| row.values[position].as_number())
@@ -120,6 +165,9 @@ fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
             number(rank.checked_sub(1).map(|index| sorted[index] + 0.0))
         }
         Function::Last => number(values.last().copied()),
+        Function::First => rows.first().map_or(Value::Null, |row| row.values[position].clone()),
+        Function::TimeSinceFirst => number(rows.first().map(age)),
+        Function::TimeSinceLast => number(rows.last().map(age)),
         Function::TopK | Function::LastN => {
             let stored = rows.iter().rev().map(|row| &row.values[position]);
             let newest: Vec<&Value> = stored.filter(|value| !value.is_null()).collect();
@@ -189,11 +237,12 @@ proptest! {
 
     #[test]
     fn extended_window_matches_its_definition(
+        is_shifted in any::<bool>(),
         (facts, order) in facts(),
         per_command in 1usize..20,
         as_of in as_of(),
     ) {
-        let definition = extended_windows();
+        let definition = if is_shifted { shifted_windows() } else { extended_windows() };
         let world = ingest(&definition, &rounded(facts), &order, (per_command, 0));
         let view = samples::installed(definition, 1);
         let card = EntityKey::text("c0");
@@ -293,6 +342,34 @@ fn high_cardinality_aggregates_merge_across_tiles() {
     assert_eq!(by_name["w6_0_top_k"], &Value::Null, "too many distinct values");
     // Excludes the first row, but its value occurs again.
     assert_eq!(number("w7_1_distinct_count"), distinct);
+}
+
+#[test]
+fn long_and_shifted_windows_have_limits() {
+    let rejection = |version, change: fn(&mut FeatureView)| {
+        let mut view = samples::payments();
+        change(&mut view);
+        TestGroup::at_version(version, samples::catalog()).rejection(Command::PutView(view))
+    };
+    assert_eq!(
+        rejection(ClusterVersion::V2, |view| view.aggregates[0].window_micros = 91 * DAY),
+        "aggregates[0].window_micros is invalid: 91d is not a window from 1m to 90d"
+    );
+    assert_eq!(
+        rejection(ClusterVersion::V3, |view| view.aggregates[0].window_micros = 3_654 * DAY),
+        "aggregates[0].window_micros is invalid: 3654d is not a window from 1m to 3653d"
+    );
+    assert_eq!(
+        rejection(ClusterVersion::V3, |view| view.aggregates[0].offset_micros = -HOUR),
+        "aggregates[0].offset_micros is invalid: -1h must be from 0s to 3653d, and a multiple of the window's step, 5m"
+    );
+    assert_eq!(
+        rejection(ClusterVersion::V3, |view| {
+            view.aggregates[0].window_micros = LIFETIME_MICROS;
+            view.retention_micros = Some(400 * DAY);
+        }),
+        "retention_micros is invalid: `amount_sum_lifetime` needs all rows; remove the retention or shorten the window"
+    );
 }
 
 #[test]

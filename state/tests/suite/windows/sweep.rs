@@ -8,7 +8,7 @@ use covey_state::read::{AsOf, Cutoff, ReadTime, Sweep, WindowPlan, latest_row};
 use covey_state::window::{DAY, HOUR, MINUTE, SECOND};
 use covey_state::{Command, Row, Timestamp, Value};
 
-use super::extended::extended_windows;
+use super::extended::{extended_windows, shifted_windows};
 use super::{Fact, assert_same_bits, every_window, facts, ingest, read};
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
@@ -77,7 +77,7 @@ proptest! {
         (facts, order) in facts(),
         moments in moments(),
         through in prop::option::of(0u64..30),
-        definition in prop::sample::select(vec![every_window(), extended_windows()]),
+        definition in prop::sample::select(vec![every_window(), extended_windows(), shifted_windows()]),
     ) {
         let world = ingest(&definition, &facts, &order, (5, 0));
         assert_matches_tiles(&world, definition, &moments, through)?;
@@ -113,6 +113,14 @@ fn sweep_matches_tiles_with_many_window_starts_and_late_rows() {
     let moments: Vec<ReadTime> = moments.collect();
     assert_matches_tiles(&dense_history(&definition), definition, &moments, None)
         .expect("sweep matches tiles");
+}
+
+#[test]
+fn sweep_matches_tiles_for_offsets_with_late_rows() {
+    let definition = shifted_windows();
+    let moments = (0..300).rev().map(|number| ReadTime::Before(START.plus_micros(-number * 47 * SECOND)));
+    let moments: Vec<ReadTime> = moments.collect();
+    assert_matches_tiles(&dense_history(&definition), definition, &moments, None).expect("sweep matches tiles");
 }
 
 #[test]
