@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
-use covey_testkit::nodes::{Node, Nodes, until};
+use covey_testkit::nodes::{Nodes, until};
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
-use crate::moves::{models, move_replica, show, write};
+use crate::moves::{models, move_replica, write};
 
 /// The fail points before and after each step of a move.
 const STEPS: [&str; 14] = [
@@ -38,12 +38,15 @@ struct StepTrigger {
 
 impl StepTrigger {
     /// For this step, moves the leader's replica of group 1 to the node that has none, or transfers leadership to another voter.
-    async fn for_step(step: &str, gateway: &Node) -> Self {
+    async fn for_step(step: &str, cluster: &mut Nodes) -> Self {
         let transfers_leader = step.contains("hand");
-        until(
-            "the group has settled and its last move is cleaned up",
-            || async {
-                let detail = show(gateway, 1).await.filter(|detail| detail.settled)?;
+        until("the group has settled and its last move is cleaned up", || {
+            // A node can still reach the fail point of the previous move, and the group does not settle without it.
+            cluster.restart_exited();
+            let mut gateway = ClusterClient::new(cluster.node(0).channel());
+            async move {
+                let detail = gateway.get_group(v1::GetGroupRequest { group: 1 }).await.ok();
+                let detail = detail.map(Response::into_inner).filter(|detail| detail.settled)?;
                 let from = detail
                     .replicas
                     .iter()
@@ -70,8 +73,8 @@ impl StepTrigger {
                     from,
                     to,
                 })
-            },
-        )
+            }
+        })
         .await
     }
 
@@ -164,7 +167,7 @@ async fn a_power_failure_at_any_step_loses_nothing_and_the_move_resumes() {
         let name = step.replace("::", "-");
         write(cluster.node(0), &name).await;
         written.insert(name);
-        let mut trigger = StepTrigger::for_step(step, cluster.node(0)).await;
+        let mut trigger = StepTrigger::for_step(step, &mut cluster).await;
         // Makes every node stop when it reaches the step, but only once.
         for position in 0..4 {
             let node = cluster.node_mut(position);
@@ -175,7 +178,7 @@ async fn a_power_failure_at_any_step_loses_nothing_and_the_move_resumes() {
         }
         let mut crashes = 0;
         while !crashes_at_step(&mut cluster, step, &trigger, &mut crashes).await {
-            trigger = StepTrigger::for_step(step, cluster.node(0)).await;
+            trigger = StepTrigger::for_step(step, &mut cluster).await;
         }
         // Another node can still reach its fail point after the move.
         let found = until("the models are listed", || {
