@@ -10,6 +10,7 @@ use covey_state::Timestamp;
 use covey_state::deployment::Deployment;
 use covey_state::labels::{ClassIndex, DefaultLabel, LabelRule, class_label};
 use covey_state::quality::{QUALITY_METRICS_MAX, QualitySettings};
+use covey_state::retrieval::REQUEST_ID_COLUMN;
 use covey_state::window::{WINDOW_MICROS_MAX, WINDOW_MICROS_MIN, format_time_span};
 
 use crate::model_task::ModelTask;
@@ -76,7 +77,7 @@ impl Plan {
                 column => vec![column.to_owned()],
             },
             query: match request.query.as_str() {
-                "" => settings.query,
+                "" => settings.query.or_else(|| default_query(&record?.spec)),
                 column => Some(column.to_owned()),
             },
             metrics: match has_defaults {
@@ -172,6 +173,14 @@ pub fn check_quality_settings(monitor: &v1::Monitor) -> Result<(), InvalidField>
     settings.map_or(Ok(()), |settings| parse(&settings.metrics).map(drop))
 }
 
+/// The query column of a deployment whose monitor sets none: each recommendation is a query.
+fn default_query(deployment: &Deployment) -> Option<String> {
+    deployment
+        .retrieval
+        .as_ref()
+        .map(|_| REQUEST_ID_COLUMN.to_owned())
+}
+
 /// The label policy and quality settings that cannot take effect, each as its field and the reason. Fields that start with
 /// `labels` are the deployment's, and the others its monitor's. `task` and `columns` describe the served version and its logged
 /// join keys and features, if they are known.
@@ -194,8 +203,9 @@ pub fn ineffective_quality_settings(
         let reason = format!("deployment `{}` does not set `log_predictions`", deployment.name);
         found.push(("quality", reason));
     }
+    let default = default_query(deployment);
     if let Some(query) = &settings.query {
-        if columns.is_some_and(|columns| !columns.contains(query)) {
+        if default.as_ref() != Some(query) && columns.is_some_and(|columns| !columns.contains(query)) {
             let reason = format!("`{query}` is not logged: add it to the request features of the service");
             found.push(("quality.query", reason));
         }
@@ -208,7 +218,9 @@ pub fn ineffective_quality_settings(
     }
     for name in &settings.metrics {
         let reason = match name.parse::<Metric>() {
-            Ok(metric) => task.and_then(|task| unavailable(&metric, task, settings.query.as_ref())),
+            Ok(metric) => {
+                task.and_then(|task| unavailable(&metric, task, settings.query.as_ref().or(default.as_ref())))
+            }
             Err(error) => Some(error.to_string()),
         };
         found.extend(reason.map(|reason| ("quality.metrics", format!("`{name}` is not reported: {reason}"))));
@@ -309,6 +321,7 @@ pub(super) mod tests {
             log_predictions: true,
             log_retention_micros: None,
             ensemble: None,
+            retrieval: None,
             rollout: None,
             scaling: None,
             labels: Some(LabelPolicy {

@@ -18,6 +18,7 @@ use covey_state::dataset::{DatasetPart, ExampleHash, NegativeSampling, Spine, Sp
 use covey_state::labels::{ClassIndex, EffectiveLabel, LabelRule};
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
+use covey_state::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
 use covey_state::revision::ServiceRef;
 use covey_state::{DataType, Key, Record, Value};
 
@@ -79,6 +80,9 @@ impl ServedSpine {
                 });
             }
         }
+        if part.has_impressions {
+            add_impression_columns(&mut columns);
+        }
         let keys = columns.iter().map(|key| key.name.clone()).collect();
         columns.extend(spec.label.iter().map(|name| ExampleColumn {
             name: name.clone(),
@@ -119,6 +123,7 @@ impl ServedSpine {
                 batch.rows.len(),
                 spacing,
             );
+            census.has_impressions |= has_impressions(&batch.rows);
             census.has_class_names |= batch.labels.iter().flatten().any(|label| label.class.is_some());
         }
         if census.rows == 0 && self.immature > 0 {
@@ -255,6 +260,26 @@ impl ServedSpine {
             features.push(arrow_array(name, *data_type, &values)?);
         }
         self.schema.batch(&rows.at, &columns, features)
+    }
+}
+
+/// Whether the rows are the results of recommendations.
+fn has_impressions(rows: &ServedRows) -> bool {
+    let mut columns = rows.keys.iter().chain(&rows.features);
+    columns.any(|column| column.name == REQUEST_ID_COLUMN)
+        && rows.keys.iter().any(|key| key.name == POSITION_COLUMN)
+}
+
+/// Adds the columns that group impressions by request, and order them within it.
+fn add_impression_columns(columns: &mut Vec<ExampleColumn>) {
+    for (name, data_type) in [
+        (REQUEST_ID_COLUMN, DataType::String),
+        (POSITION_COLUMN, DataType::Int64),
+    ] {
+        if !columns.iter().any(|known| known.name == name) {
+            let name = name.to_owned();
+            columns.push(ExampleColumn { name, data_type });
+        }
     }
 }
 

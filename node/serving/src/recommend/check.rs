@@ -1,0 +1,137 @@
+//! Checks retrieval settings against a model version's feature service, before either starts to serve.
+
+use covey_features::nearest;
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::Rejection;
+use covey_state::deployment::{Deployment, DeploymentRecord};
+use covey_state::plan::check_deployment;
+use covey_state::registry::ModelVersion;
+use covey_state::retrieval::Retrieval;
+use covey_state::revision::ServiceRef;
+
+use super::candidates::check_view;
+use super::plan::RetrievalPlan;
+use crate::ensemble::deployment_of;
+use crate::pinned::resolve;
+
+/// Rejects a declaration whose retrieval settings do not fit its version. A version that does not exist yet is checked by requests.
+pub(crate) async fn check_declaration(
+    context: &Context,
+    caller: &Caller,
+    spec: &Deployment,
+) -> Result<(), Failure> {
+    let Some(retrieval) = spec.retrieval.as_deref() else {
+        return Ok(());
+    };
+    check_deployment(spec)?;
+    let found = async {
+        let id = resolve(context, caller, &spec.primary()).await?;
+        registry::version(context, caller, &id.model, id.number).await
+    };
+    let version = match found.await {
+        Err(Failure::NotFound { .. }) => return Ok(()),
+        found => found?,
+    };
+    let catalog = context.control.current();
+    let existing = catalog
+        .deployments
+        .get(&spec.name)
+        .filter(|it| it.spec.keeps_pin(spec));
+    let name = spec.ensemble.as_ref().and_then(|it| it.service.as_deref());
+    let declared = existing
+        .and_then(DeploymentRecord::pinned_service)
+        .or(name.map(ServiceRef::current));
+    let service = choose_service(spec, declared, &version)?;
+    check_service(&catalog, (retrieval, &step_names(spec)), service)
+}
+
+/// Rejects a new version of a deployment's model whose service lacks features that retrieval needs. `entry` is its entry's name.
+pub(crate) fn check_takeover(
+    catalog: &ControlState,
+    entry: &str,
+    version: &ModelVersion,
+) -> Result<(), Failure> {
+    let record = catalog.deployments.get(deployment_of(entry));
+    let record = record.filter(|record| record.spec.model == version.model);
+    let Some((record, retrieval)) = record.and_then(|it| Some((it, it.spec.retrieval.as_deref()?))) else {
+        return Ok(());
+    };
+    let service = service_of(record, version);
+    let checked = service.and_then(|it| check_service(catalog, (retrieval, &step_names(&record.spec)), it));
+    checked.map_err(|failure| {
+        Failure::Rejected(Rejection::WrongState {
+            kind: "model version".to_owned(),
+            name: format!("{}/{}", version.model, version.number),
+            state: format!("incompatible with the deployment's retrieval ({failure})"),
+            hint: "add the features to its service, or change `retrieval`".to_owned(),
+        })
+    })
+}
+
+/// The service from which a deployment reads a version's features.
+pub(super) fn service_of<'a>(
+    record: &'a DeploymentRecord,
+    version: &'a ModelVersion,
+) -> Result<ServiceRef<'a>, Failure> {
+    choose_service(&record.spec, record.pinned_service(), version)
+}
+
+/// The names of a deployment's step outputs.
+pub(super) fn step_names(spec: &Deployment) -> Vec<&str> {
+    let steps = spec.ensemble.iter().flat_map(|ensemble| &ensemble.steps);
+    steps.map(|step| step.input.as_str()).collect()
+}
+
+/// An ensemble's service takes precedence over the version's, but a default service does not.
+fn choose_service<'a>(
+    spec: &Deployment,
+    declared: Option<ServiceRef<'a>>,
+    version: &'a ModelVersion,
+) -> Result<ServiceRef<'a>, Failure> {
+    let own = version.spec.pinned_service();
+    let service = match spec.default_service() {
+        Some(_) => own.or(declared),
+        None => declared.or(own),
+    };
+    service.ok_or_else(|| {
+        let (model, number) = (&version.model, version.number);
+        let reason = format!(
+            "version {number} of model `{model}` has no feature service; set the deployment's `service`"
+        );
+        Failure::invalid("retrieval", reason)
+    })
+}
+
+fn check_service(
+    catalog: &ControlState,
+    (retrieval, steps): (&Retrieval, &[&str]),
+    service: ServiceRef<'_>,
+) -> Result<(), Failure> {
+    let plan = RetrievalPlan::new(&ServicePlan::from_catalog(catalog, service)?, retrieval, steps)?;
+    for search in retrieval.searches() {
+        let invalid = |reason: String| Failure::invalid("retrieval.sources", reason);
+        let view = catalog.views.get(&search.view);
+        let view = view.ok_or_else(|| invalid(format!("view `{}` does not exist", search.view)))?;
+        check_view(view, plan.item_type)?;
+        let (_, expected) = nearest::vector_column(view, &search.column)?;
+        if !search.filter.is_empty() {
+            nearest::filter_columns(view, &search.filter)?;
+        }
+        let (query, column) = (search.query.as_str(), &search.column);
+        if !steps.contains(&query) {
+            let found = plan.query_dimension(query)?;
+            if found != expected {
+                let reason = format!(
+                    "the query `{query}` has {found} numbers, the vectors of `{column}` have {expected}"
+                );
+                return Err(invalid(reason));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,282 @@
+//! Serves a recommendation with one model version, on the node of its replica.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use covey_features::consistency::ReadPoints;
+use covey_features::{online, retention};
+use covey_ml::Output;
+use covey_proto::v1;
+use covey_registry::scorer::ModelScores;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::Value;
+use covey_state::deployment::DeploymentRecord;
+use covey_state::registry::ModelVersion;
+use covey_state::retrieval::Retrieval;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::check::{service_of, step_names};
+use super::features::Features;
+use super::plan::RetrievalPlan;
+use super::{candidates, declared, impressions};
+use crate::loaded::LoadedVersion;
+use crate::preparation::{INPUT_BYTES, PREDICTING};
+use crate::query::{PredictQuery, Prediction};
+use crate::queue_slot::QueueSlot;
+use crate::replica_table::ServedDeployment;
+use crate::scoring::{ScoreInput, ScoreResponse};
+use crate::{ensemble, inputs};
+
+/// A recommendation in progress.
+#[derive(Clone, Copy)]
+pub(super) struct RankRequest<'a> {
+    pub(super) context: &'a Context,
+    /// Holds the memory of this attempt.
+    pub(super) caller: &'a Caller,
+    pub(super) query: &'a PredictQuery,
+    pub(super) record: &'a DeploymentRecord,
+    pub(super) retrieval: &'a Retrieval,
+}
+
+/// The best candidates, best first.
+pub(super) struct Ranked {
+    pub(super) items: Vec<Value>,
+    pub(super) scores: Vec<f64>,
+    /// The features of `plan`, followed by the step outputs.
+    pub(super) features: TableRows,
+    pub(super) plan: Arc<ServicePlan>,
+    read_point: ReadPoints,
+}
+
+/// Ranks a request's candidates, and records the returned ones. The result's features begin with the item key.
+///
+/// The future is boxed, because steps are predictions themselves, and so that it does not enlarge that of a prediction.
+pub(crate) fn serve<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    query: &'a PredictQuery,
+    (local, slot): (&'a ServedDeployment, QueueSlot<'a>),
+) -> BoxFuture<'a, Result<Prediction, Failure>> {
+    Box::pin(async move {
+        let (catalog, now, attempt) = (context.control.current(), context.clock.now(), caller.attempt());
+        let (record, retrieval) = declared(context, &catalog, &query.deployment)?;
+        let request = RankRequest {
+            context,
+            caller: &attempt,
+            query,
+            record,
+            retrieval,
+        };
+        let (loaded, replica) = (
+            Arc::clone(&slot.loaded),
+            Arc::clone(&slot.reservation.replica_slot),
+        );
+        let ranked = request.rank(slot).await?;
+        // A caller that no longer waits has retried on another replica.
+        if Instant::now() < caller.deadline && !ranked.items.is_empty() {
+            impressions::record(request, (local, &loaded), &ranked, now)?;
+            replica
+                .predictions
+                .fetch_add(ranked.items.len() as u64, Ordering::Relaxed);
+        }
+        caller.adopt(&attempt);
+        let (names, columns) = ranked.features.into_parts();
+        let others = names
+            .into_iter()
+            .zip(columns)
+            .filter(|(name, _)| *name != retrieval.item);
+        let (names, columns) = std::iter::once((retrieval.item.clone(), ranked.items))
+            .chain(others)
+            .unzip();
+        Ok(Prediction {
+            scores: single_output(ranked.scores),
+            outputs: Vec::new(),
+            classes: false,
+            read_point: ranked.read_point,
+            features: Some(TableRows::new("features", names, columns)?),
+            ..Prediction::empty(&loaded, context.groups.node())
+        })
+    })
+}
+
+/// Ranks a request's candidates for a rollout's comparison, without recording them.
+pub(crate) fn shadow<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    query: &'a PredictQuery,
+    slot: QueueSlot<'a>,
+) -> BoxFuture<'a, Result<ScoreResponse, Failure>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        let (record, retrieval) = declared(context, &catalog, &query.deployment)?;
+        let request = RankRequest {
+            context,
+            caller,
+            query,
+            record,
+            retrieval,
+        };
+        Ok(ScoreResponse {
+            scores: single_output(request.rank(slot).await?.scores),
+            cached: 0,
+            reasons: Vec::new(),
+        })
+    })
+}
+
+impl RankRequest<'_> {
+    async fn rank(self, slot: QueueSlot<'_>) -> Result<Ranked, Failure> {
+        let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
+        check_output(&loaded)?;
+        let (plan, steps) = (self.plan(&loaded.version).await?, step_names(&self.record.spec));
+        let split = RetrievalPlan::new(&plan, self.retrieval, &steps)?;
+        let mut features = Features::read_shared(self, &split.shared).await?;
+        if !steps.is_empty() {
+            self.run_steps(&steps, &mut features).await?;
+        }
+        let items = candidates::retrieve(self, &mut features, split.item_type).await?;
+        features.read_per_item(self, &split.per_item, items).await?;
+        let eligible = features.eligible();
+        let scores = self.score((&features, &eligible), slot, started).await?;
+        let count = match self.query.ranking().map_or(0, |ranking| ranking.count) {
+            0 => self.retrieval.count,
+            count => count,
+        };
+        let best = best_first(&scores, count as usize);
+        let rows: Vec<usize> = best.iter().map(|index| eligible[*index]).collect();
+        let mut names: Vec<&str> = plan.names.iter().map(String::as_str).collect();
+        names.extend(
+            steps
+                .iter()
+                .copied()
+                .filter(|step| !plan.names.iter().any(|name| name.as_str() == *step)),
+        );
+        let (_, mut keys) = features
+            .table(self, &[self.retrieval.item.as_str()], &rows)?
+            .into_parts();
+        let served = features.table(self, &names, &rows)?;
+        Ok(Ranked {
+            items: keys.pop().unwrap_or_default(),
+            scores: best.iter().map(|index| scores[*index]).collect(),
+            features: served,
+            plan,
+            read_point: features.read_point,
+        })
+    }
+
+    /// The plan of the version's service, without the parts that the model does not read and the request has no columns for.
+    async fn plan(self, version: &ModelVersion) -> Result<Arc<ServicePlan>, Failure> {
+        let Self { context, query, .. } = self;
+        let service = service_of(self.record, version)?;
+        let provided = query
+            .rows
+            .clone()
+            .with_column(&self.retrieval.item, vec![Value::Null])?;
+        let signature = version.spec.signature.as_slice();
+        let plan = online::plan(context, self.caller, service, (Some(signature), &provided)).await?;
+        // A model cannot tell incomplete history from a null.
+        let times = online::resolve_read_times(context, query.as_of.clone(), 1)?;
+        retention::check(&plan, &times, 0..1, context.clock.now())?;
+        Ok(plan)
+    }
+
+    /// Runs the steps on the request's row, and shares their outputs among the candidates.
+    async fn run_steps(self, steps: &[&str], features: &mut Features) -> Result<(), Failure> {
+        let query = PredictQuery::from_wire(v1::PredictRequest {
+            ranking: None,
+            ids: Vec::new(),
+            ..self.query.to_wire()
+        })?;
+        let outputs = ensemble::run_steps(self.context, self.caller, &query).await?;
+        for step in steps {
+            let value = outputs.column(step).and_then(<[Value]>::first);
+            features.share((*step).to_owned(), value.cloned().unwrap_or(Value::Null));
+        }
+        Ok(())
+    }
+
+    /// Scores these candidates in one call, without counting them as served.
+    async fn score(
+        self,
+        (features, rows): (&Features, &[usize]),
+        slot: QueueSlot<'_>,
+        started: Instant,
+    ) -> Result<Vec<f64>, Failure> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let loaded = Arc::clone(&slot.loaded);
+        let signature = &loaded.version.spec.signature;
+        let bytes = rows.len() as u64 * signature.len() as u64 * INPUT_BYTES;
+        self.caller
+            .reserve(&self.context.memory.requests, PREDICTING, bytes)?;
+        let mut known = BTreeSet::new();
+        let names = signature.iter().map(|field| field.feature());
+        let names: Vec<&str> = names.filter(|name| known.insert(*name)).collect();
+        let inputs = inputs::frame(signature, &features.table(self, &names, rows)?)?;
+        let input = ScoreInput {
+            inputs: Arc::new(inputs),
+            row_by_row: false,
+            input_time: started.elapsed(),
+            metadata: None,
+        };
+        Ok(slot.score(self.caller, input).await?.scores.predictions)
+    }
+}
+
+fn single_output(predictions: Vec<f64>) -> ModelScores {
+    ModelScores {
+        predictions,
+        outputs: Vec::new(),
+    }
+}
+
+/// Rejects a model whose prediction is not a score, such as the index of a class.
+fn check_output(loaded: &LoadedVersion) -> Result<(), Failure> {
+    let outputs = loaded.model.outputs().len();
+    match loaded.model.output() {
+        Output::Probability if outputs <= 2 => Ok(()),
+        Output::Number if outputs <= 1 => Ok(()),
+        _ => {
+            let reason = format!(
+                "{} predicts no single score to rank by; use a ranker, a regressor or a binary classifier",
+                loaded.name()
+            );
+            Err(Failure::invalid("deployment", reason))
+        }
+    }
+}
+
+/// The indexes of the `count` highest scores, highest first. Equal scores keep their order.
+fn best_first(scores: &[f64], count: usize) -> Vec<usize> {
+    // Adding zero turns -0.0 into 0.0.
+    let score = |index: &usize| scores[*index] + 0.0;
+    let order = |one: &usize, other: &usize| score(other).total_cmp(&score(one)).then(one.cmp(other));
+    let mut indexes: Vec<usize> = (0..scores.len()).collect();
+    if count < indexes.len() {
+        indexes.select_nth_unstable_by(count, order);
+        indexes.truncate(count);
+    }
+    indexes.sort_unstable_by(order);
+    indexes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn highest_scores_come_first_and_ties_keep_the_retrieval_order() {
+        let scores = [-0.0, 2.0, 0.0, 5.0, 2.0, -1.0];
+        assert_eq!(best_first(&scores, 2), [3, 1]);
+        assert_eq!(best_first(&scores, 4), [3, 1, 4, 0]);
+        assert_eq!(best_first(&scores, 9), [3, 1, 4, 0, 2, 5]);
+        assert!(best_first(&[], 3).is_empty());
+    }
+}
