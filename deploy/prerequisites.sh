@@ -213,6 +213,7 @@ main() {
         install_peer trees
         install_peer join
         install_peer history
+        install_peer use-cases
         install_peer evidently
         install_peer nannyml
     fi

@@ -1,75 +1,139 @@
 //! Finds the entities whose vectors are nearest to a given one, over all groups of a view.
+//!
+//! The local replicas are searched together in this node's index, if it has one. Every other group gets its own query.
 
-use covey_cluster::Consistency;
+pub(crate) mod filter;
+mod request;
+
+use covey_cluster::{Consistency, ReadPoint};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::value::vector::{Similarity, Vector};
-use covey_state::{DataType, Key, Record, Rejection, Value};
+use covey_state::vector_index::{EFFORT_MAX, VectorIndex};
+use covey_state::{ClusterVersion, DataType, GroupId, Key, Record, Rejection, Value};
 
-use super::consistency::{Freshness, ReadPoints};
-use super::group::{self, Bounds, Nearest, Neighbours, Query, Reply, SCANNED_ROWS_MAX};
-use super::push::entity_key;
-use super::schema;
+pub use crate::group::Neighbour;
+pub use request::find;
 
-/// The default and maximum number of entities to return.
-const COUNT_DEFAULT: usize = 10;
-const COUNT_MAX: usize = 1_000;
+use crate::consistency::{Freshness, ReadPoints};
+use crate::group::{
+    self, Bounds, FilteredNeighbours, FilteredQuery, Nearest, Query, Reply, SCANNED_ROWS_MAX,
+};
+use crate::vector_index::{self, IndexState};
+use filter::Filter;
 
-/// Compares the vectors of all current rows with the request's vector, or that of its entity.
-pub async fn find(
-    ctx: &Context,
-    caller: &Caller,
-    request: v1::FindNearestRequest,
-) -> Result<v1::FindNearestReply, Failure> {
-    let view = schema::usable(ctx, caller, &request.view).await?;
-    let (column, dimension) = vector_column(&view, &request.column)?;
-    let count = match request.count as usize {
-        0 => COUNT_DEFAULT,
-        count if count <= COUNT_MAX => count,
-        count => {
-            let reason = format!("{count} entities requested, the limit is {COUNT_MAX}");
-            return Err(Failure::invalid("count", reason));
+/// The maximum number of entities to return.
+pub const COUNT_MAX: usize = 1_000;
+/// The maximum number of entities to exclude.
+pub const EXCLUDED_MAX: usize = 10_000;
+
+/// The query vector of a search.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Target {
+    /// This vector.
+    Vector(Vector),
+    /// The vector of an entity in the searched view. The entity is excluded from the results.
+    Entity(EntityKey),
+}
+
+/// A nearest neighbor search.
+#[derive(Debug, Clone)]
+pub struct Search<'a> {
+    /// The view to search.
+    pub view: &'a InstalledView,
+    /// The name of its vector column.
+    pub column: &'a str,
+    /// The query vector.
+    pub target: Target,
+    /// The metric; `None` for that of the column's index, or else cosine.
+    pub similarity: Option<Similarity>,
+    /// The number of entities to return, from 1 to [`COUNT_MAX`].
+    pub count: usize,
+    /// A boolean SQL expression over the view's columns and join keys; empty for none.
+    pub filter: &'a str,
+    /// Up to [`EXCLUDED_MAX`] entities that must not be returned.
+    pub excluded: Vec<EntityKey>,
+    /// Whether to compare every vector, even if there is an index.
+    pub exact: bool,
+    /// The number of candidates that a graph search keeps; 0 for the index's setting.
+    pub effort: usize,
+    /// The consistency level.
+    pub freshness: &'a Freshness,
+}
+
+/// The result of a search.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Found {
+    /// Nearest first, with ties in key order.
+    pub neighbours: Vec<Neighbour>,
+    /// The number of vectors that were scored exactly.
+    pub compared: u64,
+    /// The log positions that the result includes.
+    pub read_point: ReadPoints,
+    /// Whether a graph was searched, which may miss neighbors.
+    pub is_approximate: bool,
+    /// The least ready state of the column's index among the nodes that searched.
+    pub index_state: v1::VectorIndexState,
+}
+
+/// The results of one or more groups.
+type Part = (FilteredNeighbours, Vec<ReadPoint>);
+
+/// Runs a search. The caller must have checked permissions, including those for PII columns.
+pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<Found, Failure> {
+    let (view, column, freshness) = (search.view, search.column, search.freshness);
+    let query = prepare(ctx, caller, search).await?;
+    let mut remaining: Vec<GroupId> = view.span.iter().collect();
+    let mut parts: Vec<Part> = Vec::new();
+    let mut state = None;
+    if index_of(view, column).is_some() {
+        let groups = remaining
+            .iter()
+            .map(|group| (*group, freshness.for_group(*group)));
+        let local: Vec<_> = groups
+            .filter(|(group, level)| ctx.groups.serves(*group, *level))
+            .collect();
+        let is_whole = |point: &ReadPoint| {
+            view.loads
+                .whole_from
+                .get(&point.group)
+                .is_none_or(|from| *from <= point.index)
+        };
+        match vector_index::search(ctx, caller, &query, &local).await? {
+            Some(part) if part.1.iter().all(is_whole) => {
+                remaining.retain(|group| local.iter().all(|(searched, _)| searched != group));
+                parts.push(part);
+            }
+            _ if local.is_empty() => {}
+            _ => state = vector_index::state(ctx, &query.nearest).or(Some(IndexState::Building)),
         }
-    };
-    let similarity = similarity(request.similarity)?;
-    let freshness = Freshness::from_wire(request.consistency);
-    let (vector, but) = match request.entity {
-        None => (parse_vector(&request.vector)?, None),
-        Some(_) if !request.vector.is_empty() => {
-            return Err(Failure::invalid("entity", "give a vector or an entity, not both"));
-        }
-        Some(entity) => {
-            let entity = parse_entity(&view, &TableRows::from_wire("entity", entity)?)?;
-            let vector = read_stored_vector(ctx, caller, (&view, column), (&entity, &freshness)).await?;
-            (vector, Some(entity))
-        }
-    };
-    if vector.dimension() != dimension {
-        let (found, name) = (vector.dimension(), &request.column);
-        let reason = format!("it has {found} numbers, the vectors of `{name}` have {dimension}");
-        return Err(Failure::invalid("vector", reason));
     }
-    let ttl = view.definition.ttl_micros;
-    let query = Nearest {
-        view: view.id,
-        column,
-        vector,
-        similarity,
-        count,
-        since: ttl.map(|ttl| ctx.clock.now().plus_micros(-ttl)),
-        but,
-    };
-    let (nearest, read_point) = search(ctx, caller, (&view, &freshness), &query).await?;
-    reply(&view, nearest, read_point)
+    if remaining.is_empty() {
+        ctx.metrics
+            .usage
+            .reads
+            .get_or_create(&view.definition.name)
+            .record_request();
+    } else {
+        parts.extend(Box::pin(search_groups(ctx, caller, (view, freshness), &query, remaining)).await?);
+    }
+    Ok(merge(&query.nearest, parts, state))
+}
+
+/// Validates a filter, and returns the names of the columns and join keys that it reads.
+pub fn filter_columns(view: &InstalledView, filter: &str) -> Result<Vec<String>, Failure> {
+    if filter.trim().is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(Filter::new(view, filter)?.names().map(str::to_owned).collect())
 }
 
 /// The position and the dimension of a column with vectors.
-fn vector_column(view: &InstalledView, name: &str) -> Result<(usize, u16), Failure> {
+pub fn vector_column(view: &InstalledView, name: &str) -> Result<(usize, u16), Failure> {
     let definition = &view.definition;
     let found = view
         .columns()
@@ -88,37 +152,85 @@ fn vector_column(view: &InstalledView, name: &str) -> Result<(usize, u16), Failu
     }
 }
 
-fn similarity(number: i32) -> Result<Similarity, Failure> {
-    match v1::Similarity::try_from(number) {
-        Ok(v1::Similarity::Unspecified | v1::Similarity::Cosine) => Ok(Similarity::Cosine),
-        Ok(v1::Similarity::DotProduct) => Ok(Similarity::DotProduct),
-        Ok(v1::Similarity::Euclidean) => Ok(Similarity::Euclidean),
-        Err(_) => Err(Failure::invalid(
-            "similarity",
-            format!("unknown value `{number}`"),
-        )),
+fn index_of<'a>(view: &'a InstalledView, column: &str) -> Option<&'a VectorIndex> {
+    view.definition
+        .indexes
+        .iter()
+        .find(|index| index.column == column)
+}
+
+/// Validates a search and resolves its names.
+async fn prepare(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<FilteredQuery, Failure> {
+    let (view, name) = (search.view, search.column);
+    let (column, dimension) = vector_column(view, name)?;
+    check_limits(&search)?;
+    let filter = Filter::cached(ctx, view, search.filter)?;
+    let (vector, but) = match search.target {
+        Target::Vector(vector) => (vector, None),
+        Target::Entity(entity) => {
+            let read = read_stored_vector(ctx, caller, (view, column), (&entity, search.freshness));
+            let vector = Box::pin(read).await?;
+            (vector, Some(entity))
+        }
+    };
+    if vector.dimension() != dimension {
+        let found = vector.dimension();
+        let reason = format!("it has {found} numbers, the vectors of `{name}` have {dimension}");
+        return Err(Failure::invalid("vector", reason));
     }
-}
-
-fn parse_vector(numbers: &[f32]) -> Result<Vector, Failure> {
-    let reason = "give a vector of finite numbers, or an entity that has one";
-    Vector::new(numbers).ok_or_else(|| Failure::invalid("vector", reason))
-}
-
-/// The entity in the only row of a table.
-fn parse_entity(view: &InstalledView, table: &TableRows) -> Result<EntityKey, Failure> {
-    let columns = view.join_keys.iter().filter_map(|key| table.column(&key.name));
-    let values: Vec<&Value> = columns.filter_map(<[Value]>::first).collect();
-    let types = view.join_keys.iter().map(|key| key.data_type);
-    let is_complete = table.len() == 1 && values.len() == view.join_keys.len();
-    let entity = entity_key(values.into_iter(), types).filter(|_| is_complete);
-    entity.ok_or_else(|| {
-        let keys = view.join_keys.iter();
-        let keys: Vec<String> = keys
-            .map(|key| format!("`{}` ({})", key.name, key.data_type))
-            .collect();
-        Failure::invalid("entity", format!("give one row with {}", keys.join(", ")))
+    let mut excluded = search.excluded;
+    excluded.extend(but.clone());
+    excluded.sort_unstable();
+    let index = index_of(view, name);
+    let similarity = search.similarity.or(index.map(|index| index.similarity));
+    let effort = index.filter(|_| !search.exact).map(|index| match search.effort {
+        0 => index.effective_search_effort(),
+        effort => effort,
+    });
+    let nearest = Nearest {
+        view: view.id,
+        column,
+        vector,
+        similarity: similarity.unwrap_or(Similarity::Cosine),
+        count: search.count,
+        since: view
+            .definition
+            .ttl_micros
+            .map(|ttl| ctx.clock.now().plus_micros(-ttl)),
+        but,
+    };
+    Ok(FilteredQuery {
+        nearest,
+        filter,
+        excluded,
+        effort,
     })
+}
+
+fn check_limits(search: &Search<'_>) -> Result<(), Failure> {
+    for (field, value, what, limit) in [
+        ("count", search.count, "entities requested", COUNT_MAX),
+        (
+            "exclude",
+            search.excluded.len(),
+            "entities excluded",
+            EXCLUDED_MAX,
+        ),
+        (
+            "effort",
+            search.effort,
+            "candidates requested",
+            EFFORT_MAX as usize,
+        ),
+    ] {
+        if value > limit {
+            return Err(Failure::invalid(
+                field,
+                format!("{value} {what}, the limit is {limit}"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The vector in the current row of an entity.
@@ -146,64 +258,84 @@ async fn read_stored_vector(
     }
 }
 
-async fn search(
+/// Sends the query to each of these groups.
+async fn search_groups(
     ctx: &Context,
     caller: &Caller,
     (view, freshness): (&InstalledView, &Freshness),
-    query: &Nearest,
-) -> Result<(Neighbours, ReadPoints), Failure> {
+    query: &FilteredQuery,
+    groups: Vec<GroupId>,
+) -> Result<Vec<Part>, Failure> {
+    let query = for_cluster_version(ctx.control.current().version(), query)?;
     let query_for = |group| {
         let bounds = Bounds::fresh(freshness.for_group(group)).with_load_of(view, group);
-        (group, bounds, Query::Nearest(query.clone()))
+        (group, bounds, query.clone())
     };
-    let replies = group::run_queries(ctx, caller, view.span.iter().map(query_for).collect()).await?;
-    let (mut nearest, mut read_point) = (Neighbours::default(), ReadPoints::default());
+    let replies = group::run_queries(ctx, caller, groups.into_iter().map(query_for).collect()).await?;
+    let mut parts = Vec::with_capacity(replies.len());
     for (reply, point) in replies {
-        let Reply::Nearest(neighbours) = reply else {
-            return Err(Failure::internal(
-                "searching vectors",
-                "unexpected reply type from a group",
-            ));
+        let found = match reply {
+            Reply::FilteredNearest(found) => found,
+            Reply::Nearest(neighbours) => FilteredNeighbours {
+                neighbours,
+                ..FilteredNeighbours::default()
+            },
+            _ => {
+                return Err(Failure::internal(
+                    "searching vectors",
+                    "unexpected reply type from a group",
+                ));
+            }
         };
-        if neighbours.is_cut {
+        if found.neighbours.is_cut {
             let what = format!(
-                "rows scanned by a search in group {} (move the view's entity to its own namespace with more groups)",
+                "rows scanned by a search in group {} (declare an index, or move the view's entity to its own namespace with more groups)",
                 point.group
             );
             let limit = SCANNED_ROWS_MAX;
             return Err(Failure::Rejected(Rejection::Limit { what, limit }));
         }
-        nearest.compared += neighbours.compared;
-        nearest.found.extend(neighbours.found);
-        read_point.add(&point);
+        parts.push((found, vec![point]));
     }
-    query.keep_top_k(&mut nearest.found);
-    Ok((nearest, read_point))
+    Ok(parts)
 }
 
-fn reply(
-    view: &InstalledView,
-    nearest: Neighbours,
-    read_point: ReadPoints,
-) -> Result<v1::FindNearestReply, Failure> {
-    let names = view.join_keys.iter().map(|key| key.name.clone());
-    let parts = 0..view.join_keys.len();
-    let column = |part: usize| {
-        let keys = nearest.found.iter().map(|neighbour| &neighbour.entity.0);
-        keys.map(|key| key.get(part).map_or(Value::Null, Value::from))
-            .collect()
-    };
-    let entities = TableRows::new("entities", names.collect(), parts.map(column).collect())?;
-    Ok(v1::FindNearestReply {
-        entities: Some(entities.into_wire()),
-        scores: nearest
-            .found
-            .iter()
-            .map(|neighbour| neighbour.similarity)
-            .collect(),
-        compared: nearest.compared,
-        read_point: Some(read_point.into_wire()),
-    })
+/// The query in a form that every node of the cluster can decode.
+fn for_cluster_version(version: ClusterVersion, query: &FilteredQuery) -> Result<Query, Failure> {
+    if version >= ClusterVersion::V3 {
+        return Ok(Query::FilteredNearest(Box::new(query.clone())));
+    }
+    if query.filter.is_none() && query.excluded == query.nearest.but.as_slice() {
+        return Ok(Query::Nearest(query.nearest.clone()));
+    }
+    Err(Failure::Rejected(Rejection::WrongState {
+        kind: "cluster version".to_owned(),
+        name: version.to_string(),
+        state: "too old for a search with a filter or excluded entities, which needs version 3".to_owned(),
+        hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
+    }))
+}
+
+fn merge(query: &Nearest, parts: Vec<Part>, mut state: Option<IndexState>) -> Found {
+    let (mut neighbours, mut read_point) = (Vec::new(), ReadPoints::default());
+    let (mut compared, mut is_approximate) = (0, false);
+    for (found, points) in parts {
+        neighbours.extend(found.neighbours.found);
+        compared += found.neighbours.compared;
+        is_approximate |= found.is_approximate;
+        state = state.max(found.state);
+        for point in &points {
+            read_point.add(point);
+        }
+    }
+    query.keep_top_k(&mut neighbours);
+    Found {
+        neighbours,
+        compared,
+        read_point,
+        is_approximate,
+        index_state: state.map_or(v1::VectorIndexState::Unspecified, IndexState::into_wire),
+    }
 }
 
 #[cfg(test)]
@@ -211,25 +343,6 @@ mod tests {
     use covey_testkit::sample;
 
     use super::*;
-
-    #[test]
-    fn entity_requires_all_join_keys() {
-        let view = sample::weather();
-        let table = |name: &str, values: Vec<Value>| {
-            TableRows::new("entity", vec![name.to_owned()], vec![values]).unwrap()
-        };
-        let text = || Value::String("JFK".to_owned());
-        let found = parse_entity(&view, &table("origin", vec![text()])).unwrap();
-        assert_eq!(found, EntityKey::text("JFK"));
-        for wrong in [
-            table("airport", vec![text()]),
-            table("origin", vec![text(), text()]),
-            table("origin", vec![Value::Int64(1)]),
-        ] {
-            let error = parse_entity(&view, &wrong).unwrap_err().to_string();
-            assert_eq!(error, "entity is invalid: give one row with `origin` (string)");
-        }
-    }
 
     #[test]
     fn only_columns_of_vectors_are_searched() {

@@ -12,6 +12,7 @@ use super::{BenchOptions, HistoryOptions, run};
     after_help = "Examples:\n  covey bench --all --output-dir results\n  covey bench predict\n  covey bench idle\n  \
                   covey bench serving\n  covey bench features\n  \
                   covey bench history --events 30000000 --phase ingest,join\n  \
+                  covey bench use-cases --phase ann --scale 0.1\n  \
                   covey bench trees\n  covey bench training\n  covey bench tracking\n  \
                   covey bench monitoring --seed 7\n  \
                   covey bench restart --small-entries 100000 --large-entries 1000\n  \
@@ -19,7 +20,7 @@ use super::{BenchOptions, HistoryOptions, run};
                   covey bench age --binary covey-0.1.0"
 )]
 pub struct Bench {
-    /// Benchmark to run: predict, serving, scaling, features, history, trees, training, training-job, tracking, monitoring, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
+    /// Benchmark to run: predict, serving, scaling, features, history, use-cases, trees, training, training-job, tracking, monitoring, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
     #[arg(required_unless_present = "all")]
     name: Option<String>,
     /// Run all benchmarks in sequence
@@ -31,7 +32,7 @@ pub struct Bench {
     /// Directory to write the results to
     #[arg(long, default_value = "bench-results", value_name = "DIR")]
     output_dir: PathBuf,
-    /// Node binary for the `history`, `distance` and `age` benchmarks, such as an earlier release [default: this binary]
+    /// Node binary for the `history`, `use-cases`, `distance` and `age` benchmarks, such as an earlier release [default: this binary]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Number of 1 KiB entries to write before killing the node in the `restart` benchmark
@@ -52,6 +53,9 @@ pub struct Bench {
     /// Largest window that Evidently and NannyML score in the `monitoring` benchmark, at least 250. With 100000 they take several minutes longer
     #[arg(long, default_value_t = 10_000, value_name = "ROWS")]
     peer_rows: usize,
+    /// Size of the data in the `use-cases` benchmark, relative to the full size
+    #[arg(long, default_value_t = 1.0, value_name = "FACTOR")]
+    scale: f64,
     #[command(flatten)]
     history: HistoryOptions,
 }
@@ -70,6 +74,7 @@ impl Bench {
             training_rows: self.training_rows,
             seed: self.seed,
             peer_rows: self.peer_rows,
+            scale: self.scale,
             history: self.history,
         };
         run(options)

@@ -14,6 +14,7 @@ use tokio::process::Command;
 
 use crate::features::{release, single_reads};
 use crate::serving::baselines::find_bin_dir;
+use crate::use_cases;
 
 /// The Python driver and its modules, by file name.
 const SCRIPTS: [(&str, &str); 4] = [
@@ -25,7 +26,7 @@ const SCRIPTS: [(&str, &str); 4] = [
 /// With fewer events, the holdout set has too few positive labels to compare the models.
 const EVENTS_MIN: usize = 100_000;
 
-/// A part of the `history` benchmark.
+/// A part of the `history` or the `use-cases` benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Phase {
     /// Join and train with polars and LightGBM, and compare Covey's results with theirs
@@ -44,6 +45,14 @@ pub enum Phase {
     SingleRead,
     /// Compare online reads and writes with --baseline
     Release,
+    /// `use-cases`: compare scoring and recording an event with a single-row push
+    Score,
+    /// `use-cases`: compare the vector index with FAISS
+    Ann,
+    /// `use-cases`: compare retrieval and ranking with FAISS, Redis and LightGBM in a Python service
+    Recommend,
+    /// `use-cases`: compare the backtest error with mlforecast
+    Forecast,
 }
 
 /// The phases that the Python driver runs, with their names there.
@@ -55,26 +64,38 @@ const DRIVER_PHASES: [(Phase, &str); 5] = [
     (Phase::Disk, "disk"),
 ];
 
-/// Options of the `history` benchmark.
+/// Options of the `history` benchmark. The `use-cases` benchmark shares most of them.
 #[derive(Debug, Clone, clap::Args)]
 pub struct HistoryOptions {
     /// Number of payments in the `history` benchmark, at least 100000
     #[arg(long, default_value_t = 3_000_000, value_name = "NUMBER")]
     events: usize,
-    /// Phases of the `history` benchmark to run, separated by commas [default: all]
+    /// Phases of the `history` or `use-cases` benchmark to run, separated by commas [default: all]
     #[arg(long = "phase", value_enum, value_delimiter = ',', value_name = "PHASE")]
-    phases: Vec<Phase>,
-    /// Directory in which the `history` benchmark keeps its files. Later runs reuse the results of phases that they omit [default: a temporary directory]
+    pub(crate) phases: Vec<Phase>,
+    /// Directory in which the `history` or `use-cases` benchmark keeps its files. Later runs reuse the results of omitted `history` phases, and the FAISS index [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
-    work_dir: Option<PathBuf>,
-    /// Binary of an earlier release, whose online reads and writes the `history` benchmark compares with
+    pub(crate) work_dir: Option<PathBuf>,
+    /// Binary of an earlier release, which the `history` and `use-cases` benchmarks compare with
     #[arg(long, value_name = "FILE", required_if_eq("phases", "release"))]
-    baseline: Option<PathBuf>,
+    pub(crate) baseline: Option<PathBuf>,
 }
 
 impl HistoryOptions {
-    fn includes(&self, phase: Phase) -> bool {
+    pub(crate) fn includes(&self, phase: Phase) -> bool {
         self.phases.is_empty() || self.phases.contains(&phase)
+    }
+
+    /// Checks that the binaries exist, and returns the absolute path of the one to measure.
+    pub(crate) fn resolve_binary(&self, binary: Option<PathBuf>) -> Result<PathBuf> {
+        for (option, file) in [("--binary", &binary), ("--baseline", &self.baseline)] {
+            if let Some(file) = file {
+                ensure!(file.is_file(), "{option} {} is not a file", file.display());
+            }
+        }
+        Ok(std::path::absolute(
+            binary.map_or_else(std::env::current_exe, Ok)?,
+        )?)
     }
 }
 
@@ -85,12 +106,11 @@ pub(crate) async fn measure(binary: Option<PathBuf>, options: &HistoryOptions) -
         events >= EVENTS_MIN,
         "--events must be at least {EVENTS_MIN}, but is {events}"
     );
-    for (option, file) in [("--binary", &binary), ("--baseline", &options.baseline)] {
-        if let Some(file) = file {
-            ensure!(file.is_file(), "{option} {} is not a file", file.display());
-        }
-    }
-    let binary = std::path::absolute(binary.map_or_else(std::env::current_exe, Ok)?)?;
+    ensure!(
+        !options.phases.iter().copied().any(use_cases::has_phase),
+        "--phase names a phase of the `use-cases` benchmark"
+    );
+    let binary = options.resolve_binary(binary)?;
     let temporary = tempfile::tempdir()?;
     let root = options.work_dir.as_deref().unwrap_or(temporary.path());
     let mut results = run_driver(&binary, (temporary.path(), root), options).await?;

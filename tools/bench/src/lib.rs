@@ -26,6 +26,7 @@ mod single_node;
 mod tracking;
 mod training;
 mod trees;
+mod use_cases;
 
 use std::path::PathBuf;
 
@@ -41,7 +42,7 @@ pub struct BenchOptions {
     pub name: Option<String>,
     /// The directory to which each benchmark writes its results, as `<name>.json`.
     pub output_dir: PathBuf,
-    /// The node binary for `history`, `distance` and `age`. Defaults to the current executable.
+    /// The node binary for `history`, `use-cases`, `distance` and `age`. Defaults to the current executable.
     pub binary: Option<PathBuf>,
     /// For `restart`: the number of log entries of 1 KiB.
     pub small_entries: usize,
@@ -57,17 +58,20 @@ pub struct BenchOptions {
     pub seed: Option<u32>,
     /// For `monitoring`: the number of rows in the largest window that the other libraries score.
     pub peer_rows: usize,
-    /// The options of `history`.
+    /// For `use-cases`: the size of the data relative to the full benchmark.
+    pub scale: f64,
+    /// The options of `history` and `use-cases`.
     pub history: HistoryOptions,
 }
 
 /// The names of the benchmarks.
-const NAMES: [&str; 20] = [
+const NAMES: [&str; 21] = [
     "predict",
     "serving",
     "scaling",
     "features",
     "history",
+    "use-cases",
     "trees",
     "training",
     "training-job",
@@ -130,6 +134,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "scaling" => scaling::measure().await?,
         "features" => features::measure().await?,
         "history" => history::measure(options.binary.clone(), &options.history).await?,
+        "use-cases" => use_cases::measure(options.binary.clone(), &options.history, options.scale).await?,
         "trees" => trees::measure().await?,
         "training" => training::measure().await?,
         "training-job" => training::job::measure(options.training_rows).await?,

@@ -7,6 +7,7 @@ use covey_proto::convert::table;
 use covey_proto::v1;
 use serde_json::Value as Json;
 
+use super::index::state_name;
 use super::{Rows, catalog, find_view, join_key_types};
 use crate::cell;
 use crate::commands::input::FormatFlags;
@@ -27,9 +28,21 @@ pub struct Nearest {
     #[arg(long, value_name = "NUMBERS", value_parser = parse_vector, allow_hyphen_values = true)]
     #[arg(conflicts_with = "entity", required_unless_present = "entity")]
     vector: Option<QueryVector>,
-    /// Similarity or distance metric
-    #[arg(long, value_enum, default_value_t = SimilarityMetric::Cosine)]
-    by: SimilarityMetric,
+    /// Similarity or distance metric [default: that of the column's index, or cosine]
+    #[arg(long, value_enum)]
+    by: Option<SimilarityMetric>,
+    /// SQL condition on the view's columns and join keys, such as "in_stock and price < 20"
+    #[arg(long, value_name = "SQL")]
+    filter: Option<String>,
+    /// Entity to exclude from the results, with its join keys separated by commas. Repeat for more entities
+    #[arg(long, value_name = "NAME=VALUE,…")]
+    exclude: Vec<String>,
+    /// Compare every vector, even if the column has an index
+    #[arg(long)]
+    exact: bool,
+    /// Candidates that an index search keeps. Higher values improve recall and take longer [default: the index's search_effort]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "exact", value_parser = clap::value_parser!(u32).range(1..))]
+    effort: Option<u32>,
     /// Number of neighbors to return
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     count: u32,
@@ -67,24 +80,15 @@ fn parse_vector(text: &str) -> Result<QueryVector, String> {
 impl Nearest {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
         let definitions = catalog(client).await?;
-        let entity = match self.entity.is_empty() {
-            true => None,
-            false => {
-                let rows = Rows {
-                    row: self.entity,
-                    file: None,
-                    as_of: None,
-                    consistency: None,
-                    format: FormatFlags::default(),
-                };
-                let batch = rows.read(join_key_types(&definitions))?;
-                Some(table::to_wire(batch.names, batch.columns))
-            }
-        };
+        let entity = Some(self.entity).filter(|pairs| !pairs.is_empty());
+        let entity = entities(&definitions, entity.into_iter().collect())?;
+        let excluded = self.exclude.iter().map(|text| parse_excluded(text));
+        let exclude = entities(&definitions, excluded.collect::<Result<_, _>>()?)?;
         let similarity = match self.by {
-            SimilarityMetric::Cosine => v1::Similarity::Cosine,
-            SimilarityMetric::DotProduct => v1::Similarity::DotProduct,
-            SimilarityMetric::Euclidean => v1::Similarity::Euclidean,
+            None => v1::Similarity::Unspecified,
+            Some(SimilarityMetric::Cosine) => v1::Similarity::Cosine,
+            Some(SimilarityMetric::DotProduct) => v1::Similarity::DotProduct,
+            Some(SimilarityMetric::Euclidean) => v1::Similarity::Euclidean,
         };
         let request = v1::FindNearestRequest {
             column: match self.column {
@@ -100,8 +104,13 @@ impl Nearest {
             similarity: similarity.into(),
             count: self.count,
             consistency: self.consistency,
+            filter: self.filter.unwrap_or_default(),
+            exclude,
+            exact: self.exact,
+            effort: self.effort.unwrap_or(0),
         };
         let reply = client.features().find_nearest(request).await?.into_inner();
+        let index_state = reply.index_state();
         let keys = cell::columns_of(reply.entities.unwrap_or_default())?;
         let names = keys.iter().map(|(name, _)| name.clone());
         let mut listing = Listing::with_headers(names.chain(["similarity".to_owned()]).collect());
@@ -113,11 +122,57 @@ impl Nearest {
         }
         listing.print(output);
         print_notice(&format!("vectors compared: {}", reply.compared));
+        if index_state != v1::VectorIndexState::Unspecified {
+            let method = if reply.approximate { "approximate" } else { "exact" };
+            print_notice(&format!("search: {method}; index: {}", state_name(index_state)));
+        }
         if let Some(point) = reply.read_point {
             print_notice(&format!("staleness: {}", staleness(&point)));
         }
         Ok(())
     }
+}
+
+fn parse_excluded(text: &str) -> Result<Vec<(String, String)>, CliError> {
+    let pairs: Result<_, _> = text.split(',').map(cell::parse_pair).collect();
+    pairs.map_err(|reason| {
+        CliError::usage(
+            format!("--exclude {text}: {reason}"),
+            "pass NAME=VALUE for each join key",
+        )
+    })
+}
+
+/// A table with one row per entity, given as names and values of join keys; `None` if there are no entities.
+fn entities(
+    catalog: &v1::Catalog,
+    entities: Vec<Vec<(String, String)>>,
+) -> Result<Option<v1::Table>, CliError> {
+    let mut batches = Vec::with_capacity(entities.len());
+    for mut row in entities {
+        row.sort();
+        let rows = Rows {
+            row,
+            file: None,
+            as_of: None,
+            consistency: None,
+            format: FormatFlags::default(),
+        };
+        batches.push(rows.read(join_key_types(catalog))?);
+    }
+    let Some(mut all) = batches.pop() else {
+        return Ok(None);
+    };
+    for batch in batches {
+        if batch.names != all.names {
+            let message = "the excluded entities have different join keys";
+            return Err(CliError::usage(message, "pass the same names in each --exclude"));
+        }
+        for (column, values) in all.columns.iter_mut().zip(batch.columns) {
+            column.extend(values);
+        }
+    }
+    Ok(Some(table::to_wire(all.names, all.columns)))
 }
 
 /// The view's vector column, if it has exactly one.

@@ -18,10 +18,11 @@ use covey_state::{ClusterVersion, NodeId};
 use futures::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
-use super::{
-    ENVELOPE_BYTES, GroupQuery, Query, Reply, decode_reply, decode_schemas, encode_schema, peer_request,
-    query_remote, serve_with_schemas,
+use super::peer::{
+    ENVELOPE_BYTES, decode_reply, decode_schemas, encode_schema, peer_request, query_remote,
+    serve_with_schemas,
 };
+use super::{GroupQuery, Query, Reply};
 
 /// Queries remote groups and returns the replies in the same order.
 pub(super) async fn query_nodes(

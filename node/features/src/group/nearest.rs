@@ -1,11 +1,15 @@
-//! Brute-force nearest neighbor search over the vectors in one group.
+//! Nearest neighbor queries, and their exact evaluation over the stored rows of one group.
 
 use std::ops::ControlFlow;
 
+use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
 use covey_state::value::vector::{Similarity, Vector};
-use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
+use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
+
+use crate::nearest::filter::{Filter, Predicate};
+use crate::vector_index::IndexState;
 
 /// The maximum number of rows scanned, including those of other views. Beyond it, the search fails.
 pub(crate) const SCANNED_ROWS_MAX: u64 = 2_000_000;
@@ -30,8 +34,10 @@ pub struct NearestQuery {
 /// An entity with the similarity of its vector.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Neighbour {
+    /// The entity's key.
     pub entity: EntityKey,
-    pub(crate) similarity: f64,
+    /// The exact similarity, or the Euclidean distance.
+    pub similarity: f64,
 }
 
 /// The nearest entities of a group.
@@ -45,11 +51,114 @@ pub struct Neighbours {
     pub(crate) is_cut: bool,
 }
 
+/// A nearest neighbor query with a filter and exclusions, which an index may serve.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct FilteredQuery {
+    pub(crate) nearest: NearestQuery,
+    pub(crate) filter: Option<Filter>,
+    /// The entities to exclude, sorted. They include [`NearestQuery::but`].
+    pub(crate) excluded: Vec<EntityKey>,
+    /// The number of candidates that a graph search keeps; `None` for an exact search.
+    pub(crate) effort: Option<usize>,
+}
+
+/// The nearest entities, and how they were found.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct FilteredNeighbours {
+    pub(crate) neighbours: Neighbours,
+    /// Whether a graph was searched, which may miss neighbors.
+    pub(crate) is_approximate: bool,
+    /// The state of the column's index on the node that searched; `None` if it has none.
+    pub(crate) state: Option<IndexState>,
+}
+
+/// Collects the nearest of the vectors that are offered to it.
+pub(crate) struct TopK<'a> {
+    query: &'a NearestQuery,
+    /// A lower ranking score cannot be among the nearest.
+    floor: f64,
+    nearest: Neighbours,
+}
+
+impl<'a> TopK<'a> {
+    pub(crate) fn new(query: &'a NearestQuery) -> Self {
+        Self {
+            query,
+            floor: f64::NEG_INFINITY,
+            nearest: Neighbours::default(),
+        }
+    }
+
+    /// Scores an entity's vector.
+    pub(crate) fn offer(&mut self, vector: &Vector, entity: impl FnOnce() -> EntityKey) {
+        let (metric, found) = (self.query.similarity, &mut self.nearest.found);
+        let similarity = metric.compute(&self.query.vector, vector);
+        self.nearest.compared += 1;
+        if metric.ranking_score(similarity) < self.floor {
+            return;
+        }
+        found.push(Neighbour {
+            entity: entity(),
+            similarity,
+        });
+        // Sorting periodically is cheaper than maintaining the order on every row.
+        if found.len() > 2 * self.query.count {
+            self.query.keep_top_k(found);
+            self.floor = found
+                .last()
+                .map_or(self.floor, |last| metric.ranking_score(last.similarity));
+        }
+    }
+
+    /// Scores a stored row, unless it has expired or has no vector.
+    pub(crate) fn offer_row(&mut self, entity: &EntityKey, row: &Row) {
+        let is_current = self.query.since.is_none_or(|since| since <= row.event_time);
+        if let Some(Value::Vector(vector)) = row.values.get(self.query.column).filter(|_| is_current) {
+            self.offer(vector, || entity.clone());
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Neighbours {
+        self.query.keep_top_k(&mut self.nearest.found);
+        self.nearest
+    }
+}
+
+impl FilteredQuery {
+    /// The compiled filter.
+    pub(crate) fn predicate(&self) -> Result<Option<Predicate<'_>>, Failure> {
+        self.filter.as_ref().map(Filter::predicate).transpose()
+    }
+
+    /// Whether a stored row passes the exclusions and the [`Self::predicate`].
+    pub(crate) fn admits(&self, predicate: Option<&Predicate<'_>>, entity: &EntityKey, row: &Row) -> bool {
+        self.excluded.binary_search(entity).is_err()
+            && predicate.is_none_or(|predicate| predicate.passes_row(entity, row))
+    }
+
+    /// Compares the vectors of all current rows that pass the filter.
+    pub(super) fn search(&self, group: &dyn StateReader) -> Result<FilteredNeighbours, Fault> {
+        let predicate = self.predicate()?;
+        let admits = |entity: &EntityKey, row: &Row| self.admits(predicate.as_ref(), entity, row);
+        Ok(FilteredNeighbours {
+            neighbours: self.nearest.scan(group, &admits)?,
+            ..FilteredNeighbours::default()
+        })
+    }
+}
+
 impl NearestQuery {
     /// Compares the vectors of all current rows.
     pub(super) fn search(&self, group: &dyn StateReader) -> Result<Neighbours, Fault> {
-        let mut nearest = Neighbours::default();
-        let mut scanned = 0;
+        self.scan(group, &|entity, _| self.but.as_ref() != Some(entity))
+    }
+
+    fn scan(
+        &self,
+        group: &dyn StateReader,
+        admits: &dyn Fn(&EntityKey, &Row) -> bool,
+    ) -> Result<Neighbours, Fault> {
+        let (mut nearest, mut scanned) = (TopK::new(self), 0);
         let from = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
         group.glance(&from, &mut |key, record| {
             let (Key::Latest(entity, row_view), Record::Row(row)) = (key, record) else {
@@ -57,27 +166,17 @@ impl NearestQuery {
             };
             scanned += 1;
             if scanned > SCANNED_ROWS_MAX {
-                nearest.is_cut = true;
                 return ControlFlow::Break(());
             }
-            let is_candidate = *row_view == self.view
-                && self.since.is_none_or(|since| since <= row.event_time)
-                && self.but.as_ref() != Some(entity);
-            if let Some(Value::Vector(vector)) = row.values.get(self.column).filter(|_| is_candidate) {
-                nearest.compared += 1;
-                nearest.found.push(Neighbour {
-                    entity: entity.clone(),
-                    similarity: self.similarity.compute(&self.vector, vector),
-                });
-                // Sorting periodically is cheaper than maintaining the order on every row.
-                if nearest.found.len() > 2 * self.count {
-                    self.keep_top_k(&mut nearest.found);
-                }
+            if *row_view == self.view && admits(entity, row) {
+                nearest.offer_row(entity, row);
             }
             ControlFlow::Continue(())
         })?;
-        self.keep_top_k(&mut nearest.found);
-        Ok(nearest)
+        Ok(Neighbours {
+            is_cut: scanned > SCANNED_ROWS_MAX,
+            ..nearest.finish()
+        })
     }
 
     /// Sorts the neighbors and keeps the nearest.

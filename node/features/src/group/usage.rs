@@ -71,6 +71,7 @@ impl UsageRecorder {
         let id = match query {
             Query::Spine(page) | Query::History(page, _) | Query::Newest(page) => page.view,
             Query::Nearest(nearest) => nearest.view,
+            Query::FilteredNearest(query) => query.nearest.view,
             Query::Bulk(query) => query.view(),
             Query::Point
             | Query::Vectors(_)

@@ -1,0 +1,303 @@
+//! Approximate nearest neighbor indexes. A node derives one per declared index from all of its replicas, in memory only.
+//!
+//! A changed row passes through three stages: the store's row feed lists it, the index's table holds a copy, and the graph links
+//! its vector. A search reads listed rows from the store, scans the unlinked ones and walks the graph for the rest.
+//!
+//! Invariant: a search sees every change that was applied before it began, whatever its stage, and scores are exact.
+
+mod graph;
+mod maintenance;
+mod selection;
+mod table;
+mod table_search;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Instant;
+
+use covey_cluster::{Consistency, ReadPoint};
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Lease;
+use covey_state::catalog::InstalledView;
+use covey_state::slot::Span;
+use covey_state::value::vector::Similarity;
+use covey_state::vector_index::VectorIndex;
+use covey_state::{DataType, GroupId, Key, Record, Row, StateReader, ViewId};
+use covey_storage::{RowChange, RowFeed, StateDb};
+use futures::future::try_join_all;
+use serde::{Deserialize, Serialize};
+
+pub use maintenance::run;
+
+use crate::group::{FilteredNeighbours, FilteredQuery, Nearest};
+use crate::nearest::filter::Source;
+use crate::nearest::vector_column;
+use table::Table;
+use table_search::{Execution, TableSearch};
+
+/// An index is ready while at most this many rows are not linked.
+const READY_BACKLOG_MAX: usize = 256;
+/// A search that must read more changed rows from the store does not run inline.
+const INLINE_CHANGES_MAX: usize = 16;
+
+/// The state of an index, from the most ready to the least.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub(crate) enum IndexState {
+    /// The graph has all but a few rows.
+    Ready,
+    /// The graph is searched, and many newer rows are scanned.
+    CatchingUp,
+    /// Searches are exact.
+    #[default]
+    Building,
+    /// The index does not fit, so searches scan the stored rows.
+    OutOfMemory,
+}
+
+/// Everything that determines the contents of an index. If it changes, the index is rebuilt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Spec {
+    name: String,
+    view: ViewId,
+    span: Span,
+    /// The position of the vectors in stored rows.
+    column: usize,
+    dimension: usize,
+    similarity: Similarity,
+    connectivity: usize,
+    build_effort: usize,
+    /// The inputs that filters can read, beginning with all join keys.
+    sources: Vec<Source>,
+}
+
+/// One index on this node. Only its maintenance task changes it.
+struct Index {
+    spec: Spec,
+    feed: Arc<RowFeed>,
+    table: RwLock<Table>,
+    /// A summary of the table, which can be read without waiting for it.
+    progress: Mutex<Progress>,
+    lease: Lease,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Progress {
+    state: IndexState,
+    rows: usize,
+    unlinked: usize,
+}
+
+/// The indexes of a node.
+#[derive(Default)]
+struct Indexes(Mutex<Vec<Arc<Index>>>);
+
+/// Why an index did not serve a search.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Declined {
+    /// The search would block an async worker for too long.
+    NotInline,
+    /// The stored rows must be scanned.
+    Unusable,
+}
+
+/// The state on this node of each index of a view.
+pub fn statuses(ctx: &Context, view: &InstalledView) -> Vec<v1::VectorIndexStatus> {
+    let status = |declared: &VectorIndex| {
+        let spec = Spec::new(view, declared);
+        let index = Indexes::of(ctx)
+            .iter()
+            .find(|index| Some(&index.spec) == spec.as_ref())
+            .cloned();
+        let progress = index
+            .as_ref()
+            .map_or_else(Progress::default, |index| index.progress());
+        v1::VectorIndexStatus {
+            column: declared.column.clone(),
+            state: progress.state.into_wire().into(),
+            rows: progress.rows as u64,
+            pending_rows: progress.unlinked as u64,
+            memory_bytes: index.map_or(0, |index| index.lease.bytes()),
+        }
+    };
+    view.definition.indexes.iter().map(status).collect()
+}
+
+/// The state on this node of the index on a query's column, if there is one.
+pub(crate) fn state(ctx: &Context, query: &Nearest) -> Option<IndexState> {
+    Some(Indexes::find(ctx, query)?.progress().state)
+}
+
+/// Searches local replicas once they provide their consistency levels. Returns `None` if the stored rows must be scanned instead.
+pub(crate) async fn search(
+    ctx: &Context,
+    caller: &Caller,
+    query: &FilteredQuery,
+    groups: &[(GroupId, Consistency)],
+) -> Result<Option<(FilteredNeighbours, Vec<ReadPoint>)>, Failure> {
+    let Some(index) = Indexes::find(ctx, &query.nearest).filter(|_| !groups.is_empty()) else {
+        return Ok(None);
+    };
+    let (host, statedb) = (ctx.groups.host(), ctx.groups.statedb());
+    let mut reads = Vec::with_capacity(groups.len());
+    for (group, consistency) in groups {
+        reads.push(host.read(*group, *consistency, caller.deadline));
+    }
+    let points: Vec<ReadPoint> = try_join_all(reads).await?;
+    let groups: Vec<GroupId> = points.iter().map(|point| point.group).collect();
+    let started = Instant::now();
+    let mut found = index.search(statedb, query, &groups, Execution::Inline);
+    if matches!(found, Err(Declined::NotInline)) {
+        let (index, statedb, query) = (Arc::clone(&index), statedb.clone(), query.clone());
+        let work = move || index.search(&statedb, &query, &groups, Execution::Blocking);
+        found = ctx.compute.run_now(work).await;
+    }
+    ctx.metrics
+        .usage
+        .reads
+        .get_or_create(&index.spec.name)
+        .record_time(started.elapsed());
+    // A replica that was deleted in the meantime has left the index too.
+    let is_valid = points.iter().all(|point| host.is_read_valid(point));
+    Ok(found.ok().filter(|_| is_valid).map(|found| (found, points)))
+}
+
+impl IndexState {
+    pub(crate) const fn into_wire(self) -> v1::VectorIndexState {
+        match self {
+            Self::Ready => v1::VectorIndexState::Ready,
+            Self::CatchingUp => v1::VectorIndexState::CatchingUp,
+            Self::Building => v1::VectorIndexState::Building,
+            Self::OutOfMemory => v1::VectorIndexState::OutOfMemory,
+        }
+    }
+
+    /// The state of an index that has loaded all groups.
+    const fn of_backlog(backlog: usize, rows: usize) -> Self {
+        if backlog <= READY_BACKLOG_MAX {
+            Self::Ready
+        } else if backlog <= rows / 4 {
+            Self::CatchingUp
+        } else {
+            Self::Building
+        }
+    }
+}
+
+impl Spec {
+    fn new(view: &InstalledView, index: &VectorIndex) -> Option<Self> {
+        let (column, dimension) = vector_column(view, &index.column).ok()?;
+        let held = view
+            .columns()
+            .filter(|(_, column)| match index.filter_columns.is_empty() {
+                true => !matches!(column.data_type, DataType::Vector(_) | DataType::Bytes),
+                false => index.filter_columns.contains(&column.name),
+            });
+        let mut positions: Vec<usize> = held.map(|(position, _)| position).collect();
+        positions.sort_unstable();
+        let keys = (0..view.join_keys.len()).map(Source::Key);
+        Some(Self {
+            name: view.definition.name.clone(),
+            view: view.id,
+            span: view.span,
+            column,
+            dimension: usize::from(dimension),
+            similarity: index.similarity,
+            connectivity: index.effective_connectivity(),
+            build_effort: index.effective_build_effort(),
+            sources: keys.chain(positions.into_iter().map(Source::Column)).collect(),
+        })
+    }
+}
+
+impl Indexes {
+    fn of(ctx: &Context) -> MutexGuard<'_, Vec<Arc<Index>>> {
+        let indexes: &Self = ctx.vector_indexes.get();
+        indexes.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn find(ctx: &Context, query: &Nearest) -> Option<Arc<Index>> {
+        let indexes = Self::of(ctx);
+        indexes
+            .iter()
+            .find(|index| index.spec.view == query.view && index.spec.column == query.column)
+            .cloned()
+    }
+}
+
+impl Index {
+    /// The table's progress, including the changes that it does not have yet.
+    fn progress(&self) -> Progress {
+        // A change leaves the feed after the table's progress includes it, so this order misses none.
+        let listed = self.feed.backlog();
+        let is_tracked = self.spec.span.iter().all(|group| self.feed.is_tracked(group));
+        let table = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let unlinked = table.unlinked + listed;
+        let state = match is_tracked {
+            true => IndexState::of_backlog(unlinked, table.rows),
+            false => IndexState::Building,
+        };
+        Progress {
+            state: state.max(table.state),
+            unlinked,
+            ..table
+        }
+    }
+
+    fn search(
+        &self,
+        statedb: &StateDb,
+        query: &FilteredQuery,
+        groups: &[GroupId],
+        execution: Execution,
+    ) -> Result<FilteredNeighbours, Declined> {
+        let (table, limit) = match execution {
+            Execution::Inline => (
+                self.table.try_read().map_err(|_| Declined::NotInline)?,
+                INLINE_CHANGES_MAX,
+            ),
+            Execution::Blocking => (self.table.read().map_err(|_| Declined::Unusable)?, usize::MAX),
+        };
+        // While the table is locked, each change is in the table or in the feed.
+        let changes = self.feed.changes(groups, limit.saturating_add(1));
+        let changes = changes.filter(|_| groups.iter().all(|group| table.is_loaded(*group)));
+        let changes = changes.ok_or(Declined::Unusable)?;
+        if changes.len() > limit {
+            return Err(Declined::NotInline);
+        }
+        // The scan of the stored rows reports errors, or avoids them with another replica.
+        let predicate = query.predicate().map_err(|_| Declined::Unusable)?;
+        let state = self.progress().state;
+        let replaced = changes.iter().map(|change| &change.entity);
+        let search = TableSearch::new(&table, query, predicate.as_ref(), groups, replaced)?;
+        let effort = query.effort.filter(|_| state < IndexState::Building);
+        let (mut nearest, is_approximate) = search.run(effort, execution)?;
+        drop(search);
+        drop(table);
+        for change in &changes {
+            let row = self.read_row(statedb, change).map_err(|_| Declined::Unusable)?;
+            if let Some(row) = row.filter(|row| query.admits(predicate.as_ref(), &change.entity, row)) {
+                nearest.offer_row(&change.entity, &row);
+            }
+        }
+        // Rows that were read while the group or the view's rows were being replaced may be incomplete.
+        if !changes.is_empty() && self.feed.changes(groups, 0).is_none() {
+            return Err(Declined::Unusable);
+        }
+        Ok(FilteredNeighbours {
+            neighbours: nearest.finish(),
+            is_approximate,
+            state: Some(state),
+        })
+    }
+
+    /// The current row of a changed entity; `None` if it was deleted.
+    fn read_row(&self, statedb: &StateDb, change: &RowChange) -> Result<Option<Row>, Failure> {
+        let key = Key::Latest(change.entity.clone(), self.spec.view);
+        match statedb.group(change.group).read().get(&key)? {
+            Some(Record::Row(row)) => Ok(Some(row)),
+            _ => Ok(None),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The HNSW graph of an index, from USearch. Its keys are the slots of the index's table.
+
+use std::cell::Cell;
+
+use covey_runtime::error::Failure;
+use covey_state::value::vector::{Similarity, Vector};
+use usearch::{IndexOptions, MetricKind, ScalarKind};
+
+use super::Spec;
+
+/// Unit vectors of at least this dimension are stored in half precision, which halves the cache misses of a search. Other vectors
+/// may need the range or the precision of `f32`.
+const HALF_PRECISION_DIMENSION_MIN: usize = 32;
+/// USearch's memory per node besides its vector and base links: the header, upper links, pointers and the key lookup.
+const NODE_BYTES: usize = 112;
+
+/// A graph. Searches and insertions may run concurrently; [`Self::reserve`] and [`Self::remove`] must run alone.
+pub(super) struct Graph {
+    index: usearch::Index,
+    similarity: Similarity,
+}
+
+impl Graph {
+    pub(super) fn new(spec: &Spec) -> Result<Self, Failure> {
+        let options = IndexOptions {
+            dimensions: spec.dimension,
+            metric: match spec.similarity {
+                Similarity::Cosine | Similarity::DotProduct => MetricKind::IP,
+                Similarity::Euclidean => MetricKind::L2sq,
+            },
+            quantization: if is_half(spec) {
+                ScalarKind::F16
+            } else {
+                ScalarKind::F32
+            },
+            connectivity: spec.connectivity,
+            expansion_add: spec.build_effort,
+            // A search keeps the larger of this and the number of results, which can differ between concurrent searches.
+            expansion_search: 1,
+            multi: false,
+        };
+        Ok(Self {
+            index: usearch::Index::new(&options).map_err(failure)?,
+            similarity: spec.similarity,
+        })
+    }
+
+    /// The memory of one node.
+    pub(super) fn node_bytes(spec: &Spec) -> usize {
+        let number_bytes = if is_half(spec) { 2 } else { 4 };
+        NODE_BYTES + 2 * spec.connectivity * size_of::<u32>() + spec.dimension * number_bytes
+    }
+
+    /// Allows this many nodes, and this many concurrent searches and insertions.
+    pub(super) fn reserve(&self, nodes: usize, threads: usize) -> Result<(), Failure> {
+        self.index
+            .reserve_capacity_and_threads(nodes, threads)
+            .map_err(failure)
+    }
+
+    /// Links a vector, reusing the node of a removed one if possible.
+    pub(super) fn add(&self, slot: usize, vector: &Vector) -> Result<(), Failure> {
+        self.index
+            .add(slot as u64, &self.numbers(vector))
+            .map_err(failure)
+    }
+
+    pub(super) fn remove(&self, slot: usize) -> Result<(), Failure> {
+        self.index.remove(slot as u64).map(drop).map_err(failure)
+    }
+
+    /// Up to `count` slots near the vector, nearest first; `None` if the search cannot run.
+    pub(super) fn search(&self, vector: &Vector, count: usize) -> Option<Vec<usize>> {
+        let matches = self.index.search(&self.numbers(vector), count).ok()?;
+        Some(matches.keys.into_iter().map(|key| key as usize).collect())
+    }
+
+    /// Like [`Self::search`], among the slots that pass. Gives up after testing `tests_max` slots.
+    pub(super) fn search_filtered(
+        &self,
+        vector: &Vector,
+        (count, tests_max): (usize, usize),
+        passes: impl Fn(usize) -> bool,
+    ) -> Option<Vec<usize>> {
+        let tests = Cell::new(0_usize);
+        let test = |key: u64| {
+            tests.set(tests.get() + 1);
+            // A search cannot be cancelled, but it ends soon once everything passes.
+            tests.get() > tests_max || passes(key as usize)
+        };
+        let matches = self
+            .index
+            .filtered_search(&self.numbers(vector), count, test)
+            .ok()?;
+        (tests.get() <= tests_max).then(|| matches.keys.into_iter().map(|key| key as usize).collect())
+    }
+
+    /// The vector as the graph compares it. Cosine similarity is the dot product of unit vectors.
+    fn numbers(&self, vector: &Vector) -> Vec<f32> {
+        if self.similarity != Similarity::Cosine {
+            return vector.numbers().collect();
+        }
+        let norm = Similarity::DotProduct.compute(vector, vector).sqrt();
+        let scale = if norm > 0.0 { norm.recip() } else { 0.0 };
+        vector
+            .numbers()
+            .map(|number| (f64::from(number) * scale) as f32)
+            .collect()
+    }
+}
+
+fn is_half(spec: &Spec) -> bool {
+    spec.similarity == Similarity::Cosine && spec.dimension >= HALF_PRECISION_DIMENSION_MIN
+}
+
+fn failure(error: impl std::fmt::Display) -> Failure {
+    Failure::internal("updating a vector index", error.to_string())
+}

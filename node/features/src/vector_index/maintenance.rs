@@ -1,0 +1,394 @@
+//! Keeps a node's indexes in line with the catalog and with the rows of its replicas. The work runs in small steps on the
+//! low-priority job threads.
+//!
+//! An index follows every group of its view. A group without a local replica has no rows here, so replica moves need no handling
+//! of their own: they arrive as changed rows, or as a replaced group.
+
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::memory::{LeaseOwner, Purpose};
+use covey_state::entity::EntityKey;
+use covey_state::load::RetiredState;
+use covey_state::value::vector::Vector;
+use covey_state::{GroupId, Key, Record, StateReader, ViewId};
+use covey_storage::StateDb;
+use futures::future::join_all;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::{JoinError, JoinSet};
+use tokio_util::sync::CancellationToken;
+
+use super::table::{Table, Update};
+use super::{Index, IndexState, Indexes, Progress, Spec};
+
+/// All indexes of a node reserve request memory as one request, so together they get at most one caller's share.
+const OWNER: LeaseOwner<'static> = LeaseOwner {
+    caller: "(vector indexes)",
+    request: u128::MAX,
+};
+const INDEXING: Purpose = Purpose {
+    what: "holding this node's vector indexes",
+    hint: "raise --memory, or list fewer `filter_columns`",
+};
+/// The maximum number of rows, and of vector components, that one step copies into the table.
+const BATCH_ROWS_MAX: usize = 1_024;
+const BATCH_NUMBERS_MAX: usize = 1 << 18;
+/// The maximum number of stored rows that one step scans, including those of other views.
+const SCANNED_ROWS_MAX: usize = 8_192;
+/// The number of vectors that one thread links per step.
+const LINKED_ROWS_MAX: usize = 128;
+/// Allows for searches from the workers of other runtimes.
+const SPARE_THREADS: usize = 4;
+/// The delay after a failed step. It doubles while the index has to be discarded.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+/// Maintains the indexes that the catalog declares.
+pub async fn run(ctx: Context) {
+    let (mut changes, mut tasks) = (ctx.control.changes(), JoinSet::new());
+    let mut running: Vec<(Spec, CancellationToken)> = Vec::new();
+    Indexes::of(&ctx).clear();
+    loop {
+        let wanted = declared(&ctx);
+        Indexes::of(&ctx).retain(|index| wanted.contains(&index.spec));
+        for (_, stop) in running.extract_if(.., |(spec, _)| !wanted.contains(spec)) {
+            stop.cancel();
+        }
+        for spec in wanted {
+            if running.iter().all(|(other, _)| *other != spec) {
+                let stop = CancellationToken::new();
+                running.push((spec.clone(), stop.clone()));
+                let (index, changed) = create(&ctx, spec);
+                Indexes::of(&ctx).push(Arc::clone(&index));
+                tasks.spawn(maintain_until(ctx.clone(), index, changed, stop));
+            }
+        }
+        tokio::select! {
+            changed = changes.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            Some(ended) = tasks.join_next() => {
+                // The supervisor restarts this loop, which rebuilds the indexes.
+                if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                    std::panic::resume_unwind(panic);
+                }
+            }
+        }
+    }
+}
+
+fn declared(ctx: &Context) -> Vec<Spec> {
+    let (catalog, mut specs) = (ctx.control.current(), Vec::new());
+    for view in catalog.views.values() {
+        specs.extend(
+            view.definition
+                .indexes
+                .iter()
+                .filter_map(|index| Spec::new(view, index)),
+        );
+    }
+    specs
+}
+
+/// An empty index, and the notifications of its feed.
+fn create(ctx: &Context, spec: Spec) -> (Arc<Index>, Arc<Notify>) {
+    let changed = Arc::new(Notify::new());
+    let notify = Arc::clone(&changed);
+    // Each async worker may search, and the compute pool may search and insert on every CPU.
+    let threads = Handle::current().metrics().num_workers() + 2 * ctx.compute.slots() + SPARE_THREADS;
+    let lease = ctx.memory.requests.reserve(OWNER, INDEXING, 0);
+    let index = Index {
+        feed: ctx
+            .groups
+            .statedb()
+            .row_feed(spec.view, Box::new(move || notify.notify_one())),
+        table: RwLock::new(Table::new(spec.clone(), threads)),
+        progress: Mutex::default(),
+        lease: lease.expect("an empty reservation always fits"),
+        spec,
+    };
+    (Arc::new(index), changed)
+}
+
+async fn maintain_until(ctx: Context, index: Arc<Index>, changed: Arc<Notify>, stop: CancellationToken) {
+    stop.run_until_cancelled(maintain(&ctx, &index, &changed)).await;
+    // Freeing a large index takes too long for an async worker.
+    ctx.compute.run_now(move || drop(index)).await;
+}
+
+async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
+    let (mut load, mut backoff): (Option<Load>, Duration) = (None, RETRY_MIN);
+    loop {
+        let (updated, statedb) = (Arc::clone(index), ctx.groups.statedb().clone());
+        let previous = load.take();
+        let step = match ctx.compute.run(move || updated.step(&statedb, previous)).await {
+            Ok(Next::Link) => link(ctx, index).await.map(|()| Next::Update(None)),
+            step => step,
+        };
+        let delay = match step {
+            Ok(Next::Update(next)) => {
+                load = next;
+                continue;
+            }
+            Ok(Next::Link | Next::Wait) => {
+                backoff = RETRY_MIN;
+                changed.notified().await;
+                continue;
+            }
+            Err(Interruption::Retry(failure)) => {
+                tracing::debug!(
+                    view = index.spec.name,
+                    error = chain(&failure),
+                    "cannot update a vector index yet"
+                );
+                RETRY_MIN
+            }
+            Err(Interruption::Discard(failure)) => {
+                tracing::warn!(
+                    view = index.spec.name,
+                    error = chain(&failure),
+                    "discarding a vector index; searches scan the stored rows"
+                );
+                let state = match failure {
+                    Failure::TooLarge { .. } => IndexState::OutOfMemory,
+                    _ => IndexState::Building,
+                };
+                let discarded = Arc::clone(index);
+                ctx.compute.run(move || discarded.discard(state)).await;
+                backoff = RETRY_MAX.min(backoff * 2);
+                backoff
+            }
+        };
+        // sleep: free memory and a repaired store send no event.
+        tokio::time::sleep(delay).await;
+    }
+}
+
+/// Links a batch of rows on every CPU.
+async fn link(ctx: &Context, index: &Arc<Index>) -> Result<(), Interruption> {
+    let (mut slots, mut jobs) = (Vec::new(), Vec::new());
+    // Only this task locks the table for writing, so reading it does not wait.
+    let (graph, rows) = {
+        let table = index.read();
+        let unlinked = table
+            .unlinked()
+            .iter()
+            .take(ctx.compute.slots() * LINKED_ROWS_MAX);
+        let row = |slot: &usize| Some((*slot, table.entries()[*slot].as_ref()?.vector.clone()));
+        let rows: Vec<(usize, Vector)> = unlinked.filter_map(row).collect();
+        (
+            Arc::clone(table.graph().expect("a table with rows has a graph")),
+            rows,
+        )
+    };
+    for batch in rows.chunks(LINKED_ROWS_MAX) {
+        slots.extend(batch.iter().map(|row| row.0));
+        let (graph, batch) = (Arc::clone(&graph), batch.to_vec());
+        jobs.push(ctx.compute.run(move || {
+            batch
+                .iter()
+                .try_for_each(|(slot, vector)| graph.add(*slot, vector))
+        }));
+    }
+    let results: Result<(), Failure> = join_all(jobs).await.into_iter().collect();
+    results.map_err(Interruption::Discard)?;
+    let linked = Arc::clone(index);
+    ctx.compute.run(move || linked.write().mark_linked(&slots)).await;
+    Ok(())
+}
+
+/// A scan of a group's rows that is in progress.
+struct Load {
+    group: GroupId,
+    /// The table's version when the scan began.
+    version: u64,
+    /// The first key of the next page.
+    next: Key,
+}
+
+/// The work after a step.
+enum Next {
+    /// Another step, which continues this scan.
+    Update(Option<Load>),
+    Link,
+    Wait,
+}
+
+/// Why a step failed.
+enum Interruption {
+    /// The table is intact.
+    Retry(Failure),
+    /// The table does not fit, or is inconsistent.
+    Discard(Failure),
+}
+
+impl Index {
+    /// Copies a batch of changed rows into the table, and a page of a group that is not loaded.
+    fn step(&self, statedb: &StateDb, load: Option<Load>) -> Result<Next, Interruption> {
+        let has_more = self.copy_changes(statedb)?;
+        let load = load.filter(|load| self.feed.is_tracked(load.group));
+        if let Some(load) = load.or_else(|| self.begin_load()) {
+            return self.copy_page(statedb, load).map(Next::Update);
+        }
+        let table = self.read();
+        self.publish(&table);
+        Ok(if has_more {
+            Next::Update(None)
+        } else if table.unlinked().is_empty() {
+            Next::Wait
+        } else {
+            Next::Link
+        })
+    }
+
+    /// Returns whether the batch was full.
+    fn copy_changes(&self, statedb: &StateDb) -> Result<bool, Interruption> {
+        let tracked: Vec<GroupId> = self
+            .spec
+            .span
+            .iter()
+            .filter(|group| self.feed.is_tracked(*group))
+            .collect();
+        let changes = self.feed.changes(&tracked, self.batch_rows()).unwrap_or_default();
+        if changes.is_empty() {
+            return Ok(false);
+        }
+        let mut updates = Vec::with_capacity(changes.len());
+        for change in &changes {
+            let row = self
+                .read_row(statedb, change)
+                .inspect_err(|_| self.feed.untrack(change.group));
+            updates.push((
+                change.group,
+                change.entity.clone(),
+                row.map_err(Interruption::Retry)?,
+            ));
+        }
+        self.apply(updates)?;
+        self.feed.acknowledge(&changes);
+        Ok(changes.len() == self.batch_rows())
+    }
+
+    /// Starts the scan of a group that needs one. Untracked groups come first, so that one that fails does not block the others.
+    fn begin_load(&self) -> Option<Load> {
+        let untracked = self.spec.span.iter().find(|group| !self.feed.is_tracked(*group));
+        let group =
+            untracked.or_else(|| self.spec.span.iter().find(|group| !self.read().is_loaded(*group)))?;
+        let version = self.write().begin_load(group);
+        self.publish(&self.read());
+        self.feed.track(group);
+        Some(Load {
+            group,
+            version,
+            next: Key::Latest(EntityKey(Vec::new()), ViewId::new(0)),
+        })
+    }
+
+    /// Continues a scan, and returns it unless it is complete.
+    fn copy_page(&self, statedb: &StateDb, load: Load) -> Result<Option<Load>, Interruption> {
+        let (updates, next) = self.read_page(statedb, &load).map_err(Interruption::Retry)?;
+        self.apply(updates)?;
+        if let Some(next) = next {
+            return Ok(Some(Load { next, ..load }));
+        }
+        let gone = self.read().unwritten_since(load.group, load.version);
+        for slots in gone.chunks(BATCH_ROWS_MAX) {
+            let deletions = slots
+                .iter()
+                .map(|slot| (load.group, self.read().entity(*slot), None));
+            self.apply(deletions.collect())?;
+        }
+        self.write().finish_load(load.group);
+        Ok(None)
+    }
+
+    /// The view's rows in the next page, and the first key after it.
+    fn read_page(&self, statedb: &StateDb, load: &Load) -> Result<(Vec<Update>, Option<Key>), Failure> {
+        let group = statedb.group(load.group).read();
+        if RetiredState::of(&group, self.spec.view)? == Some(RetiredState::Cleared) {
+            return Err(Failure::unavailable("a view that was replaced or deleted"));
+        }
+        let (mut updates, mut next, mut scanned) = (Vec::new(), None, 0);
+        group.scan(&load.next, &mut |key, record| {
+            if scanned == SCANNED_ROWS_MAX || updates.len() == self.batch_rows() {
+                next = Some(key);
+                return ControlFlow::Break(());
+            }
+            let (Key::Latest(entity, view), Record::Row(row)) = (key, record) else {
+                return ControlFlow::Break(());
+            };
+            scanned += 1;
+            if view == self.spec.view {
+                // The table keeps the key, and a clone has no spare capacity.
+                updates.push((load.group, entity.clone(), Some(row)));
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok((updates, next))
+    }
+
+    fn apply(&self, updates: Vec<Update>) -> Result<(), Interruption> {
+        let bytes = self.read().bytes_with(&updates);
+        self.lease
+            .resize(INDEXING, bytes)
+            .map_err(|failure| match failure {
+                Failure::Busy { .. } => Interruption::Retry(failure),
+                _ => Interruption::Discard(failure),
+            })?;
+        let mut table = self.write();
+        if let Err(failure) = table.apply(updates) {
+            // No search may see the inconsistent table.
+            drop(table.take());
+            return Err(Interruption::Discard(failure));
+        }
+        self.publish(&table);
+        Ok(())
+    }
+
+    /// Updates the summary of the table. An index that did not fit keeps that state until it has loaded every group.
+    fn publish(&self, table: &Table) {
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let (rows, unlinked) = (table.rows(), table.unlinked().len());
+        let state = match self.spec.span.iter().all(|group| table.is_loaded(group)) {
+            true => IndexState::of_backlog(unlinked, rows),
+            false => progress.state.max(IndexState::Building),
+        };
+        *progress = Progress {
+            state,
+            rows,
+            unlinked,
+        };
+    }
+
+    /// Frees the table and its memory.
+    fn discard(&self, state: IndexState) {
+        let contents = self.write().take();
+        for group in self.spec.span.iter() {
+            self.feed.untrack(group);
+        }
+        drop(contents);
+        self.lease.shrink_to(0);
+        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = Progress {
+            state,
+            ..Progress::default()
+        };
+    }
+
+    fn batch_rows(&self) -> usize {
+        BATCH_ROWS_MAX.min(BATCH_NUMBERS_MAX / self.spec.dimension)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Table> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Table> {
+        self.table.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,307 @@
+//! The rows of an index: exact vectors and filter columns in numbered slots, and the graph over them.
+//!
+//! Invariant: a slot is in the graph only with its current vector, and every other occupied slot is in `unlinked`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use covey_runtime::error::Failure;
+use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::value::Content;
+use covey_state::value::vector::Vector;
+use covey_state::{GroupId, Row, Timestamp, Value};
+
+use super::Spec;
+use super::graph::Graph;
+use super::selection::Selections;
+use crate::nearest::filter::Source;
+
+/// The memory per slot for the entity lookup, the free and unlinked slots, and cached selections.
+const BOOKKEEPING_BYTES: usize = 112;
+/// The memory of an index with any rows besides its slots: the row feed, batches and search buffers.
+const BASE_BYTES: usize = 4 << 20;
+
+/// The current row of an entity; `None` if it was deleted.
+pub(super) type Update = (GroupId, EntityKey, Option<Row>);
+
+/// An occupied slot.
+pub(super) struct Entry {
+    pub(super) vector: Vector,
+    pub(super) group: GroupId,
+    pub(super) event_time: Timestamp,
+    /// The table's version when the row was last written.
+    version: u64,
+}
+
+pub(super) struct Table {
+    spec: Spec,
+    /// The maximum number of concurrent searches and insertions.
+    threads: usize,
+    slots: HashMap<EntityKey, usize>,
+    entries: Vec<Option<Entry>>,
+    /// One column per source of the spec.
+    columns: Vec<Vec<Value>>,
+    free: Vec<usize>,
+    capacity: usize,
+    /// The memory that the keys and column values own.
+    value_bytes: usize,
+    unlinked: BTreeSet<usize>,
+    /// `None` until there are rows.
+    graph: Option<Arc<Graph>>,
+    /// The groups whose rows are complete, apart from the changes in the feed.
+    loaded: BTreeSet<GroupId>,
+    group_rows: BTreeMap<GroupId, usize>,
+    selections: Selections,
+}
+
+impl Table {
+    pub(super) fn new(spec: Spec, threads: usize) -> Self {
+        Self {
+            columns: vec![Vec::new(); spec.sources.len()],
+            spec,
+            threads,
+            slots: HashMap::new(),
+            entries: Vec::new(),
+            free: Vec::new(),
+            capacity: 0,
+            value_bytes: 0,
+            unlinked: BTreeSet::new(),
+            graph: None,
+            loaded: BTreeSet::new(),
+            group_rows: BTreeMap::new(),
+            selections: Selections::default(),
+        }
+    }
+
+    /// Empties the table and returns its contents.
+    pub(super) fn take(&mut self) -> Self {
+        let empty = Self::new(self.spec.clone(), self.threads);
+        std::mem::replace(self, empty)
+    }
+
+    pub(super) const fn spec(&self) -> &Spec {
+        &self.spec
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// All slots; `None` for a free one.
+    pub(super) fn entries(&self) -> &[Option<Entry>] {
+        &self.entries
+    }
+
+    pub(super) fn slot_of(&self, entity: &EntityKey) -> Option<usize> {
+        self.slots.get(entity).copied()
+    }
+
+    /// The entity in an occupied slot.
+    pub(super) fn entity(&self, slot: usize) -> EntityKey {
+        let columns = self.spec.sources.iter().zip(&self.columns);
+        let keys = columns.take_while(|(source, _)| matches!(source, Source::Key(_)));
+        EntityKey(keys.filter_map(|(_, column)| column[slot].key_part()).collect())
+    }
+
+    /// The values of a filter input by slot, if the table holds them.
+    pub(super) fn column(&self, source: Source) -> Option<&[Value]> {
+        let position = self.spec.sources.iter().position(|held| *held == source)?;
+        Some(&self.columns[position])
+    }
+
+    pub(super) const fn unlinked(&self) -> &BTreeSet<usize> {
+        &self.unlinked
+    }
+
+    pub(super) const fn graph(&self) -> Option<&Arc<Graph>> {
+        self.graph.as_ref()
+    }
+
+    pub(super) const fn selections(&self) -> &Selections {
+        &self.selections
+    }
+
+    pub(super) fn is_loaded(&self, group: GroupId) -> bool {
+        self.loaded.contains(&group)
+    }
+
+    /// Whether all rows belong to these groups.
+    pub(super) fn is_within(&self, groups: &[GroupId]) -> bool {
+        self.group_rows
+            .iter()
+            .all(|(group, rows)| *rows == 0 || groups.contains(group))
+    }
+
+    /// Marks a group as incomplete, and returns the version to pass to [`Self::unwritten_since`].
+    pub(super) fn begin_load(&mut self, group: GroupId) -> u64 {
+        self.loaded.remove(&group);
+        self.selections.version()
+    }
+
+    pub(super) fn finish_load(&mut self, group: GroupId) {
+        self.loaded.insert(group);
+    }
+
+    /// The slots of a group that were not written after a version.
+    pub(super) fn unwritten_since(&self, group: GroupId, version: u64) -> Vec<usize> {
+        let is_old = |entry: &Entry| entry.group == group && entry.version <= version;
+        (0..self.entries.len())
+            .filter(|slot| self.entries[*slot].as_ref().is_some_and(is_old))
+            .collect()
+    }
+
+    /// An upper bound on the memory after [`Self::apply`].
+    pub(super) fn bytes_with(&self, updates: &[Update]) -> u64 {
+        let (mut slots, mut value_bytes) = (self.rows(), self.value_bytes);
+        for (_, entity, row) in updates {
+            if let Some(row) = row {
+                slots += usize::from(!self.slots.contains_key(entity));
+                let values = self
+                    .spec
+                    .sources
+                    .iter()
+                    .map(|source| owned_bytes(&source.value(entity, row)));
+                value_bytes += key_bytes(entity) + values.sum::<usize>();
+            }
+        }
+        // Vectors and graph nodes are allocated on use, and graph nodes outlive their rows.
+        let used = slots.max(self.entries.len());
+        let used_bytes = self.spec.dimension * size_of::<f32>() + Graph::node_bytes(&self.spec);
+        let slot_bytes =
+            size_of::<Option<Entry>>() + self.columns.len() * size_of::<Value>() + BOOKKEEPING_BYTES;
+        let base_bytes = if used == 0 { 0 } else { BASE_BYTES };
+        (base_bytes + value_bytes + used * used_bytes + self.capacity_for(slots) * slot_bytes) as u64
+    }
+
+    /// Writes and deletes rows. After an error the table must be discarded.
+    pub(super) fn apply(&mut self, updates: Vec<Update>) -> Result<(), Failure> {
+        for (group, entity, row) in updates {
+            let stored = row
+                .as_ref()
+                .and_then(|row| Some((row, row.values.get(self.spec.column)?)));
+            match stored {
+                Some((row, Value::Vector(vector))) => self.put(group, entity, row, vector)?,
+                _ => self.delete(&entity)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the graph has these slots.
+    pub(super) fn mark_linked(&mut self, slots: &[usize]) {
+        for slot in slots {
+            self.unlinked.remove(slot);
+        }
+    }
+
+    fn put(&mut self, group: GroupId, entity: EntityKey, row: &Row, vector: &Vector) -> Result<(), Failure> {
+        let known = self.slot_of(&entity);
+        let slot = match known {
+            Some(slot) => slot,
+            None => self.allocate()?,
+        };
+        for (source, column) in self.spec.sources.iter().zip(&mut self.columns) {
+            let value = source.value(&entity, row);
+            self.value_bytes = self.value_bytes + owned_bytes(&value) - owned_bytes(&column[slot]);
+            column[slot] = value;
+        }
+        if known.is_none() {
+            self.value_bytes += key_bytes(&entity);
+            self.slots.insert(entity, slot);
+            *self.group_rows.entry(group).or_default() += 1;
+            self.unlinked.insert(slot);
+        }
+        let previous = self.entries[slot].replace(Entry {
+            vector: vector.clone(),
+            group,
+            event_time: row.event_time,
+            version: self.selections.record_change(slot),
+        });
+        // A row whose other columns change keeps its links.
+        if previous.is_some_and(|previous| previous.vector != *vector) && self.unlinked.insert(slot) {
+            self.unlink(slot)?;
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, entity: &EntityKey) -> Result<(), Failure> {
+        let Some(slot) = self.slots.remove(entity) else {
+            return Ok(());
+        };
+        self.value_bytes -= key_bytes(entity);
+        for column in &mut self.columns {
+            self.value_bytes -= owned_bytes(&std::mem::replace(&mut column[slot], Value::Null));
+        }
+        if let Some(entry) = self.entries[slot].take() {
+            *self.group_rows.entry(entry.group).or_default() -= 1;
+        }
+        self.free.push(slot);
+        self.selections.record_change(slot);
+        match self.unlinked.remove(&slot) {
+            true => Ok(()),
+            false => self.unlink(slot),
+        }
+    }
+
+    fn unlink(&self, slot: usize) -> Result<(), Failure> {
+        self.graph.as_ref().map_or(Ok(()), |graph| graph.remove(slot))
+    }
+
+    /// A free slot.
+    fn allocate(&mut self) -> Result<usize, Failure> {
+        if let Some(slot) = self.free.pop() {
+            return Ok(slot);
+        }
+        let slot = self.entries.len();
+        if slot == self.capacity {
+            self.grow(self.capacity_for(slot + 1))?;
+        }
+        self.entries.push(None);
+        for column in &mut self.columns {
+            column.push(Value::Null);
+        }
+        Ok(slot)
+    }
+
+    /// The capacity once this many slots are in use. It grows by a quarter, because unused slots count against the budget.
+    fn capacity_for(&self, slots: usize) -> usize {
+        let mut capacity = self.capacity;
+        while capacity < slots {
+            capacity += (capacity / 4).max(256);
+        }
+        capacity
+    }
+
+    fn grow(&mut self, capacity: usize) -> Result<(), Failure> {
+        let graph = match self.graph.take() {
+            Some(graph) => graph,
+            None => Arc::new(Graph::new(&self.spec)?),
+        };
+        self.graph.insert(graph).reserve(capacity, self.threads)?;
+        let additional = capacity - self.entries.len();
+        self.entries.reserve_exact(additional);
+        for column in &mut self.columns {
+            column.reserve_exact(additional);
+        }
+        self.capacity = capacity;
+        Ok(())
+    }
+}
+
+/// The heap memory of a value.
+fn owned_bytes(value: &Value) -> usize {
+    match value.content() {
+        Content::Null | Content::Bits(_) => 0,
+        Content::Text(text) => text.len().next_multiple_of(16),
+        Content::Bytes(bytes) => bytes.len().next_multiple_of(16),
+    }
+}
+
+/// The heap memory of a key.
+fn key_bytes(entity: &EntityKey) -> usize {
+    let text_bytes = |part: &KeyPart| match part {
+        KeyPart::Int64(_) => 0,
+        KeyPart::String(text) => text.len().next_multiple_of(16),
+    };
+    size_of_val(entity.0.as_slice()) + entity.0.iter().map(text_bytes).sum::<usize>()
+}

@@ -1,0 +1,335 @@
+//! Searches the table of an index: walks the graph if many rows pass the filter, and scans the passing rows otherwise.
+
+use std::collections::BTreeSet;
+
+use covey_state::entity::EntityKey;
+use covey_state::{GroupId, Value};
+
+use super::Declined;
+use super::table::Table;
+use crate::group::{FilteredQuery, TopK};
+use crate::nearest::filter::Predicate;
+
+/// The estimate of the passing rows tests this many slots, or stops once this many have passed.
+const SAMPLES_MAX: usize = 1_024;
+const SAMPLE_PASSES_MAX: usize = 32;
+/// A prime that scatters the sample, so that periodic values do not bias it.
+const SAMPLE_STEP: u64 = 2_654_435_761;
+/// The cost of a graph walk per candidate that it tests, in exact scores.
+const SCORES_PER_CANDIDATE: usize = 8;
+/// A walk gives up after testing this many times the expected number of candidates.
+const OVERRUN_MAX: usize = 32;
+/// The number of filter evaluations that cost as much as one exact score.
+const TESTS_PER_SCORE: usize = 4;
+/// The most vector components that an inline search may compare, which takes about a millisecond.
+const INLINE_NUMBERS_MAX: usize = 1 << 19;
+/// The cost of a score besides its components, in components.
+const SCORE_OVERHEAD: usize = 32;
+
+/// Where a search runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Execution {
+    /// On an async worker, which it must not block.
+    Inline,
+    /// In the compute pool.
+    Blocking,
+}
+
+/// One search. Its result borrows only the query, so it outlives the lock on the table.
+pub(super) struct TableSearch<'t, 'q> {
+    table: &'t Table,
+    query: &'q FilteredQuery,
+    /// The filter and its input columns.
+    filter: Option<(&'t Predicate<'t>, Vec<&'t [Value]>)>,
+    /// The groups to search; `None` if the table has no others.
+    groups: Option<&'t [GroupId]>,
+    /// The slots of excluded entities and of outdated rows.
+    skipped: BTreeSet<usize>,
+}
+
+impl<'t, 'q> TableSearch<'t, 'q> {
+    /// A search that ignores the `replaced` entities. Declines if the filter reads a column that the table does not hold.
+    pub(super) fn new<'e>(
+        table: &'t Table,
+        query: &'q FilteredQuery,
+        predicate: Option<&'t Predicate<'t>>,
+        groups: &'t [GroupId],
+        replaced: impl Iterator<Item = &'e EntityKey>,
+    ) -> Result<Self, Declined> {
+        let filter = match predicate {
+            None => None,
+            Some(predicate) => {
+                let columns: Option<Vec<_>> =
+                    predicate.sources().map(|source| table.column(source)).collect();
+                Some((predicate, columns.ok_or(Declined::Unusable)?))
+            }
+        };
+        let mut skipped: BTreeSet<usize> = replaced.filter_map(|entity| table.slot_of(entity)).collect();
+        skipped.extend(query.excluded.iter().filter_map(|entity| table.slot_of(entity)));
+        Ok(Self {
+            table,
+            query,
+            filter,
+            groups: (!table.is_within(groups)).then_some(groups),
+            skipped,
+        })
+    }
+
+    /// Finds the nearest rows, and returns whether they are approximate. Without an `effort` they are exact.
+    pub(super) fn run(
+        &self,
+        effort: Option<usize>,
+        execution: Execution,
+    ) -> Result<(TopK<'q>, bool), Declined> {
+        let (nearest, slots) = (&self.query.nearest, self.table.entries().len());
+        let passing = self.estimate_passing();
+        if let Some(effort) = effort.filter(|_| nearest.similarity == self.table.spec().similarity) {
+            // The graph's distances are rounded, so a few more rows than requested are scored.
+            let scored = nearest.count + nearest.count / 8 + 4;
+            let kept = effort.max(scored);
+            let candidates = kept * slots / passing.max(1);
+            if candidates * SCORES_PER_CANDIDATE < passing {
+                self.check_cost(
+                    candidates * SCORES_PER_CANDIDATE + self.table.unlinked().len(),
+                    execution,
+                )?;
+                if let Some(found) = self.walk(kept, scored, candidates * OVERRUN_MAX) {
+                    return Ok((found, true));
+                }
+            }
+        }
+        self.check_cost(passing, execution)?;
+        Ok((self.scan(execution)?, false))
+    }
+
+    /// Searches the graph and the unlinked rows; `None` if the graph yields too few rows.
+    fn walk(&self, kept: usize, scored: usize, tests_max: usize) -> Option<TopK<'q>> {
+        let (graph, nearest) = (self.table.graph()?, &self.query.nearest);
+        let found = match self.is_restricted() {
+            true => graph.search_filtered(&nearest.vector, (kept, tests_max), |slot| self.passes(slot))?,
+            false => graph.search(&nearest.vector, kept)?,
+        };
+        if found.len() < nearest.count {
+            return None;
+        }
+        // A row that is being linked may be in both sets.
+        let unlinked = self.table.unlinked();
+        let linked = found
+            .into_iter()
+            .filter(|slot| !unlinked.contains(slot))
+            .take(scored);
+        Some(self.score(linked.chain(unlinked.iter().copied().filter(|slot| self.passes(*slot)))))
+    }
+
+    /// Scores every row that passes.
+    fn scan(&self, execution: Execution) -> Result<TopK<'q>, Declined> {
+        let (selections, total) = (self.table.selections(), self.table.entries().len());
+        let is_selected = |slot: usize| self.table.entries()[slot].is_some() && self.passes_filter(slot);
+        let key = self
+            .filter
+            .as_ref()
+            .and_then(|(predicate, _)| predicate.cache_key());
+        if let Some(slots) = key.and_then(|key| selections.get(key, is_selected)) {
+            return Ok(self.score(slots.iter().copied().filter(|slot| self.is_eligible(*slot))));
+        }
+        self.check_cost(total / TESTS_PER_SCORE, execution)?;
+        let Some(key) = key else {
+            return Ok(self.score((0..total).filter(|slot| self.passes(*slot))));
+        };
+        let slots: Vec<usize> = (0..total).filter(|slot| is_selected(*slot)).collect();
+        selections.insert(key, &slots, total);
+        Ok(self.score(slots.into_iter().filter(|slot| self.is_eligible(*slot))))
+    }
+
+    fn score(&self, slots: impl Iterator<Item = usize>) -> TopK<'q> {
+        let query: &'q FilteredQuery = self.query;
+        let mut nearest = TopK::new(&query.nearest);
+        for slot in slots {
+            if let Some(entry) = &self.table.entries()[slot] {
+                nearest.offer(&entry.vector, || self.table.entity(slot));
+            }
+        }
+        nearest
+    }
+
+    fn estimate_passing(&self) -> usize {
+        let total = self.table.entries().len();
+        if !self.is_restricted() {
+            return self.table.rows();
+        }
+        let (mut tested, mut passed) = (0_usize, 0_usize);
+        while tested < SAMPLES_MAX.min(total) && passed < SAMPLE_PASSES_MAX {
+            let slot = (tested as u64 * SAMPLE_STEP % total as u64) as usize;
+            passed += usize::from(self.table.entries()[slot].is_some() && self.passes(slot));
+            tested += 1;
+        }
+        total * passed / tested.max(1)
+    }
+
+    fn check_cost(&self, scores: usize, execution: Execution) -> Result<(), Declined> {
+        let numbers = scores.saturating_mul(self.table.spec().dimension + SCORE_OVERHEAD);
+        match execution == Execution::Inline && numbers > INLINE_NUMBERS_MAX {
+            true => Err(Declined::NotInline),
+            false => Ok(()),
+        }
+    }
+
+    fn is_restricted(&self) -> bool {
+        self.filter.is_some() || self.reads_entries() || !self.skipped.is_empty()
+    }
+
+    fn reads_entries(&self) -> bool {
+        self.groups.is_some() || self.query.nearest.since.is_some()
+    }
+
+    fn passes(&self, slot: usize) -> bool {
+        self.is_eligible(slot) && self.passes_filter(slot)
+    }
+
+    fn passes_filter(&self, slot: usize) -> bool {
+        self.filter
+            .as_ref()
+            .is_none_or(|(predicate, columns)| predicate.passes(columns, slot))
+    }
+
+    /// Whether a row meets every condition other than the filter.
+    fn is_eligible(&self, slot: usize) -> bool {
+        let is_in_scope = || {
+            self.table.entries()[slot].as_ref().is_some_and(|entry| {
+                self.groups.is_none_or(|groups| groups.contains(&entry.group))
+                    && self
+                        .query
+                        .nearest
+                        .since
+                        .is_none_or(|since| since <= entry.event_time)
+            })
+        };
+        // Reading the entry is a cache miss.
+        !self.skipped.contains(&slot) && (!self.reads_entries() || is_in_scope())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::slot::Span;
+    use covey_state::value::vector::{Similarity, Vector};
+    use covey_state::{Row, Timestamp, ViewId};
+
+    use super::*;
+    use crate::group::Nearest;
+    use crate::nearest::filter::Source;
+    use crate::vector_index::Spec;
+    use crate::vector_index::table::Update;
+
+    /// An entity at a position on a line. Even and odd entities are in different groups.
+    fn update(entity: i16, position: Option<f32>) -> Update {
+        let row = position.map(|position| Row {
+            event_time: Timestamp::from_micros(i64::from(entity)),
+            values: vec![Value::Vector(Vector::new(&[position, 0.0]).unwrap())],
+            ..Row::default()
+        });
+        let group = GroupId::new(if entity % 2 == 0 { 1 } else { 2 });
+        (group, EntityKey::integer(i64::from(entity)), row)
+    }
+
+    fn link(table: &mut Table) {
+        let slots: Vec<usize> = table.unlinked().iter().copied().collect();
+        for slot in &slots {
+            let vector = &table.entries()[*slot].as_ref().unwrap().vector;
+            table.graph().unwrap().add(*slot, vector).unwrap();
+        }
+        table.mark_linked(&slots);
+    }
+
+    fn line() -> Table {
+        let spec = Spec {
+            name: "line".to_owned(),
+            view: ViewId::new(1),
+            span: Span::initial(2),
+            column: 0,
+            dimension: 2,
+            similarity: Similarity::Euclidean,
+            connectivity: 8,
+            build_effort: 32,
+            sources: vec![Source::Key(0)],
+        };
+        let mut table = Table::new(spec, 1);
+        table
+            .apply(
+                (0..1_000)
+                    .map(|entity| update(entity, Some(f32::from(entity))))
+                    .collect(),
+            )
+            .unwrap();
+        link(&mut table);
+        table
+    }
+
+    /// The three entities nearest to the origin, from a graph search.
+    fn nearest(table: &Table, groups: &[u64], since: Option<i64>, replaced: &[EntityKey]) -> Vec<String> {
+        let query = FilteredQuery {
+            nearest: Nearest {
+                view: ViewId::new(1),
+                column: 0,
+                vector: Vector::new(&[0.0, 0.0]).unwrap(),
+                similarity: Similarity::Euclidean,
+                count: 3,
+                since: since.map(Timestamp::from_micros),
+                but: None,
+            },
+            filter: None,
+            excluded: Vec::new(),
+            effort: Some(16),
+        };
+        let groups: Vec<GroupId> = groups.iter().copied().map(GroupId::new).collect();
+        let search = TableSearch::new(table, &query, None, &groups, replaced.iter()).unwrap();
+        let (found, is_approximate) = search.run(query.effort, Execution::Blocking).unwrap();
+        assert!(is_approximate);
+        found
+            .finish()
+            .found
+            .iter()
+            .map(|neighbour| neighbour.entity.to_string())
+            .collect()
+    }
+
+    #[test]
+    fn updates_and_deletions_are_visible_before_and_after_linking() {
+        let mut table = line();
+        assert_eq!(nearest(&table, &[1, 2], None, &[]), ["0", "1", "2"]);
+        table
+            .apply(vec![
+                update(0, None),
+                update(1, Some(2_000.0)),
+                update(700, Some(2.5)),
+            ])
+            .unwrap();
+        assert_eq!(nearest(&table, &[1, 2], None, &[]), ["2", "700", "3"]);
+        link(&mut table);
+        assert_eq!(nearest(&table, &[1, 2], None, &[]), ["2", "700", "3"]);
+    }
+
+    #[test]
+    fn other_groups_and_expired_or_replaced_rows_are_skipped() {
+        let table = line();
+        assert_eq!(nearest(&table, &[2], None, &[]), ["1", "3", "5"]);
+        assert_eq!(nearest(&table, &[1, 2], Some(10), &[]), ["10", "11", "12"]);
+        assert_eq!(
+            nearest(&table, &[1, 2], None, &[EntityKey::integer(1)]),
+            ["0", "2", "3"]
+        );
+    }
+
+    #[test]
+    fn reloading_a_group_finds_the_rows_that_it_no_longer_has() {
+        let (mut table, group) = (line(), GroupId::new(1));
+        let version = table.begin_load(group);
+        let remaining = (2..1_000)
+            .step_by(2)
+            .map(|entity| update(entity, Some(f32::from(entity))));
+        table.apply(remaining.collect()).unwrap();
+        let gone = table.unwritten_since(group, version);
+        assert_eq!(gone, [table.slot_of(&EntityKey::integer(0)).unwrap()]);
+        assert!(table.unlinked().is_empty(), "unchanged vectors keep their links");
+    }
+}
