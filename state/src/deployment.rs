@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::ensemble::{Ensemble, Member};
 use crate::id::{NodeId, Timestamp};
 use crate::labels::LabelPolicy;
+use crate::outputs::Output;
 use crate::revision::ServiceRef;
 use crate::rollout::{Progress, Rollout};
 use crate::scaling::{AutoscalingState, Scaling};
@@ -73,6 +74,10 @@ pub struct Deployment {
     #[n(10)]
     #[serde(skip)]
     pub labels: Option<LabelPolicy>,
+    /// The values that are computed from each prediction, in order.
+    #[cbor(n(11), skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub outputs: Vec<Output>,
 }
 
 impl Deployment {

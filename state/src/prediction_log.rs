@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Timestamp;
 use crate::labels::LabelSource;
 use crate::monitor::Outcome;
+use crate::outputs::parse_logged_name;
 use crate::registry::VersionId;
 use crate::value::{DataType, Value};
 use crate::window::DAY;
@@ -50,7 +51,8 @@ pub struct ServedRows {
     pub scores: Vec<f64>,
     /// The join keys of the requests.
     pub keys: Vec<ServedColumn>,
-    /// The features as the model scored them, including those that the caller supplied.
+    /// The features as the model scored them, including those that the caller supplied, and then the deployment's outputs under
+    /// their [logged names](crate::outputs::logged_name).
     pub features: Vec<ServedColumn>,
 }
 
@@ -156,6 +158,13 @@ pub struct LastChanges {
     pub labels: u64,
 }
 
+impl ServedColumn {
+    /// The name that users see, which differs from the stored one for a deployment's output.
+    pub fn export_name(&self) -> &str {
+        parse_logged_name(&self.name).map_or(self.name.as_str(), |(name, _)| name)
+    }
+}
+
 impl ServedPrediction {
     /// Whether an outcome under the same id is this prediction's, and not that of an earlier one which has expired.
     pub fn has_outcome(&self, outcome: &Outcome) -> bool {
@@ -217,6 +226,23 @@ impl LogChanges {
 }
 
 impl ServedRows {
+    /// Encodes predictions for another node. No predictions take no bytes.
+    pub fn encode_all(all: &[Self]) -> Vec<u8> {
+        match all {
+            [] => Vec::new(),
+            all => postcard::to_allocvec(all)
+                .expect("predictions contain only types that postcard can serialize"),
+        }
+    }
+
+    /// Decodes the result of [`Self::encode_all`].
+    pub fn decode_all(bytes: &[u8]) -> Result<Vec<Self>, String> {
+        match bytes {
+            [] => Ok(Vec::new()),
+            bytes => postcard::from_bytes(bytes).map_err(|error| error.to_string()),
+        }
+    }
+
     /// An empty batch for a version, with the names and types of these columns.
     pub fn empty_like(version: VersionId, keys: &[ServedColumn], features: &[ServedColumn]) -> Self {
         let empty = |column: &ServedColumn| ServedColumn {

@@ -22,6 +22,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
 
 use super::loaded;
+use super::outputs;
 use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::{default_service, ensemble, health, rollback, takeover};
 
@@ -358,6 +359,7 @@ impl FollowerState {
         }
         let version = self.bind(spec, version)?;
         let loaded = loaded::load(&self.args.context, version).await?;
+        outputs::check_version(&self.args.context.control.current(), &spec.name, &loaded)?;
         // Loading can be slow, and a version that was rolled back meanwhile must not be served.
         if self.has_reverted(&loaded.id).await {
             return Ok(());

@@ -7,11 +7,13 @@ use covey_proto::v1::predict_reply::AnsweredBy;
 use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::prediction_log::ServedRows;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::{NodeId, Timestamp};
 
 use super::explanations::{self, RowExplanations};
 use super::loaded::LoadedVersion;
+use super::outputs::OutputValues;
 
 /// A valid prediction request: its times and ids match its rows.
 #[derive(Debug, Clone)]
@@ -65,6 +67,10 @@ pub struct Prediction {
     pub(crate) served_by: Vec<VersionId>,
     /// For each row, the index of its version in that list; empty if every version scored every row.
     pub row_versions: Vec<u32>,
+    /// The deployment's outputs, if it has any and a row was valid.
+    pub output_values: Option<OutputValues>,
+    /// The prediction log rows of a request that records events, which the node that received it logs.
+    pub(crate) deferred_log: Vec<ServedRows>,
 }
 
 impl PredictQuery {
@@ -86,6 +92,12 @@ impl PredictQuery {
             let limit = explanations::ROWS_MAX;
             let reason = format!("{count} rows in one request for explanations; give 1 to {limit}");
             return Err(Failure::invalid("rows", reason));
+        }
+        if wire.record.is_empty() && !wire.request_id.is_empty() {
+            return Err(Failure::invalid(
+                "request_id",
+                "it has no effect without `record`",
+            ));
         }
         let as_of: Vec<Timestamp> = wire
             .as_of_micros
@@ -144,6 +156,38 @@ impl PredictQuery {
             return_features: true,
             ..self.clone()
         }
+    }
+
+    /// The stream or view that the rows are recorded in, if any.
+    pub(super) fn record(&self) -> Option<&str> {
+        Some(self.rest.record.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// The idempotency key of a request that records events; empty if it has none.
+    pub(super) fn request_id(&self) -> &str {
+        &self.rest.request_id
+    }
+
+    /// The same request with a time and an id for each row.
+    pub(super) fn for_events(&self, as_of: Vec<Timestamp>, ids: Vec<String>) -> Self {
+        let mut query = self.clone();
+        query.rest.as_of_micros = as_of.iter().map(|at| at.micros()).collect();
+        (query.as_of, query.ids) = (as_of, ids);
+        query
+    }
+
+    /// Whether the request specifies a consistency level.
+    pub(super) fn has_consistency(&self) -> bool {
+        self.rest.consistency.as_ref().is_some_and(|it| it.kind.is_some())
+    }
+
+    /// Makes the feature read linearizable, also if the request is forwarded.
+    pub(super) fn make_linearizable(&mut self) {
+        let kind = Some(v1::consistency::Kind::Linearizable(
+            v1::consistency::Linearizable {},
+        ));
+        self.rest.consistency = Some(v1::Consistency { kind });
+        self.consistency = Freshness::Linearizable;
     }
 
     /// The requested version; `None` for any.
@@ -260,6 +304,8 @@ impl Prediction {
             reasons: Vec::new(),
             served_by: Vec::new(),
             row_versions: Vec::new(),
+            output_values: None,
+            deferred_log: Vec::new(),
         }
     }
 
@@ -272,6 +318,7 @@ impl Prediction {
         self.explanations = self
             .explanations
             .map(|explanations| explanations.scatter(indexes, reasons.len()));
+        self.output_values = OutputValues::gather(reasons.len(), [(indexes, self.output_values.as_ref())]);
         if !self.row_versions.is_empty() {
             let mut row_versions = vec![0; reasons.len()];
             indexes
@@ -306,6 +353,9 @@ impl Prediction {
             answered_by: answered_by.collect(),
             answered: self.row_versions,
             fallback: false,
+            output_values: self.output_values.map(OutputValues::into_wire),
+            deferred_log: ServedRows::encode_all(&self.deferred_log).into(),
+            ..v1::PredictReply::default()
         }
     }
 }

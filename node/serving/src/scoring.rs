@@ -35,14 +35,10 @@ pub(super) struct ScoreInput {
     pub(super) metadata: Option<ServingMetadata>,
 }
 
-/// Row metadata for drift monitoring and the prediction log.
+/// Row metadata for drift monitoring.
 pub(super) struct ServingMetadata {
     /// The event time of each row, or a single one for all rows.
     pub(super) at: Vec<Timestamp>,
-    /// The ids under which the predictions are logged; empty if they are not logged.
-    pub(super) ids: Vec<String>,
-    /// The inputs of these predictions, for the log.
-    pub(super) logged_inputs: LoggedColumns,
 }
 
 /// An input with the version that should score it.
@@ -145,12 +141,7 @@ impl ReplicaContext<'_> {
             lookup_time: scored.lookup_time,
             compute_time: scored.compute_time,
         });
-        let Some(ServingMetadata {
-            at,
-            ids,
-            logged_inputs,
-        }) = &request.input.metadata
-        else {
+        let Some(ServingMetadata { at }) = &request.input.metadata else {
             return;
         };
         let rows = failed_rows::count_succeeded(predictions.len(), &scored.reasons);
@@ -165,8 +156,8 @@ impl ReplicaContext<'_> {
             inputs: &request.input.inputs,
             predictions,
             at,
-            ids,
-            columns: logged_inputs,
+            ids: &[],
+            columns: &LoggedColumns::default(),
             window_micros: covey_drift::window_micros_of(&catalog, name),
         };
         if self

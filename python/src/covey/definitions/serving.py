@@ -170,6 +170,24 @@ class Rollout(Normalized):
         return proto(steps=steps, limits=limits, by=self.by)
 
 
+@dataclass(frozen=True)
+class Output(Normalized):
+    """A value that a deployment computes from each prediction.
+
+    It is either a SQL `expression`, or the list of the codes in `rules` whose SQL condition is true.
+    """
+
+    name: str
+    expression: str | None = None
+    rules: Mapping[str, str] | None = None
+
+    def wire(self) -> serving.DeploymentOutput:
+        """Converts this definition to its protobuf message."""
+        proto = serving.DeploymentOutput
+        rules = [proto.Rule(code=code, when=when) for code, when in (self.rules or {}).items()]
+        return proto(name=self.name, expression=self.expression or "", rules=rules)
+
+
 @dataclass(frozen=True, kw_only=True)
 class Deployment(Normalized):
     """A served model."""
@@ -183,6 +201,7 @@ class Deployment(Normalized):
     log_predictions: bool = False
     log_retention: Duration | None = None
     labels: LabelPolicy | None = None
+    outputs: Sequence[Output] = ()
     service: str | None = None
     steps: Sequence[Step] = ()
     switch: Switch | None = None
@@ -202,6 +221,7 @@ class Deployment(Normalized):
             queue_limit=self.queue_limit,
             log_predictions=self.log_predictions,
             labels=self.labels.wire() if self.labels else None,
+            outputs=[output.wire() for output in self.outputs],
             ensemble=self._ensemble(),
         )
         if self.alias is not None:

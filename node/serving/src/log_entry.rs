@@ -1,0 +1,93 @@
+//! Writes predictions to the prediction log, with their outputs.
+//!
+//! Invariant: the predictions of a call that records events are not logged by the node that scores them. They return with the reply,
+//! and are logged once the call's result is final.
+
+use covey_drift::{LoggedColumns, ScoredBatch, Tally};
+use covey_ml::Frame;
+use covey_runtime::context::Context;
+use covey_state::Timestamp;
+use covey_state::prediction_log::ServedRows;
+use covey_state::registry::VersionId;
+
+use super::ensemble::deployment_of;
+use super::query::{PredictQuery, Prediction};
+
+/// The rows of a request that one version has predicted.
+pub(super) struct LogEntry<'a> {
+    version: &'a VersionId,
+    rows: Vec<usize>,
+    columns: LoggedColumns,
+    now: Timestamp,
+}
+
+impl<'a> LogEntry<'a> {
+    /// The rows with these numbers, and their keys and features. `now` is the event time of rows that have none.
+    pub(super) const fn new(
+        version: &'a VersionId,
+        rows: Vec<usize>,
+        columns: LoggedColumns,
+        now: Timestamp,
+    ) -> Self {
+        Self {
+            version,
+            rows,
+            columns,
+            now,
+        }
+    }
+
+    /// Logs the rows under the request's ids, or attaches them to the prediction if the request records events.
+    pub(super) fn submit(
+        self,
+        (context, tally): (&Context, &Tally),
+        query: &PredictQuery,
+        prediction: &mut Prediction,
+    ) {
+        let (rows, times) = (self.rows, query.event_times(self.now));
+        let LoggedColumns { keys, mut features } = self.columns;
+        if let Some(outputs) = &prediction.output_values {
+            features.extend(outputs.logged(&rows));
+        }
+        let served = ServedRows {
+            version: self.version.clone(),
+            ids: rows.iter().map(|row| query.ids[*row].clone()).collect(),
+            at: rows
+                .iter()
+                .map(|row| times[(*row).min(times.len() - 1)])
+                .collect(),
+            scores: rows
+                .iter()
+                .map(|row| prediction.scores.predictions[*row])
+                .collect(),
+            keys,
+            features,
+        };
+        match query.record() {
+            Some(_) => prediction.deferred_log.push(served),
+            None => write(context, (deployment_of(&query.deployment), tally), served),
+        }
+    }
+}
+
+/// Adds predictions to the buffer of a deployment's log. Their event times may be on different days.
+pub(super) fn write(context: &Context, (deployment, tally): (&str, &Tally), rows: ServedRows) {
+    let columns = LoggedColumns {
+        keys: rows.keys,
+        features: rows.features,
+    };
+    let served = ScoredBatch {
+        version: &rows.version,
+        // The rows have been counted for drift monitoring already.
+        profile: None,
+        inputs: &Frame::default(),
+        predictions: &rows.scores,
+        at: &rows.at,
+        ids: &rows.ids,
+        columns: &columns,
+        window_micros: covey_drift::window_micros_of(&context.control.current(), deployment),
+    };
+    if tally.count(&served, &[]) {
+        covey_drift::flush_soon(context, deployment);
+    }
+}

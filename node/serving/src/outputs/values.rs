@@ -1,0 +1,101 @@
+//! The values of a deployment's outputs for the rows of a request.
+
+use covey_proto::convert::table;
+use covey_proto::v1;
+use covey_state::outputs::{OutputColumn, VERSION_COLUMN, logged_name};
+use covey_state::prediction_log::ServedColumn;
+use covey_state::{DataType, Value};
+
+/// One column per output. A row without a prediction has only nulls.
+#[derive(Debug, Clone, PartialEq)]
+pub struct OutputValues {
+    /// The version of the outputs.
+    pub version: String,
+    /// Their names and types.
+    pub columns: Vec<OutputColumn>,
+    /// The values of each column.
+    pub values: Vec<Vec<Value>>,
+}
+
+impl OutputValues {
+    /// Sets the rows that have a reason to null.
+    pub(super) fn clear_failed(&mut self, reasons: &[String]) {
+        for column in &mut self.values {
+            let failed = column.iter_mut().zip(reasons).filter(|(_, it)| !it.is_empty());
+            failed.for_each(|(value, _)| *value = Value::Null);
+        }
+    }
+
+    /// The outputs for `rows` rows, from parts that each have the rows at some indexes. If the definition changed between the parts,
+    /// the version names both.
+    pub(crate) fn gather<'a>(
+        rows: usize,
+        parts: impl IntoIterator<Item = (&'a [usize], Option<&'a Self>)>,
+    ) -> Option<Self> {
+        let mut gathered: Option<Self> = None;
+        for (indexes, part) in parts {
+            let Some(part) = part else { continue };
+            let all = gathered.get_or_insert_with(|| Self {
+                version: part.version.clone(),
+                columns: Vec::new(),
+                values: Vec::new(),
+            });
+            if all.version != part.version {
+                all.version = format!("{}+{}", all.version, part.version);
+            }
+            for (column, values) in part.columns.iter().zip(&part.values) {
+                let position = all.position_for(column, rows);
+                for (index, value) in indexes.iter().zip(values) {
+                    all.values[position][*index] = value.clone();
+                }
+            }
+        }
+        gathered
+    }
+
+    /// The position of a column, which is added if it is new. Versions of a model may give it different types and sources.
+    fn position_for(&mut self, column: &OutputColumn, rows: usize) -> usize {
+        let Some(position) = self.columns.iter().position(|it| it.name == column.name) else {
+            self.columns.push(column.clone());
+            self.values.push(vec![Value::Null; rows]);
+            return self.columns.len() - 1;
+        };
+        let known = &mut self.columns[position];
+        known.data_type = known.data_type.common(column.data_type);
+        known.sources.extend(column.sources.iter().cloned());
+        known.sources.sort_unstable();
+        known.sources.dedup();
+        position
+    }
+
+    /// The prediction log's columns for some of the rows.
+    pub(crate) fn logged(&self, rows: &[usize]) -> Vec<ServedColumn> {
+        let column = |(column, values): (&OutputColumn, &Vec<Value>)| ServedColumn {
+            name: logged_name(&column.name, &column.sources),
+            data_type: column.data_type,
+            values: rows.iter().map(|row| values[*row].clone()).collect(),
+        };
+        let version = ServedColumn {
+            name: logged_name(VERSION_COLUMN, &[]),
+            data_type: DataType::String,
+            values: vec![Value::String(self.version.clone()); rows.len()],
+        };
+        let columns = self.columns.iter().zip(&self.values).map(column);
+        columns.chain([version]).collect()
+    }
+
+    /// The values as a protocol message.
+    pub(crate) fn into_wire(self) -> v1::OutputValues {
+        let names = self.columns.iter().map(|column| column.name.clone()).collect();
+        let column = |column: OutputColumn| v1::output_values::Column {
+            data_type: v1::DataType::from(column.data_type).into(),
+            sources: column.sources,
+            masked: false,
+        };
+        v1::OutputValues {
+            version: self.version,
+            table: Some(table::to_wire(names, self.values)),
+            columns: self.columns.into_iter().map(column).collect(),
+        }
+    }
+}

@@ -1,0 +1,317 @@
+//! Scores events and records them, in one idempotent call (ADR 0058).
+//!
+//! Features are read as of each event's time, which excludes the event itself. The result is committed as a receipt, concurrently with
+//! the events, and the first receipt under a request ID is the result of all attempts.
+//!
+//! Invariants: nothing is written for an invalid request. A reply is sent only after the events and the receipt are durable. An
+//! attempt logs its predictions only if they are those of the receipt.
+
+use std::collections::BTreeMap;
+
+use covey_cluster::Consistency;
+use covey_features::push::{self, EVENT_TIME, Prepared, Push, PushId, PushSummary};
+use covey_proto::v1;
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::to_timestamps;
+use covey_state::deployment::DeploymentRecord;
+use covey_state::output::CommandOutput;
+use covey_state::prediction_log::ServedRows;
+use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest};
+use covey_state::{ClusterVersion, Command, RequestId, Value};
+use futures::future::join;
+
+use super::query::PredictQuery;
+use super::replica_table::ReplicaTable;
+use super::{ensemble, log_entry, pinned, preparation};
+
+/// The maximum number of events per call.
+const EVENTS_MAX: usize = 1_000;
+/// The maximum length of a request ID, in bytes.
+const REQUEST_ID_BYTES_MAX: usize = 255;
+
+/// One attempt of a call. It owns its parts, so that a write that has begun can outlive the request.
+struct Attempt {
+    context: Context,
+    replica_table: ReplicaTable,
+    caller: Caller,
+    deployment: String,
+    request_id: String,
+    /// The ID under which the receipt is committed.
+    receipt_id: RequestId,
+    /// The digest of the events and their prediction IDs.
+    events: u128,
+}
+
+/// Scores the rows of a request as events, and writes them to `destination`, a stream or a view.
+pub(super) async fn predict(
+    context: &Context,
+    replica_table: &ReplicaTable,
+    caller: &Caller,
+    (query, destination): (&PredictQuery, &str),
+) -> Result<v1::PredictReply, Failure> {
+    let catalog = context.control.current();
+    let record = catalog.deployments.get(&query.deployment);
+    let record = record.ok_or_else(|| context.control.missing("deployment", &query.deployment))?;
+    check_options(query, record, catalog.version())?;
+    let request_id = match query.request_id() {
+        "" => format!("{:032x}", caller.request_id),
+        given => given.to_owned(),
+    };
+    let (query, is_simultaneous) = scoring_query(query, &request_id)?;
+    let id = PushId::Unique(digest(&(destination, &request_id)));
+    let events = Push::new(destination.to_owned(), query.rows.clone(), id);
+    let prepared = push::prepare(context, caller, &events).await?;
+    prepared.reject_invalid_rows(context.clock.now())?;
+    let columns: BTreeMap<&String, &Vec<Value>> =
+        query.rows.names().iter().zip(query.rows.columns()).collect();
+    let attempt = Attempt {
+        context: context.clone(),
+        replica_table: replica_table.clone(),
+        caller: caller.clone(),
+        deployment: query.deployment.clone(),
+        receipt_id: RequestId::Unique(digest(&(destination, &request_id, &query.deployment)), 0),
+        request_id,
+        events: digest(&(columns, &query.ids)),
+    };
+    attempt.reject_reused_id().await?;
+    let (reply, written) = match is_simultaneous {
+        true => attempt.score_first(&query, prepared).await?,
+        false => {
+            check_readable(context, caller, (record, &query)).await?;
+            attempt.write_first(&query, prepared).await?
+        }
+    };
+    let positions = written
+        .positions
+        .into_iter()
+        .map(|(group, index)| v1::LogPosition {
+            group: group.get(),
+            index,
+        });
+    Ok(v1::PredictReply {
+        ids: query.ids,
+        recorded: positions.collect(),
+        ..reply
+    })
+}
+
+/// Rejects requests that cannot record events.
+fn check_options(
+    query: &PredictQuery,
+    record: &DeploymentRecord,
+    version: ClusterVersion,
+) -> Result<(), Failure> {
+    let (rows, id_bytes) = (query.rows.len(), query.request_id().len());
+    let (field, reason) = if version < ClusterVersion::V3 {
+        let reason = "it needs cluster version 3; upgrade every node, then run `covey upgrade finalize`";
+        ("record", reason.to_owned())
+    } else if record.spec.retrieval.is_some() {
+        (
+            "record",
+            format!(
+                "`{}` ranks candidates instead of scoring events",
+                query.deployment
+            ),
+        )
+    } else if query.raw {
+        ("raw", "recorded rows are events, not model inputs".to_owned())
+    } else if query.row_by_row {
+        (
+            "row_by_row",
+            "events are recorded all together or not at all".to_owned(),
+        )
+    } else if !query.as_of.is_empty() {
+        (
+            "as_of",
+            format!("recorded events are scored as of their `{EVENT_TIME}`"),
+        )
+    } else if rows > EVENTS_MAX {
+        (
+            "rows",
+            format!("{rows} events to record in one request; give 1 to {EVENTS_MAX}"),
+        )
+    } else if id_bytes > REQUEST_ID_BYTES_MAX {
+        (
+            "request_id",
+            format!("it has {id_bytes} bytes, the limit is {REQUEST_ID_BYTES_MAX}"),
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Failure::invalid(field, reason))
+}
+
+/// The request that scores the events, and whether they all have the same time, so that none of them sees another.
+fn scoring_query(query: &PredictQuery, request_id: &str) -> Result<(PredictQuery, bool), Failure> {
+    let column = query.rows.column(EVENT_TIME).ok_or_else(|| {
+        let given = query.rows.quoted_names();
+        let reason = format!("column `{EVENT_TIME}` of the events to record is missing; given: {given}");
+        Failure::invalid("rows", reason)
+    })?;
+    let times = to_timestamps("rows", EVENT_TIME, column)?;
+    let is_simultaneous = times.windows(2).all(|pair| pair[0] == pair[1]);
+    let ids = match (query.ids.is_empty(), times.len()) {
+        (false, _) => query.ids.clone(),
+        (true, 1) => vec![request_id.to_owned()],
+        (true, rows) => (0..rows).map(|row| format!("{request_id}/{row}")).collect(),
+    };
+    let mut query = query.for_events(times, ids);
+    if !is_simultaneous || !query.has_consistency() {
+        query.make_linearizable();
+    }
+    Ok((query, is_simultaneous))
+}
+
+/// Rejects events whose features cannot be read, for example because a request feature is missing.
+async fn check_readable(
+    context: &Context,
+    caller: &Caller,
+    (record, query): (&DeploymentRecord, &PredictQuery),
+) -> Result<(), Failure> {
+    let id = pinned::resolve(context, caller, &record.effective_spec().primary()).await?;
+    let version = registry::version(context, caller, &id.model, id.number).await?;
+    let version = ensemble::public_version(context, caller, record, version).await?;
+    let attempt = caller.attempt();
+    let read = preparation::fetch_features(context, &attempt, query, &version).await;
+    read.map(drop)
+}
+
+impl Attempt {
+    /// Scores events that cannot see each other, and then commits them and their receipt in one round.
+    async fn score_first(
+        self,
+        query: &PredictQuery,
+        events: Prepared,
+    ) -> Result<(v1::PredictReply, PushSummary), Failure> {
+        let reply = ensemble::predict(&self.context, &self.replica_table, &self.caller, query).await?;
+        let receipt = self.receipt(&reply)?;
+        let commit = async move {
+            let (reply, written) = join(self.settle(receipt, reply), self.write(events)).await;
+            written.and_then(|written| self.after_write(reply, written))
+        };
+        push::run_to_completion(commit).await
+    }
+
+    /// Writes events before scoring them, so that each sees the earlier ones.
+    async fn write_first(
+        self,
+        query: &PredictQuery,
+        events: Prepared,
+    ) -> Result<(v1::PredictReply, PushSummary), Failure> {
+        let written = self.write(events).await?;
+        let scored = ensemble::predict(&self.context, &self.replica_table, &self.caller, query).await;
+        let commit = async move {
+            let reply = match scored.and_then(|reply| Ok((self.receipt(&reply)?, reply))) {
+                Ok((receipt, reply)) => self.settle(receipt, reply).await,
+                Err(failure) => Err(failure),
+            };
+            self.after_write(reply, written)
+        };
+        push::run_to_completion(commit).await
+    }
+
+    /// Rejects the request if the nearest replica has a receipt for other events under its ID.
+    async fn reject_reused_id(&self) -> Result<(), Failure> {
+        let groups = &self.context.groups;
+        let keys = Receipt::keys(&self.receipt_id, self.context.clock.now());
+        let group = groups.group_of_name(&self.deployment);
+        let records = groups
+            .get_many(&self.caller, group, keys, Consistency::Local)
+            .await?;
+        let receipt = records.into_iter().flatten().find_map(Receipt::from_record);
+        receipt.map_or(Ok(()), |receipt| self.check_events(&receipt))
+    }
+
+    fn check_events(&self, receipt: &Receipt) -> Result<(), Failure> {
+        if receipt.events == self.events {
+            return Ok(());
+        }
+        let reason = format!(
+            "`{}` was used for other events or prediction IDs; a retry must repeat them exactly, including `{EVENT_TIME}`",
+            self.request_id
+        );
+        Err(Failure::invalid("request_id", reason))
+    }
+
+    fn receipt(&self, reply: &v1::PredictReply) -> Result<Receipt, Failure> {
+        let result = reply.encode_result();
+        if result.len() > RESULT_BYTES_MAX {
+            let bytes = result.len();
+            let reason = format!(
+                "their results have {bytes} bytes, the limit is {RESULT_BYTES_MAX}; send fewer events"
+            );
+            return Err(Failure::invalid("rows", reason));
+        }
+        Ok(Receipt {
+            events: self.events,
+            attempt: rand::random(),
+            result,
+        })
+    }
+
+    async fn write(&self, events: Prepared) -> Result<PushSummary, Failure> {
+        let written = push::commit(&self.context, &self.caller, events).await?;
+        match written.rejected.first() {
+            None => Ok(written),
+            // The view has changed since the events were validated.
+            Some((row, reason)) => Err(Failure::invalid(
+                "rows",
+                format!("row {row} became a dead letter: {reason}"),
+            )
+            .partial(written.accepted, "replay the view's dead letters".to_owned())),
+        }
+    }
+
+    /// Reports that the events were written if the call failed nevertheless.
+    fn after_write(
+        &self,
+        reply: Result<v1::PredictReply, Failure>,
+        written: PushSummary,
+    ) -> Result<(v1::PredictReply, PushSummary), Failure> {
+        match reply {
+            Ok(reply) => Ok((reply, written)),
+            Err(failure) => {
+                let next = format!("repeat the request with request_id `{}`", self.request_id);
+                Err(failure.partial(written.accepted, next))
+            }
+        }
+    }
+
+    /// Commits this attempt's result, and returns that of the first attempt.
+    async fn settle(&self, own: Receipt, mut reply: v1::PredictReply) -> Result<v1::PredictReply, Failure> {
+        let groups = &self.context.groups;
+        let (group, command) = (
+            groups.group_of_name(&self.deployment),
+            Command::KeepReceipt(own.clone()),
+        );
+        // The audit log counts the events, and not their receipt.
+        let caller = Caller::new(self.caller.request_id, "serving", self.caller.deadline);
+        let applied = groups
+            .propose(&caller, group, self.receipt_id.clone(), command)
+            .await?;
+        let CommandOutput::Receipt(first) = applied.response else {
+            return Err(Failure::internal("committing a receipt", "unexpected response"));
+        };
+        self.check_events(&first)?;
+        let replayed = first.attempt != own.attempt;
+        if first.result != own.result {
+            // A late event or a new version has changed the result, so this attempt's features do not explain the first one.
+            return Ok(v1::PredictReply {
+                node: reply.node,
+                replayed,
+                ..v1::PredictReply::decode_result(&first.result)?
+            });
+        }
+        // A retry logs too, because the first attempt's node may have failed. The log keeps one prediction per ID.
+        let deferred = ServedRows::decode_all(&std::mem::take(&mut reply.deferred_log));
+        let deferred = deferred.map_err(|error| Failure::internal("logging predictions", error))?;
+        for rows in deferred {
+            let tally = self.replica_table.tally(&self.deployment);
+            log_entry::write(&self.context, (&self.deployment, &tally), rows);
+        }
+        Ok(v1::PredictReply { replayed, ..reply })
+    }
+}
