@@ -25,7 +25,7 @@ Integers = npt.NDArray[np.int64]
 VECTORS, DIMENSION, COUNT = 1_000_000, 128, 10
 QUERIES, FILTERED_QUERIES, ROUNDS = 1_000, 200, 5
 # Embeddings have clusters, and fewer degrees of freedom than dimensions.
-CLUSTER_ROWS, LATENT_DIMENSION, SPREAD, NOISE = 1_000, 24, 0.5, 0.5
+CLUSTER_ROWS, LATENT_DIMENSION, SPREAD, NOISE = 1_000, 24, 0.7, 0.5
 # Covey's defaults, which FAISS uses too.
 CONNECTIVITY, BUILD_EFFORT = 16, 100
 FAISS_EFFORTS = range(COUNT, 513, 2)
@@ -169,7 +169,7 @@ def _found(call: Callable[[bytes], bytes], requests: list[bytes], vectors: Float
 
 
 def _tune(peer: Any, queries: Floats, truth: Integers, recall: float) -> dict[str, float]:
-    """Gives FAISS the highest effort whose recall does not exceed Covey's, so that the comparison favors FAISS."""
+    """Gives FAISS the highest effort whose recall does not exceed Covey's, which favors FAISS."""
     chosen = (FAISS_EFFORTS[0], 0.0)
     for effort in FAISS_EFFORTS:
         peer.hnsw.efSearch = effort

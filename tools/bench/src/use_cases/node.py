@@ -36,7 +36,7 @@ def run(*command: object) -> str:
 
 
 class Node:
-    """A node with these flags of `covey start`. Entering starts it with an empty directory, and leaving stops it."""
+    """A node with these flags of `covey start`. Entering starts it empty, and leaving stops it."""
 
     def __init__(self, binary: Path, directory: Path, *flags: str) -> None:
         self.binary, self.directory, self.flags = binary, directory, flags
