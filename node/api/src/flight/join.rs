@@ -2,7 +2,7 @@
 //!
 //! Invariant: the values equal those of a training set built from the same snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_features::snapshot;
@@ -42,8 +42,7 @@ pub(super) async fn plan(session: &Session, mut rows: TicketRows) -> Result<Plan
     }
     let (_, revision) = revisions::pin(ctx, caller, &rows.join).await?;
     let plan = covey_features::plan::resolve(ctx, caller, ServiceRef::pinned(&rows.join, revision)).await?;
-    let groups = plan.views.iter().flat_map(|read| read.view.span.iter()).collect();
-    let pinned = ticket::pin(session, groups).await?;
+    let pinned = ticket::pin(session, groups(&plan)).await?;
     rows.snapshot = Some(TicketSnapshot {
         version: revision.unwrap_or_default(),
         view_ids: plan.views.iter().map(|read| read.view.id.get()).collect(),
@@ -54,6 +53,11 @@ pub(super) async fn plan(session: &Session, mut rows: TicketRows) -> Result<Plan
         metadata: metadata(&plan, &rows),
         tickets: vec![(rows, None)],
     })
+}
+
+/// The groups that store a service's views.
+pub(super) fn groups(plan: &ServicePlan) -> BTreeSet<GroupId> {
+    plan.views.iter().flat_map(|read| read.view.span.iter()).collect()
 }
 
 /// Describes the columns that a service needs.

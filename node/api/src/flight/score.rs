@@ -54,8 +54,7 @@ pub(super) async fn plan(
         _ if rows.raw => (raw_metadata(&model, &rows), BTreeSet::new()),
         Some(service) => {
             let plan = covey_features::plan::resolve(ctx, caller, service).await?;
-            let groups = plan.views.iter().flat_map(|read| read.view.span.iter()).collect();
-            (join::metadata(&plan, &rows), groups)
+            (join::metadata(&plan, &rows), join::groups(&plan))
         }
         None => {
             return Err(Failure::invalid(

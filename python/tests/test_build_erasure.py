@@ -1,0 +1,64 @@
+"""Erasure covers the files of dataset builds."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pytest
+from test_changes import cli, wait_until
+
+import covey
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[covey.Client]:
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        client.apply(
+            covey.Entity(name="card", join_keys={"id": "int64"}),
+            covey.Entity(name="shop", join_keys={"shop_id": "int64"}),
+            covey.FeatureView(name="cards", entity="card", columns=[covey.Column("scan", "bytes")]),
+            covey.FeatureView(name="shops", entity="shop", columns=[covey.Column("size", "int64")]),
+            covey.FeatureService(name="cards", views=[covey.Selection("cards")]),
+        )
+        yield client
+
+
+def examples(count: int) -> pd.DataFrame:
+    times = pd.date_range("2026-01-02", periods=count, freq="s", tz="UTC")
+    return pd.DataFrame({"id": range(count), "event_time": times})
+
+
+def erase(client: covey.Client, entity: str) -> str:
+    """Erases an entity, and returns what may still hold its data."""
+    return "\n".join(cli(client, "feature", "erase", "--entity", entity)["left"])
+
+
+def test_erasing_a_training_set_with_concatenated_parts_leaves_no_chunk(
+    node: covey.Client, tmp_path: Path
+) -> None:
+    def chunks() -> list[Path]:
+        return [it for it in (tmp_path / "node").rglob("*") if re.fullmatch("[0-9a-f]{60,64}", it.name)]
+
+    # The first part has more than 8 MiB and stays a file of its own. The other two are concatenated.
+    scans = [np.random.default_rng(key).bytes(60_000 if key < 150 else 10) for key in range(450)]
+    node.push("cards", {"id": list(range(450)), "scan": scans}, event_time="2026-01-01")
+    node.wait_for_job(node.submit_dataset("scans", examples(450), service="cards", part_rows=150))
+    assert pa.table(node.dataset("scans"))["cards__scan"].to_pylist() == scans
+    assert chunks()
+    erase(node, "id=449")
+    wait_until(lambda: not chunks())
+
+
+def test_erasure_reports_a_running_build_that_may_hold_the_entity(node: covey.Client) -> None:
+    node.push("cards", {"id": [1], "scan": [b"one"]}, event_time="2026-01-01")
+    # Each part is committed separately, so the build takes far longer than the erasures.
+    job = node.submit_dataset("slow", examples(4_000), service="cards", part_rows=1)
+    assert f"dataset build `{job}`, which is still running" in erase(node, "id=1")
+    assert job not in erase(node, "shop_id=1")
+    node.cancel_job(job)
+    assert job not in erase(node, "id=1")
