@@ -37,8 +37,8 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 	@cargo nextest run $(WORKSPACE) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka and Spark tests, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Spark and text tests, fuzzing, lifecycle, table and large training set tests and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test text-test jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -73,6 +73,12 @@ bench: release ## run every benchmark in a release build; prints tables and writ
 # The recorded binary of release 0.2.0, which the compatibility tests also use.
 RECORDED_RELEASE = $(wildcard ../shared/compat/338050b/covey.zst)
 BASELINE ?= $(if $(RECORDED_RELEASE),$(TARGET_DIR)/covey-0.2.0)
+
+.PHONY: use-cases-bench
+use-cases-bench: release ## run `covey bench use-cases`
+	@deploy/prerequisites.sh --bench
+	@$(CACHE)/peers/use-cases/bin/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps ./python
+	@$(RELEASE) bench use-cases --output-dir bench-results
 
 .PHONY: history-bench
 history-bench: release ## run `covey bench history`, and compare online reads and writes with the binary BASELINE or release 0.2.0
@@ -178,6 +184,9 @@ PYTEST_WORKERS = --numprocesses auto --maxprocesses 4 --dist loadfile --no-loads
 
 .PHONY: python-check
 python-check: python-install
+	@cd python && for script in ../examples/*/run.py; do for tool in "ruff check" "ruff format --check"; do \
+		$(PYTHON)/environment/bin/python -m $$tool --quiet --config pyproject.toml $$script || exit 1; done; \
+		$(PYTHON)/environment/bin/python -m mypy --no-error-summary $$script || exit 1; done
 	@cd python && for tool in "ruff check" "ruff format --check" mypy "pytest $(PYTEST_WORKERS)"; do \
 		OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m $$tool || exit 1; done
 
@@ -214,6 +223,23 @@ spark-test: build python-environment ## test the Spark data source on a local Sp
 		rm -rf $(SPARK) && $(PIP) install --target $(SPARK) -r $(SPARK_WANTED) && cp $(SPARK_WANTED) $(SPARK)/installed.txt; }
 	@$(MAKE) --no-print-directory python-install
 	@cd python && PYTHONPATH=$(SPARK) $(PYTHON)/environment/bin/python -m pytest tests/spark_cluster.py
+
+# PyTorch has an environment of its own. The build on PyPI needs gigabytes of CUDA libraries, so conda-forge's is preferred.
+TEXT = $(PYTHON)/text
+TEXT_WANTED = python/tests/text-requirements.txt
+TEXT_PIP = $(TEXT)/bin/python -m pip --quiet --disable-pip-version-check
+
+.PHONY: text-test
+text-test: build python-environment ## compare served text embeddings with the sentence-transformers library
+	@cmp -s $(TEXT_WANTED) $(TEXT)/installed.txt || { rm -rf $(TEXT) && \
+		if command -v micromamba >/dev/null; then \
+			micromamba create --quiet --yes --prefix $(TEXT) --override-channels --channel conda-forge python=3.11 pytorch-cpu pip </dev/null; \
+		else python3 -m venv $(TEXT); fi && \
+		$(TEXT_PIP) install -r $(TEXT_WANTED) && cp $(TEXT_WANTED) $(TEXT)/installed.txt; }
+	@$(MAKE) --no-print-directory python-install
+	@$(TEXT_PIP) install --force-reinstall --no-deps $(PYTHON)/wheel/*.whl
+	@$(TEXT_PIP) install $(PYTHON)/wheel/*.whl
+	@cd python && $(TEXT)/bin/python -m pytest tests/sentence_transformers_parity.py
 
 LAKE_SEQUENCES ?= 10
 

@@ -187,6 +187,8 @@ pub enum ClientCommand {
     Rollback(rollout::Rollback),
     /// Request predictions from a deployment
     Predict(predict::Predict),
+    /// Request the best items for a user from a deployment
+    Recommend(predict::recommend::Recommend),
     /// Export logged predictions
     #[command(
         subcommand,
@@ -312,6 +314,7 @@ impl ClientCommand {
             Self::Deploy(command) => command.run(access).await,
             Self::Rollout(command) => command.run(access).await,
             Self::Predict(command) => command.run(access).await,
+            Self::Recommend(command) => command.run(access).await,
             Self::Label(command) => command.run(access).await,
             Self::Drift(command) => command.run(access).await,
             Self::Alert(command) => command.run(access).await,

@@ -24,7 +24,9 @@ pub mod table;
 pub mod tracking;
 mod training;
 mod value;
+pub mod vector_index;
 
+pub use features::{declared_type, type_parameters};
 pub use value::{data_type, digest, value_unchecked};
 
 /// A wire value that has no equivalent in the domain.

@@ -18,6 +18,7 @@ CHECKED = {
     "Source": "skip_lost",
     "JobSpec": "parameters",
     "Pipeline": "dataset lookback_micros algorithm parameters seed exclude gate_metric text_parameters",
+    "Pipeline.Predict": "deployment",
     "DeploymentSpec": "log_retention_micros",
     "Ensemble": "service",
     "Rollout": "by",
@@ -37,12 +38,14 @@ EFFECTIVE = {
     "JoinKey": "name data_type",
     "FeatureView": (
         "name description entity columns ttl_micros future_tolerance_micros aggregates retention_micros "
-        "event_key owner tags"
+        "indexes "
+        "event_key stream owner tags"
     ),
     "Column": "name data_type nullable rules pii element dimension renamed_from",
     "Rule": "min max one_of",
+    "VectorIndex": "column similarity connectivity build_effort search_effort filter_columns",
     "ValueList": "values",
-    "Aggregate": "column function window_micros condition quantile step_micros name count",
+    "Aggregate": "column function window_micros condition quantile step_micros name count offset_micros lifetime",
     "FeatureService": "name description views request owner tags transformations",
     "ViewSelection": "view features role keys",
     "RequestFeature": "name data_type",
@@ -55,8 +58,11 @@ EFFECTIVE = {
     "SourceOptions.IcebergCatalog": "url table warehouse connection",
     "DatasetSpec": "name service spine label negative_sampling",
     "NegativeSampling": "fraction seed",
-    "Spine": "view file served",
+    "Spine": "view file served grid",
     "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties",
+    "Spine.GridSpine": (
+        "view from_micros until_micros every_micros period_micros horizons function delay_micros"
+    ),
     "Spine.FileSpine": "artifact timestamp",
     "Spine.ServedSpine": "deployment from_micros until_micros",
     "JobSpec": "dataset dataset_version algorithm seed exclude model alias batch text_parameters search run",
@@ -64,13 +70,19 @@ EFFECTIVE = {
     "Search": "method trials folds metric ranges group_column",
     "Program": "command image environment files memory_bytes processors time_micros network role",
     "Pipeline": (
-        "name model alias holdout_micros gate_margin cooldown_micros schedule run label_maturity_micros"
+        "name model alias holdout_micros gate_margin cooldown_micros schedule run label_maturity_micros "
+        "predict paused"
     ),
     "Pipeline.Schedule": "cron time_zone",
+    "Pipeline.Predict": "entities grid into",
     "DeploymentSpec": (
+        "outputs "
+        "retrieval "
         "name model alias version replicas queue_limit log_predictions ensemble rollout scaling labels"
     ),
     "Ensemble": "steps switch average fallback",
+    "DeploymentOutput": "name expression rules",
+    "DeploymentOutput.Rule": "code when",
     "Ensemble.Step": "input member",
     "Ensemble.Member": "model alias version",
     "Ensemble.Switch": "feature cases",
@@ -78,6 +90,9 @@ EFFECTIVE = {
     "Ensemble.Average": "weight others",
     "Ensemble.Weighted": "member weight",
     "Ensemble.Fallback": "member value",
+    "Retrieval": "item sources filter exclude count",
+    "Retrieval.Source": "list nearest",
+    "Retrieval.Nearest": "view column query count filter",
     "Rollout": "steps limits",
     "Rollout.Step": "share hold_micros",
     "Rollout.Limits": "requests_min errors latency_micros difference",

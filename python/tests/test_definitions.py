@@ -48,6 +48,7 @@ PAYMENTS: list[covey.Definition] = [
     covey.Entity(name="item", join_keys={"item_id": "int64"}),
     covey.FeatureView(
         name="items",
+        indexes=[covey.VectorIndex("embedding")],
         entity="item",
         columns=[covey.Column("embedding", "vector(384)"), covey.Column("categories", "list(string)")],
     ),

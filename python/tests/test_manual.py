@@ -148,7 +148,7 @@ def test_rollout_vector_external_model_and_web_ui_guides(shell: Shell) -> None:
     pd.DataFrame(items).assign(event_time=pd.Timestamp.now("UTC")).to_parquet(
         shell.directory / "items.parquet"
     )
-    assert len(page.run("feature push", "feature nearest").splitlines()) > 20
+    assert len(page.run("feature push", "feature index", "feature nearest").splitlines()) > 20
     shell.write("server.py", SERVER)
     shell.write("weights.bin", "3")
     page.run("model import")

@@ -59,6 +59,7 @@ impl Command {
                 | Self::Alert(crate::alerting::AlertCommand::RecoveryPoint(..))
                 | Self::RecordLabels { .. }
                 | Self::SubmitLabels(_)
+                | Self::KeepReceipt(_)
                 | Self::Track(TrackingCommand::ChangeRun(
                     _,
                     RunChange::Log(_) | RunChange::PutFile(..)

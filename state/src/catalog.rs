@@ -11,6 +11,7 @@ use crate::load::Loads;
 use crate::slot::Span;
 use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
+use crate::vector_index::VectorIndex;
 use crate::window::{Aggregate, DAY, Hop};
 
 /// The owner and tags of a catalog object.
@@ -147,11 +148,20 @@ pub struct FeatureView {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub event_key: Vec<String>,
+    /// Approximate nearest neighbor indexes on its vector columns.
+    #[n(12)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub indexes: Vec<VectorIndex>,
     /// Owner and tags.
     #[n(10)]
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
+    /// The [stream](crate::stream) that feeds it, since cluster version 3.
+    #[n(11)]
+    #[serde(skip)]
+    pub stream: Option<String>,
 }
 
 /// Whether a view may be used.
@@ -229,7 +239,7 @@ pub struct ViewSelection {
     #[n(2)]
     #[serde(skip)]
     pub role: Option<String>,
-    /// Maps join keys to their names in requests. Unlisted keys keep their names.
+    /// Maps join keys to their names in requests, or to the features that supply them. Unlisted keys keep their names.
     #[n(3)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
@@ -263,6 +273,11 @@ pub struct FeatureService {
     pub transformations: Vec<Transformation>,
 }
 
+/// Whether a join key's name refers to a feature of another selection. Only such names have two consecutive underscores.
+pub fn is_lookup_key(name: &str) -> bool {
+    name.contains("__")
+}
+
 impl ViewSelection {
     /// The name of a feature in vectors: `view__feature`, and `role__view__feature` if there is a role.
     pub fn name_of(&self, feature: &str) -> String {
@@ -270,6 +285,11 @@ impl ViewSelection {
             Some(role) => format!("{role}__{}__{feature}", self.view),
             None => format!("{}__{feature}", self.view),
         }
+    }
+
+    /// The features of other selections that supply join keys.
+    pub fn lookup_keys(&self) -> impl Iterator<Item = &String> {
+        self.keys.values().filter(|name| is_lookup_key(name))
     }
 
     /// The name that a join key has in requests.
@@ -299,11 +319,10 @@ impl InstalledView {
 }
 
 impl FeatureView {
-    /// The lookback of a feature read, in microseconds: the larger of the TTL and the longest window plus its hop. `None` if the
+    /// The lookback of a feature read, in microseconds: the larger of the TTL and the windows' lookbacks. `None` if the
     /// current row never expires.
     pub fn lookback_micros(&self) -> Option<i64> {
-        let windows = self.aggregates.iter();
-        let windows = windows.map(|window| window.window_micros + window.hop().micros());
+        let windows = self.aggregates.iter().map(Aggregate::lookback_micros);
         self.ttl_micros.map(|ttl| windows.fold(ttl, i64::max))
     }
 

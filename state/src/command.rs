@@ -361,4 +361,6 @@ pub enum Command {
     #[n(63)] FinishPrediction(#[n(0)] Box<job::FinishPrediction>),
     /// Data: like [`Self::PushRows`], with the rows encoded by column.
     #[n(60)] PushColumns(#[n(0)] Box<crate::columnar_push::ColumnarPush>),
+    /// Data: stores only its response, which is the first receipt under its request id.
+    #[n(109)] KeepReceipt(#[n(0)] crate::receipt::Receipt),
 }

@@ -7,6 +7,7 @@ use crate::ensemble::{Ensemble, Member};
 use crate::id::{NodeId, Timestamp};
 use crate::labels::LabelPolicy;
 use crate::outputs::Output;
+use crate::retrieval::Retrieval;
 use crate::revision::ServiceRef;
 use crate::rollout::{Progress, Rollout};
 use crate::scaling::{AutoscalingState, Scaling};
@@ -78,6 +79,10 @@ pub struct Deployment {
     #[cbor(n(11), skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub outputs: Vec<Output>,
+    /// How it finds the candidates for a recommendation; `None` if it only predicts.
+    #[n(12)]
+    #[serde(skip)]
+    pub retrieval: Option<Box<Retrieval>>,
 }
 
 impl Deployment {

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::dataset::{DatasetManifest, Spine};
+use crate::catalog::InstalledView;
+use crate::dataset::DatasetManifest;
 use crate::deployment::{DeploymentRecord, Target};
 use crate::job::Job;
 use crate::key::Key;
@@ -55,6 +56,8 @@ pub struct Graph {
     dependents: BTreeMap<Vertex, BTreeSet<Vertex>>,
     /// The current names of each view's stored columns.
     columns: BTreeMap<String, Vec<String>>,
+    /// The views of each stream.
+    streams: BTreeMap<String, Vec<Vertex>>,
 }
 
 impl Kind {
@@ -91,6 +94,25 @@ impl Vertex {
         let is_kind = self.kind == other.kind || (self.kind, other.kind) == (Kind::Service, Kind::Revision);
         is_kind && self.name == other.name && (self.version.is_none() || self.version == other.version)
     }
+}
+
+/// The objects that a pipeline reads or writes.
+fn pipeline_dependencies(pipeline: &crate::pipeline::Pipeline) -> Vec<Vertex> {
+    let Some(predict) = &pipeline.predict else {
+        return vec![
+            Kind::Dataset.named(&pipeline.dataset),
+            Kind::Model.named(&pipeline.model),
+        ];
+    };
+    let input = match &predict.input {
+        crate::pipeline::PredictInput::Entities(view) => Kind::View.named(view),
+        crate::pipeline::PredictInput::Grid(dataset) => Kind::Dataset.named(dataset),
+    };
+    vec![
+        input,
+        Kind::Deployment.named(&predict.deployment),
+        Kind::View.named(&predict.into),
+    ]
 }
 
 impl fmt::Display for Vertex {
@@ -164,20 +186,9 @@ impl Graph {
             (_, Record::Entity(it)) => {
                 self.link(Kind::Entity.named(name), [Kind::Namespace.named(&it.namespace)])
             }
-            (_, Record::View(it)) => {
-                let columns = it
-                    .stored()
-                    .columns
-                    .iter()
-                    .map(|column| column.last_name().to_owned());
-                self.columns.insert(name.clone(), columns.collect());
-                self.link(
-                    Kind::View.named(name),
-                    [Kind::Entity.named(&it.definition.entity)],
-                );
-            }
+            (_, Record::View(it)) => self.add_view(it),
             (_, Record::Source(it)) => {
-                self.link(Kind::Source.named(name), [Kind::View.named(&it.source.view)])
+                self.link(Kind::Source.named(name), self.destinations(&it.source.view))
             }
             (_, Record::Service(it)) => {
                 self.link(
@@ -207,10 +218,7 @@ impl Graph {
                 );
             }
             (_, Record::Pipeline(it)) => {
-                self.link(
-                    Kind::Pipeline.named(name),
-                    [Kind::Dataset.named(&it.dataset), Kind::Model.named(&it.model)],
-                );
+                self.link(Kind::Pipeline.named(name), pipeline_dependencies(it));
             }
             (_, Record::Deployment(it)) => self.add_deployment(it),
             (_, Record::Monitor(it)) => {
@@ -222,6 +230,26 @@ impl Graph {
             }
             _ => {}
         }
+    }
+
+    /// The view with this name, or the views of the stream that were added so far.
+    pub fn destinations(&self, name: &str) -> Vec<Vertex> {
+        let views = self.streams.get(name).cloned();
+        views.unwrap_or_else(|| vec![Kind::View.named(name)])
+    }
+
+    fn add_view(&mut self, view: &InstalledView) {
+        let (definition, columns) = (&view.definition, view.stored().columns.iter());
+        let columns = columns.map(|column| column.last_name().to_owned());
+        self.columns.insert(definition.name.clone(), columns.collect());
+        let vertex = Kind::View.named(&definition.name);
+        if let Some(stream) = &definition.stream {
+            self.streams
+                .entry(stream.clone())
+                .or_default()
+                .push(vertex.clone());
+        }
+        self.link(vertex, [Kind::Entity.named(&definition.entity)]);
     }
 
     fn add_revision(&mut self, number: u64, revision: &ServiceRevision) {
@@ -251,16 +279,18 @@ impl Graph {
     }
 
     fn add_dataset(&mut self, dataset: &DatasetManifest) {
-        let spine = match &dataset.spec.spine {
-            Spine::View { view, .. } => Some(Kind::View.named(view)),
-            Spine::File { .. } | Spine::Served { .. } => None,
-        };
+        let spine = dataset.spec.spine.view().map(|view| Kind::View.named(view));
         let inputs = spine.into_iter().chain([dataset.pinned_service().into()]);
         self.link(Kind::Dataset.at(&dataset.spec.name, dataset.version), inputs);
     }
 
     fn add_deployment(&mut self, record: &DeploymentRecord) {
         let deployment = Kind::Deployment.named(&record.spec.name);
+        for search in record.spec.retrieval.iter().flat_map(|it| it.searches()) {
+            let column = Kind::Column.named(&format!("{}.{}", search.view, search.column));
+            self.link(column.clone(), [Kind::View.named(&search.view)]);
+            self.link(deployment.clone(), [column]);
+        }
         let mut members = vec![record.spec.primary(), record.effective_spec().primary()];
         members.extend(record.candidate());
         if let Some(ensemble) = &record.spec.ensemble {

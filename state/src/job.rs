@@ -26,7 +26,7 @@ pub enum RowTime {
 }
 
 /// A batch prediction over a file. One model version scores all rows, even if the deployment changes.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct BatchPrediction {
     /// The deployment whose model is used.
     #[n(0)]
@@ -52,6 +52,9 @@ pub struct BatchPrediction {
     /// The deployment's default service at submission.
     #[n(7)]
     pub service: Option<crate::deployment::DefaultService>,
+    /// The deployment at submission, with a version number for each model, if it has several models or outputs.
+    #[n(8)]
+    pub pinned_deployment: Option<Box<crate::deployment::Deployment>>,
 }
 
 impl BatchPrediction {

@@ -88,6 +88,9 @@ pub enum CommandOutput {
         #[serde(skip)]
         corrected: Option<u32>,
     },
+    /// The result of a call that scores and records events.
+    #[n(109)]
+    Receipt(#[n(0)] crate::receipt::Receipt),
 }
 
 #[allow(

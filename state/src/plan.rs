@@ -64,6 +64,7 @@ pub use self::drift::{
 pub(crate) use self::field::is_label;
 pub use self::field::{NAME_LENGTH_MAX, TEXT_BYTES_MAX, check_name};
 pub use self::job::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, STEPS_MAX};
+pub use self::rows::row_error;
 pub use self::rows::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX, row_validator};
 pub use self::topology::REPLICATION_FACTOR_MAX;
 
@@ -191,6 +192,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         }
         Command::ReportDrift { deployment, version, window, report, alert } => drift::report(draft, deployment, (*window, version), report, alert.as_ref()),
         Command::SubmitLabels(batch) => drift::submit_labels(draft, batch),
+        Command::KeepReceipt(receipt) => deployment::keep_receipt(receipt),
         Command::RecordLabels { deployment, window_micros, labels } => drift::record_labels(draft, deployment, *window_micros, labels),
         Command::StartPipeline { pipeline, trigger, as_of } => pipeline::start(draft, pipeline, trigger, *as_of),
         Command::AdvancePipeline { name, number, from, stage } => pipeline::advance(draft, (name, *number), *from, stage),

@@ -1,5 +1,7 @@
 //! The model registry: models, immutable versions, aliases moved by compare-and-set, and alias history.
 
+pub mod component;
+
 use std::collections::BTreeMap;
 use std::fmt;
 

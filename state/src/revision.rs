@@ -128,7 +128,8 @@ impl ServiceRevision {
 
     /// The definitions that a model's inputs depend on.
     pub fn inputs_of(&self, model: &VersionSpec) -> Vec<FeatureDefinition> {
-        self.closure(model.signature.iter().map(|field| &field.name))
+        let features = model.signature.iter().map(|field| field.feature().to_owned());
+        self.closure(&features.collect::<BTreeSet<String>>())
     }
 
     /// A digest of [`Self::inputs_of`] that is the same in every cluster with these definitions.
@@ -184,7 +185,7 @@ fn stored_features(view: &InstalledView, selection: &ViewSelection) -> Vec<Featu
             name: selection.name_of(name),
             text: format!("{}, {text}, by {}", declared.feature_type(index), keys.join(", ")),
             columns: columns.into_iter().filter_map(position).collect(),
-            inputs: Vec::new(),
+            inputs: selection.lookup_keys().cloned().collect(),
         })
     };
     let selected = if selection.features.is_empty() {

@@ -102,7 +102,7 @@ impl Command {
 const fn spine_file(spec: &DatasetSpec) -> Option<&Artifact> {
     match &spec.spine {
         Spine::File { artifact, .. } => Some(artifact),
-        Spine::View { .. } | Spine::Served { .. } => None,
+        Spine::View { .. } | Spine::Served { .. } | Spine::Grid(_) => None,
     }
 }
 

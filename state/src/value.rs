@@ -4,8 +4,10 @@
 //! has one file: messages in `proto/src/convert/value.rs`, texts and JSON in `data/files/src/cell.rs`, Arrow in `data/files/src/array.rs`.
 
 mod coercion;
+pub mod embedding;
 mod encoding;
 pub mod list;
+mod provided;
 pub mod vector;
 
 use std::fmt;
@@ -98,6 +100,11 @@ impl DataType {
     /// Whether release 0.1 supports it.
     pub const fn is_legacy(self) -> bool {
         self.tag() <= Self::Timestamp.tag()
+    }
+
+    /// Whether it is a vector or a list.
+    pub const fn is_sequence(self) -> bool {
+        matches!(self, Self::Vector(_) | Self::List(_))
     }
 
     /// Whether its values can identify entities and events: their order and equality are exact.

@@ -127,12 +127,20 @@ impl Command {
 
 fn needs_v3(command: &Command) -> bool {
     match command {
+        Command::PutView(view) if !view.indexes.is_empty() => true,
+        Command::InstallSchema(view) if !view.definition.indexes.is_empty() => true,
+        Command::PutView(view) if view.stream.is_some() => true,
         Command::PutMonitor(monitor) if monitor.has_v3_drift_settings() => true,
         Command::FlushDrift { details, .. } if !details.is_empty() => true,
         Command::ReportDrift { report, alert, .. } => {
             report.has_v3_results() || alert.iter().any(|alert| !alert.segments.is_empty())
         }
         Command::ScorePairs(_) | Command::FinishGate(_) => true,
+        Command::PutView(view) if view.aggregates.iter().any(Aggregate::needs_v3) => true,
+        Command::InstallSchema(view) if view.definition.aggregates.iter().any(Aggregate::needs_v3) => true,
+        Command::PutService(service) if service.transformations.iter().any(|it| it.expression.needs_v3()) => {
+            true
+        }
         Command::Rollout(_, change) if change.has_comparisons() => true,
         Command::PutDeployment(spec)
             if spec
@@ -148,9 +156,14 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutDataset(manifest) if !manifest.files.is_empty() => true,
         Command::RegisterBuild(_) | Command::FinishPrediction(_) => true,
         Command::SubmitJob { spec, .. } if spec.build.is_some() => true,
+        Command::PutDataset(manifest) if matches!(manifest.spec.spine, Spine::Grid(_)) => true,
         Command::PutDataset(manifest) if manifest.part_rows.is_some() => true,
         Command::SubmitLabels(_) => true,
+        Command::KeepReceipt(_) => true,
+        Command::PutDeployment(spec) if !spec.outputs.is_empty() => true,
+        Command::PutService(service) if service.request.iter().any(|it| it.data_type.is_sequence()) => true,
         Command::PutDeployment(spec) if spec.labels.is_some() => true,
+        Command::PutDeployment(spec) if spec.retrieval.is_some() => true,
         Command::PutMonitor(monitor) if monitor.quality.is_some() => true,
         Command::PutDataset(manifest) if manifest.spec.sampling.is_some() => true,
         Command::PutDataset(manifest) if manifest.labels.is_some() => true,
@@ -158,7 +171,14 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutView(view) => view.has_renames(),
         Command::Alert(command) => command.needs_v3(),
         Command::PutDeployment(spec) => spec.ensemble.as_ref().is_some_and(|it| it.is_service_only()),
-        Command::SubmitJob { spec, .. } if spec.batch.as_ref().is_some_and(|it| it.service.is_some()) => true,
+        Command::SubmitJob { spec, .. }
+            if spec
+                .batch
+                .as_ref()
+                .is_some_and(|it| it.service.is_some() || it.pinned_deployment.is_some()) =>
+        {
+            true
+        }
         Command::InstallSchema(view) => {
             let is_rounded = view.definition.aggregates.iter().any(Aggregate::is_rounded);
             view.storage.is_some() || view.definition.has_renames() || is_rounded

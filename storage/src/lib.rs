@@ -42,6 +42,7 @@ pub use raftdb::{
     Backlog, Committer, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, UnsyncedBatch, WriteCallback,
 };
 pub use statedb::{
-    Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeChecksum, RangeChecksums, Session,
-    SnapshotFile, SnapshotManifest, Split, StateDb, StateDbConfig, StateSnapshot, StateUsage,
+    Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeChecksum, RangeChecksums, RowChange,
+    RowFeed, Session, SnapshotFile, SnapshotManifest, Split, StateDb, StateDbConfig, StateSnapshot,
+    StateUsage,
 };

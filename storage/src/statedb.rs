@@ -20,6 +20,7 @@ mod owned_snapshot;
 mod range_checksums;
 mod retention;
 mod rewrite;
+mod row_feed;
 mod scan_hints;
 mod session;
 mod snapshot;
@@ -31,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use covey_state::GroupId;
+use covey_state::{GroupId, ViewId};
 use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, Range};
 
 use crate::encryption::Encryption;
@@ -46,6 +47,7 @@ use layout::{Marker, TABLES, table_name};
 use options::{database_options, table_options};
 use owned_snapshot::OwnedSnapshot;
 use retention::RetentionFilter;
+use row_feed::RowFeeds;
 use scan_hints::ScanHints;
 
 pub use batch::GroupBatch;
@@ -53,6 +55,7 @@ pub use export::{Export, SnapshotFile, SnapshotManifest};
 pub use group::GroupState;
 pub use hot_reader::HotReader;
 pub use range_checksums::{Position, RangeChecksum, RangeChecksums, Split};
+pub use row_feed::{RowChange, RowFeed};
 pub use session::Session;
 pub use snapshot::StateSnapshot;
 pub use usage::StateUsage;
@@ -104,6 +107,7 @@ struct Shared {
     /// The rows that compactions drop.
     expired: Arc<RetentionFilter>,
     hot: Arc<HotCache>,
+    row_feeds: RowFeeds,
     /// Scan hints for each group's writer.
     scan_hints: Mutex<BTreeMap<GroupId, Arc<Mutex<ScanHints>>>>,
     /// Whether a write has failed. The disk contents are then unknown until the database is reopened.
@@ -135,6 +139,11 @@ impl StateDb {
     pub fn snapshot(&self) -> StateSnapshot {
         let gate = self.0.read_gate();
         StateSnapshot::new(self.0.snapshot(), gate.unfinished.clone())
+    }
+
+    /// A feed of the changes to a view's current rows. The writer calls `notify` after each change, so it must not block.
+    pub fn row_feed(&self, view: ViewId, notify: Box<dyn Fn() + Send + Sync>) -> Arc<RowFeed> {
+        self.0.row_feeds.add(view, notify)
     }
 
     /// The groups that have applied anything, in ascending order.
@@ -208,6 +217,7 @@ impl Shared {
         Self {
             db: Arc::new(db),
             hot: Arc::new(HotCache::new(config.hot_bytes)),
+            row_feeds: RowFeeds::default(),
             config,
             staging,
             gate: RwLock::default(),

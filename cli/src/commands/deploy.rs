@@ -1,6 +1,7 @@
 //! `covey deploy`: serves a model, and shows the deployments.
 
 mod ensemble;
+mod outputs;
 mod rollout;
 mod scaling;
 
@@ -182,7 +183,9 @@ impl Deploy {
                 .map(TimeSpan::micros)
                 .or(base.log_retention_micros),
             labels: self.labels.apply_to(base.labels),
+            outputs: base.outputs,
             ensemble: ensemble.or(base.ensemble),
+            retrieval: base.retrieval,
             rollout: match (rollout, base.rollout) {
                 (Some(given), Some(base)) => Some(v1::Rollout {
                     steps: given.steps,
@@ -403,6 +406,7 @@ fn show(deployment: &v1::Deployment, output: Output) {
         Some(status) => card.with("rolled back version", status.refused),
         None => card,
     };
+    let card = outputs::add_to_card(card, &spec.outputs);
     let card = ensemble::add_to_card(card, spec.ensemble.as_ref());
     let card = rollout::add_to_card(card, spec.rollout.as_ref());
     let card = scaling::add_to_card(card, spec.scaling.as_ref(), deployment.scaled.as_ref());

@@ -59,7 +59,7 @@ impl Feast {
 }
 
 /// The interpreter of the environment in which `pip` installed this binary.
-fn sibling_python() -> Option<PathBuf> {
+pub(super) fn sibling_python() -> Option<PathBuf> {
     let python = std::env::current_exe().ok()?.with_file_name("python3");
     python.exists().then_some(python)
 }

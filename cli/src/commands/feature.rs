@@ -3,6 +3,7 @@
 mod dead_letters;
 mod erase;
 mod get;
+mod index;
 mod nearest;
 mod push;
 mod rows;
@@ -16,7 +17,7 @@ pub(crate) use rows::{AsOf, Rows};
 use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_files::ColumnTypes;
-use covey_proto::convert::data_type;
+use covey_proto::convert::{data_type, declared_type};
 use covey_proto::v1;
 
 use crate::access::Access;
@@ -55,9 +56,13 @@ pub enum Feature {
     /// Find the nearest neighbors of a vector or entity
     #[command(after_help = "Examples:\n  \
         covey feature nearest items --entity item_id=42\n  \
-        covey feature nearest items --vector 0.25,-1,0.5 --by euclidean --count 20\n\n\
-        The search is exact: it scans all current rows in the view.")]
+        covey feature nearest items --vector 0.25,-1,0.5 --by euclidean --count 20\n  \
+        covey feature nearest items --entity item_id=42 --filter 'in_stock and price < 20' --exclude item_id=7\n\n\
+        The search is approximate if the column has an index, and exact otherwise.")]
     Nearest(nearest::Nearest),
+    /// Show the state of a feature view's vector indexes on the connected node
+    #[command(after_help = "Examples:\n  covey feature index items\n  covey feature index items --wait")]
+    Index(index::Index),
     /// Search entities, views, features and services by name, description, owner and tags
     #[command(
         after_help = "Examples:\n  covey feature search payment\n  covey feature search risk-team gold --output json"
@@ -143,6 +148,7 @@ impl Feature {
             Self::Get(get) => return get.run(&client, access.output).await,
             Self::Erase(erase) => return erase.run(&client, access.output).await,
             Self::Nearest(nearest) => return nearest.run(&client, access.output).await,
+            Self::Index(index) => return index.run(&client, access.output).await,
             Self::Search { words } => search::find(&catalog(&client).await?, &words).print(access.output),
             Self::Usage { view, unused } => {
                 let definitions = catalog(&client).await?;
@@ -217,7 +223,7 @@ pub(crate) fn request_types(catalog: &v1::Catalog, service: &str) -> ColumnTypes
         }
     }
     for feature in service.flat_map(|service| &service.request) {
-        if let Ok(known) = data_type(feature.data_type, "data_type") {
+        if let Ok(known) = declared_type(feature.data_type, feature.element, feature.dimension) {
             types.insert(feature.name.clone(), known);
         }
     }
@@ -235,7 +241,7 @@ pub(crate) fn key_names(catalog: &v1::Catalog, service: &str) -> Vec<String> {
         let known = catalog.entities.iter().filter(|known| known.name == view.entity);
         for key in known.flat_map(|entity| &entity.join_keys) {
             let name = selection.keys.get(&key.name).unwrap_or(&key.name);
-            if !names.contains(name) {
+            if !names.contains(name) && !covey_state::catalog::is_lookup_key(name) {
                 names.push(name.clone());
             }
         }

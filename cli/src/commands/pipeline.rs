@@ -1,4 +1,4 @@
-//! `covey pipeline`: retraining, gated against the champion.
+//! `covey pipeline`: gated retraining and scheduled batch predictions.
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, metric_json, print_notice, timestamp_json, version};
@@ -37,7 +37,7 @@ pub enum Pipeline {
     Start {
         /// Name of the pipeline
         name: String,
-        /// Event-time cutoff for the new training set [default: now]
+        /// Event-time cutoff for the new training set, or for the features of the predictions [default: now]
         #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp)]
         as_of: Option<Timestamp>,
         /// Reason to record with the run
@@ -89,7 +89,7 @@ impl Pipeline {
                     let message = format!("run {} of `{}` failed: {}", run.number, run.pipeline, run.reason);
                     return Err(CliError::rejected(
                         message,
-                        "the champion is unchanged; fix the error and start again",
+                        "no alias was moved; fix the error and start again",
                     ));
                 }
             }
@@ -124,7 +124,9 @@ async fn wait_until_finished(
                 .into_iter()
                 .find(|each| each.number == run.number);
             Ok(match current {
-                Some(current) if matches!(current.stage.as_str(), "promoted" | "kept" | "failed") => {
+                Some(current)
+                    if matches!(current.stage.as_str(), "promoted" | "kept" | "written" | "failed") =>
+                {
                     PollOutcome::Reached(current)
                 }
                 Some(current) => PollOutcome::Pending(current.stage),
@@ -147,6 +149,9 @@ fn pipelines(pipelines: &[v1::Pipeline], output: Output) -> Listing {
         "holdout",
         "cooldown",
         "schedule",
+        "paused",
+        "deployment",
+        "into",
     ]);
     for pipeline in pipelines {
         let schedule = pipeline.schedule.as_ref();
@@ -162,6 +167,9 @@ fn pipelines(pipelines: &[v1::Pipeline], output: Output) -> Listing {
             format_time_span(pipeline.holdout_micros).into(),
             format_time_span(pipeline.cooldown_micros).into(),
             schedule.into(),
+            pipeline.paused.into(),
+            pipeline.predict.as_ref().map(|it| it.deployment.clone()).into(),
+            pipeline.predict.as_ref().map(|it| it.into.clone()).into(),
         ]);
     }
     listing
@@ -219,6 +227,12 @@ fn card(run: &v1::PipelineRun, output: Output) -> Card {
         .with("reason", reason(run))
         .with("started", timestamp_json(run.started_at_micros))
         .with("updated", timestamp_json(run.updated_at_micros));
+    if run.stage == "written" {
+        return card
+            .with("job", run.job.clone())
+            .with("rows", run.rows)
+            .with("skipped rows", run.skipped_rows);
+    }
     let Some(comparison) = &run.comparison else {
         return card;
     };

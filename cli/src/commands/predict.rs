@@ -6,6 +6,7 @@ mod explanation;
 mod importance;
 mod inputs;
 mod into_view;
+pub(crate) mod recommend;
 mod results;
 
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use covey_cli_core::output::{Output, print_notice};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
+use covey_state::value::embedding;
 use covey_state::{Timestamp, Value};
 
 use super::dataset::VersionedName;
@@ -197,6 +199,11 @@ impl Predict {
         }
         let mut columns = outputs(&reply);
         columns.extend(model_column(&reply));
+        if let Some(computed) = reply.output_values {
+            columns.extend(cell::columns_of(computed.table.unwrap_or_default())?);
+            let versions = vec![Value::String(computed.version); reply.predictions.len()];
+            columns.push((covey_state::outputs::VERSION_COLUMN.to_owned(), versions));
+        }
         columns.extend(cell::columns_of(reply.features.unwrap_or_default())?);
         let mut columns = results::cells_of(columns);
         if let Some(explanations) = &reply.explanations {
@@ -299,8 +306,12 @@ fn model_column(reply: &v1::PredictReply) -> Option<(String, Vec<Value>)> {
 const LABEL: &str = "label";
 const OTHER_LABEL: &str = "predicted_label";
 
-/// One column per output of a multi-output model. Class probabilities are preceded by the most probable class.
+/// One column per output of a multi-output model, or one for a vector. Class probabilities are preceded by the most probable class.
 fn outputs(reply: &v1::PredictReply) -> Vec<(String, Vec<Value>)> {
+    if let Some(dimension) = embedding::dimension(&reply.outputs) {
+        let vectors = embedding::values(&reply.values, dimension);
+        return vec![(embedding::NAME.to_owned(), vectors)];
+    }
     let width = reply.outputs.len();
     let outputs = reply.outputs.iter().enumerate();
     let label = |row: &[f64]| {

@@ -5,11 +5,12 @@ use covey_state::TimeSpan;
 use covey_state::catalog::Column;
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::value::{DataType, Value};
-use covey_state::window::{Aggregate, Function, HOUR};
+use covey_state::window::{Aggregate, Function, HOUR, LIFETIME_MICROS};
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
 use super::source::empty_is_default;
+use super::vector_index::IndexDefinition;
 
 /// Default limit for how far an event time may be ahead of the cluster's clock, in microseconds.
 const FUTURE_TOLERANCE_DEFAULT: i64 = HOUR;
@@ -156,7 +157,8 @@ impl ColumnDefinition {
 struct AggregateDefinition {
     column: String,
     function: Function,
-    window: TimeSpan,
+    window: WindowLength,
+    offset: Option<TimeSpan>,
     #[serde(rename = "where", default, deserialize_with = "empty_is_default")]
     condition: String,
     quantile: Option<f64>,
@@ -167,13 +169,30 @@ struct AggregateDefinition {
     name: String,
 }
 
+/// A duration or `lifetime`, in microseconds.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+struct WindowLength(i64);
+
+impl TryFrom<String> for WindowLength {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match text.as_str() {
+            "lifetime" => Ok(Self(LIFETIME_MICROS)),
+            _ => text.parse().map(|span: TimeSpan| Self(span.micros())),
+        }
+    }
+}
+
 impl AggregateDefinition {
     fn into_wire(self) -> Result<v1::Aggregate, String> {
-        let plain = Aggregate::new(&self.column, self.function, self.window.micros());
+        let plain = Aggregate::new(&self.column, self.function, self.window.0);
         let message = v1::Aggregate {
             condition: self.condition,
             quantile: self.quantile.unwrap_or(0.0),
             step_micros: self.step.map_or(0, TimeSpan::micros),
+            offset_micros: self.offset.map_or(0, TimeSpan::micros),
             name: self.name,
             count: self.count.unwrap_or(0).into(),
             ..v1::Aggregate::from(plain)
@@ -220,9 +239,12 @@ pub(super) struct ViewDefinition {
     retention: Option<TimeSpan>,
     future_tolerance: Option<TimeSpan>,
     event_key: Option<Names>,
+    stream: Option<String>,
     columns: Vec<ColumnDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     aggregates: Vec<AggregateDefinition>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    indexes: Vec<IndexDefinition>,
 }
 
 impl TryFrom<ViewDefinition> for v1::FeatureView {
@@ -256,7 +278,9 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
             columns,
             ttl_micros: view.ttl.map_or(0, TimeSpan::micros),
             retention_micros: view.retention.map_or(0, TimeSpan::micros),
+            indexes: view.indexes.into_iter().map(Into::into).collect(),
             event_key: view.event_key.map_or_else(Vec::new, Names::into_list),
+            stream: view.stream.unwrap_or_default(),
             future_tolerance_micros: view
                 .future_tolerance
                 .map_or(FUTURE_TOLERANCE_DEFAULT, TimeSpan::micros),
@@ -279,7 +303,7 @@ mod tests {
 
     #[test]
     fn aggregate_accepts_all_fields() {
-        let text = "{column: amount, function: quantile, quantile: 0.95, window: 1m, step: 1s, name: high, where: amount>0}";
+        let text = "{column: amount, function: quantile, quantile: 0.95, window: 1m, step: 1s, offset: 2s, name: high, where: amount>0}";
         let expected = v1::Aggregate {
             column: "amount".to_owned(),
             function: v1::AggregateFunction::Quantile.into(),
@@ -288,6 +312,8 @@ mod tests {
             quantile: 0.95,
             step_micros: 1_000_000,
             name: "high".to_owned(),
+            offset_micros: 2_000_000,
+            lifetime: false,
             count: 0,
         };
         assert_eq!(view(text).unwrap().aggregates, [expected]);

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::ensemble;
+use super::grid::GridDefinition;
 use super::program::RunDefinition;
 use super::rollout::RolloutDefinition;
 use super::scaling::Replicas;
@@ -42,6 +43,7 @@ struct SpineDefinition {
     timestamp: Option<String>,
     from: Option<TimestampField>,
     until: Option<TimestampField>,
+    grid: Option<GridDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     keep_ties: bool,
 }
@@ -55,6 +57,15 @@ impl TryFrom<SpineDefinition> for spine::Kind {
             spine.until.map(|at| at.0.micros()),
         );
         let missing = |field: &str| format!("missing field `{field}` of the spine");
+        if let Some(grid) = spine.grid {
+            if spine.deployment.is_some() || spine.timestamp.is_some() || spine.keep_ties {
+                return Err("a spine with `grid` has no `deployment`, `timestamp` or `keep_ties`".to_owned());
+            }
+            let view = spine.view.ok_or_else(|| missing("view"))?;
+            let from = from.ok_or_else(|| missing("from"))?;
+            let until = until.ok_or_else(|| missing("until"))?;
+            return grid.spine(view, (from, until)).map(Self::Grid);
+        }
         match (spine.view, spine.deployment) {
             (Some(view), None) => Ok(Self::View(spine::ViewSpine {
                 keep_ties: spine.keep_ties,
@@ -225,9 +236,9 @@ pub(super) struct PipelineDefinition {
     #[serde(rename = "kind")]
     _kind: IgnoredAny,
     name: String,
-    model: String,
-    alias: String,
-    dataset: String,
+    model: Option<String>,
+    alias: Option<String>,
+    dataset: Option<String>,
     lookback: Option<TimeSpan>,
     algorithm: Option<String>,
     run: Option<RunDefinition>,
@@ -237,36 +248,68 @@ pub(super) struct PipelineDefinition {
     seed: u64,
     #[serde(default, deserialize_with = "empty_is_default")]
     exclude: Vec<String>,
-    holdout: TimeSpan,
-    gate: GateDefinition,
+    holdout: Option<TimeSpan>,
+    gate: Option<GateDefinition>,
     label_maturity: Option<TimeSpan>,
-    cooldown: TimeSpan,
+    cooldown: Option<TimeSpan>,
     schedule: Option<ScheduleDefinition>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    paused: bool,
+    predict: Option<PredictDefinition>,
+}
+
+/// The `predict` field of a pipeline.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PredictDefinition {
+    deployment: String,
+    entities: Option<String>,
+    grid: Option<String>,
+    into: String,
 }
 
 impl PipelineDefinition {
     /// Converts the definition, resolving relative paths against `directory`.
     pub(super) fn resolve(self, directory: &Path) -> Result<v1::Pipeline, String> {
-        if self.algorithm.is_some() == self.run.is_some() {
+        let required = [
+            ("model", self.model.is_some()),
+            ("alias", self.alias.is_some()),
+            ("dataset", self.dataset.is_some()),
+            ("holdout", self.holdout.is_some()),
+            ("gate", self.gate.is_some()),
+            ("cooldown", self.cooldown.is_some()),
+        ];
+        let is_retraining = self.predict.is_none();
+        if let Some((field, _)) = required.iter().find(|(_, is_set)| is_retraining && !is_set) {
+            return Err(format!("missing field `{field}`"));
+        }
+        if is_retraining && self.algorithm.is_some() == self.run.is_some() {
             return Err("one of the fields `algorithm` and `run` is needed".to_owned());
         }
         let (parameters, text_parameters) = cell::split_parameters(self.parameters);
         Ok(v1::Pipeline {
             name: self.name,
-            model: self.model,
-            alias: self.alias,
-            dataset: self.dataset,
+            model: self.model.unwrap_or_default(),
+            alias: self.alias.unwrap_or_default(),
+            dataset: self.dataset.unwrap_or_default(),
             lookback_micros: self.lookback.map_or(0, TimeSpan::micros),
             algorithm: self.algorithm.unwrap_or_default(),
             run: self.run.map(|run| run.resolve(directory)).transpose()?,
             parameters,
             seed: self.seed,
             exclude: self.exclude,
-            holdout_micros: self.holdout.micros(),
-            gate_metric: self.gate.metric.0,
-            gate_margin: self.gate.margin,
+            holdout_micros: self.holdout.map_or(0, TimeSpan::micros),
+            gate_margin: self.gate.as_ref().map_or(0.0, |gate| gate.margin),
+            gate_metric: self.gate.map(|gate| gate.metric.0).unwrap_or_default(),
             label_maturity_micros: self.label_maturity.map_or(0, TimeSpan::micros),
-            cooldown_micros: self.cooldown.micros(),
+            cooldown_micros: self.cooldown.map_or(0, TimeSpan::micros),
+            paused: self.paused,
+            predict: self.predict.map(|predict| v1::pipeline::Predict {
+                deployment: predict.deployment,
+                entities: predict.entities.unwrap_or_default(),
+                grid: predict.grid.unwrap_or_default(),
+                into: predict.into,
+            }),
             text_parameters,
             schedule: self.schedule.map(v1::pipeline::Schedule::try_from).transpose()?,
         })
@@ -289,6 +332,8 @@ pub(super) struct DeploymentDefinition {
     log_predictions: bool,
     log_retention: Option<TimeSpan>,
     labels: Option<super::labels::LabelsDefinition>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    outputs: Vec<super::outputs::OutputDefinition>,
     service: Option<String>,
     #[serde(default, deserialize_with = "empty_is_default")]
     steps: Vec<ensemble::StepDefinition>,
@@ -296,6 +341,7 @@ pub(super) struct DeploymentDefinition {
     average: Option<ensemble::AverageDefinition>,
     fallback: Option<ensemble::FallbackDefinition>,
     rollout: Option<RolloutDefinition>,
+    retrieval: Option<super::retrieval::RetrievalDefinition>,
 }
 
 impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
@@ -331,7 +377,9 @@ impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
             log_predictions: deployment.log_predictions,
             log_retention_micros: deployment.log_retention.map(TimeSpan::micros),
             labels: deployment.labels.map(v1::LabelPolicy::try_from).transpose()?,
+            outputs: super::outputs::to_wire(deployment.outputs)?,
             ensemble: members.into_wire()?,
+            retrieval: deployment.retrieval.map(v1::Retrieval::try_from).transpose()?,
             rollout: deployment.rollout.map(v1::Rollout::try_from).transpose()?,
             scaling,
         })

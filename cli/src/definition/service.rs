@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use covey_proto::convert::expression::parse;
 use covey_proto::v1;
+use covey_state::catalog::RequestFeature;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::catalog::{TypedName, wire};
+use super::catalog::TypedName;
 use super::source::empty_is_default;
 
 #[derive(Debug, Deserialize)]
@@ -66,10 +67,8 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
             role: each.role,
             keys: each.keys,
         };
-        let request = |each: TypedName| v1::RequestFeature {
-            name: each.name,
-            data_type: wire(each.data_type),
-        };
+        let request =
+            |TypedName { name, data_type }| v1::RequestFeature::from(RequestFeature { name, data_type });
         let transformation = |TransformationDefinition { name, expression }| match parse(&expression) {
             Ok(_) => Ok(v1::Transformation { name, expression }),
             Err(reason) => Err(format!("transformation `{name}`: {reason}")),

@@ -48,7 +48,12 @@ pub struct CopyNumbers {
 impl DuplicateCounter {
     /// Numbers the rows of the next batch.
     pub fn number(&mut self, batch: &Batch) -> CopyNumbers {
-        let hashes = self.hashes(batch);
+        self.number_for("", &batch.names, batch)
+    }
+
+    /// Like [`Self::number`], for one view of a stream: compares only `columns`, and only with the rows of the same view.
+    pub fn number_for(&mut self, view: &str, columns: &[String], batch: &Batch) -> CopyNumbers {
+        let hashes = self.hashes(view, columns, batch);
         self.reserve(hashes.len());
         self.batches = self.batches.wrapping_add(1);
         let mut numbers = CopyNumbers::default();
@@ -95,9 +100,10 @@ impl DuplicateCounter {
     }
 
     /// Hashes the content of each row. Rows are equal regardless of the order of columns, and a missing column equals a null.
-    fn hashes(&self, batch: &Batch) -> Vec<u64> {
-        let mut hashes = vec![0_u64; batch.rows()];
-        for (name, values) in batch.names.iter().zip(&batch.columns) {
+    fn hashes(&self, view: &str, columns: &[String], batch: &Batch) -> Vec<u64> {
+        let mut hashes = vec![self.hasher.hash_one(view); batch.rows()];
+        let (all, takes_all) = (batch.names.iter().zip(&batch.columns), batch.names == columns);
+        for (name, values) in all.filter(|(name, _)| takes_all || columns.contains(name)) {
             let seed = self.hasher.hash_one(name);
             let defaults = batch.column(EVENT_TIME).filter(|_| name == CREATED_TIME);
             for (row, (hash, value)) in hashes.iter_mut().zip(values).enumerate() {

@@ -43,6 +43,20 @@ impl HoldoutBoundary {
         order.then((row as u64).cmp(&self.row)).is_ge()
     }
 
+    /// The number of rows that are not held out in each partition.
+    fn kept_sizes(&self, times: &[f64], sizes: &[u64]) -> Vec<usize> {
+        let (mut rows, mut kept) = (times.iter().enumerate(), Vec::with_capacity(sizes.len()));
+        for size in sizes {
+            let partition = rows.by_ref().take(*size as usize);
+            kept.push(
+                partition
+                    .filter(|(row, time)| !self.holds_out(*row, **time))
+                    .count(),
+            );
+        }
+        kept
+    }
+
     /// Whether each row is held out, for a partition that starts at row `first`.
     fn mask(&self, partition: &Frame, first: usize) -> Result<Vec<bool>> {
         let rows = partition.floats(&self.column)?.iter().zip(first..);
@@ -54,6 +68,10 @@ impl HoldoutBoundary {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TestSplit {
     boundary: HoldoutBoundary,
+    /// The number of rows before the boundary in each partition.
+    earlier_sizes: Vec<usize>,
+    /// The end of the training rows: the boundary, or the start of a gap before it.
+    training_end: HoldoutBoundary,
     /// The number of training rows in each partition.
     training_sizes: Vec<usize>,
 }
@@ -66,20 +84,38 @@ impl TestSplit {
     pub fn new(fraction: f64, (column, times): (&str, &[f64]), sizes: &[u64]) -> Result<TestSplit> {
         let test_rows = TestSplit::test_rows(fraction, times.len() as u64)?;
         let boundary = HoldoutBoundary::after(times.len() - test_rows as usize, column, times);
-        let mut rows = times.iter().enumerate();
-        let mut training_sizes = Vec::with_capacity(sizes.len());
-        for size in sizes {
-            let partition = rows.by_ref().take(*size as usize);
-            training_sizes.push(
-                partition
-                    .filter(|(row, time)| !boundary.holds_out(*row, **time))
-                    .count(),
-            );
-        }
+        let training_sizes = boundary.kept_sizes(times, sizes);
         Ok(TestSplit {
+            training_end: boundary.clone(),
             boundary,
+            earlier_sizes: training_sizes.clone(),
             training_sizes,
         })
+    }
+
+    /// Trains only on rows that are at least `gap` earlier than the first test row. The gap must be positive.
+    ///
+    /// # Errors
+    /// [`Error::Setting`] if there is no such row.
+    pub fn with_gap(mut self, gap: f64, times: &[f64], sizes: &[u64]) -> Result<TestSplit> {
+        (self.training_end.time, self.training_end.row) = (self.boundary.time - gap, u64::MAX);
+        self.training_sizes = self.training_end.kept_sizes(times, sizes);
+        if self.training_rows() > 0 {
+            return Ok(self);
+        }
+        Err(Error::Setting {
+            name: "holdout_fraction",
+            value: format!("a split of {} rows", times.len()),
+            expected: "must leave a training row whose label is known before the first held-out row",
+        })
+    }
+
+    /// Whether each row is a test row or in the gap before them, for a partition that starts at row `first`.
+    ///
+    /// # Errors
+    /// If the timestamp column is missing.
+    pub fn excluded_mask(&self, partition: &Frame, first: usize) -> Result<Vec<bool>> {
+        self.training_end.mask(partition, first)
     }
 
     /// The number of test rows out of `rows`.
@@ -98,14 +134,14 @@ impl TestSplit {
         })
     }
 
-    /// The number of rows that are not test rows.
+    /// The number of rows to train on.
     pub fn training_rows(&self) -> u64 {
         self.training_sizes.iter().sum::<usize>() as u64
     }
 
     /// The number of test rows in a partition of `rows` rows.
     pub fn test_rows_in(&self, partition: usize, rows: u64) -> u64 {
-        rows.saturating_sub(self.training_sizes.get(partition).map_or(0, |rows| *rows as u64))
+        rows.saturating_sub(self.earlier_sizes.get(partition).map_or(0, |rows| *rows as u64))
     }
 
     /// Whether each row is a test row, for a partition that starts at row `first`.
@@ -144,7 +180,7 @@ impl Algorithm {
             return times;
         };
         let rows = times.into_iter().enumerate();
-        let training = rows.filter(|(row, time)| !split.boundary.holds_out(*row, *time));
+        let training = rows.filter(|(row, time)| !split.training_end.holds_out(*row, *time));
         training.map(|(_, time)| time).collect()
     }
 
@@ -170,7 +206,7 @@ pub(super) fn without_test_rows<'a>(
     let Some(split) = algorithm.test_split() else {
         return Ok((Cow::Borrowed(partition), *span));
     };
-    let is_test = split.test_mask(partition, span.first)?;
+    let is_test = split.excluded_mask(partition, span.first)?;
     let is_training: Vec<bool> = is_test.into_iter().map(|is_test| !is_test).collect();
     let training = partition.filter(&is_training)?;
     let span = PartitionSpan {
@@ -220,6 +256,16 @@ mod tests {
             all.extend(mask(&algorithm, &partition, &span).unwrap()?);
         }
         Some((0..all.len()).filter(|row| all[*row]).collect())
+    }
+
+    #[test]
+    fn rows_in_the_gap_are_neither_training_nor_test_rows() {
+        let times = [1.0, 2.0, 3.0, 4.0, 5.0, 5.0, 6.0, 7.0];
+        let split = TestSplit::new(0.375, ("time", &times), &[4, 4]).unwrap();
+        assert!(split.clone().with_gap(4.5, &times, &[4, 4]).is_err());
+        let split = split.with_gap(2.0, &times, &[4, 4]).unwrap();
+        let test_rows = [0, 1].map(|partition| split.test_rows_in(partition, 4));
+        assert_eq!((split.training_rows(), test_rows), (3, [0, 3]));
     }
 
     #[test]

@@ -24,7 +24,9 @@ impl TrainingSpec {
     /// If the rows are not those that the model was trained on.
     pub fn reference_inputs<'a>(&self, part: &'a Frame, span: &PartitionSpan) -> Result<Cow<'a, Frame>> {
         let split = self.algorithm.test_split();
-        let is_test = split.map(|split| split.test_mask(part, span.first)).transpose()?;
+        let is_test = split
+            .map(|split| split.excluded_mask(part, span.first))
+            .transpose()?;
         let is_training = |row: usize| is_test.as_ref().is_none_or(|is_test| !is_test[row]);
         let (Some(sampling), Some(label)) = (self.algorithm.sampling(), &self.label) else {
             return Ok(self.rows_where(part, is_training)?.frame);

@@ -11,7 +11,7 @@ use covey_auth::PiiPolicy;
 use covey_features::catalog;
 use covey_features::push;
 use covey_features::scan::{Scan, ScanScope};
-use covey_features::{dataset, dead_letters, load, nearest, profile};
+use covey_features::{dataset, dead_letters, load, nearest, profile, vector_index};
 use covey_http::admission::Guard;
 use covey_http::arrow_table::{self, TableFormat};
 use covey_http::masking;
@@ -97,9 +97,13 @@ impl Features for FeaturesApi {
         request: Request<v1::GetCatalogRequest>,
     ) -> Result<Response<v1::Catalog>, Status> {
         let declared = catalog::read(&self.ctx, &Caller::of(&request)).await?;
+        let with_indexes = |view: covey_state::catalog::InstalledView| v1::InstalledView {
+            indexes: vector_index::statuses(&self.ctx, &view),
+            ..view.into()
+        };
         Ok(Response::new(v1::Catalog {
             entities: declared.entities.into_iter().map(Into::into).collect(),
-            views: declared.views.into_iter().map(Into::into).collect(),
+            views: declared.views.into_iter().map(with_indexes).collect(),
             services: declared.services.into_iter().map(Into::into).collect(),
         }))
     }
@@ -219,15 +223,10 @@ impl Features for FeaturesApi {
         request
             .entity
             .take_if(|entity| format == TableFormat::Arrow && entity.columns.is_empty());
-        // Nearest neighbors reveal as much as the vectors themselves.
-        if pii_policy.hides_column(Some(&request.view), &request.column) {
-            let reason = format!(
-                "column `{}` has personal data, which you may not see",
-                request.column
-            );
-            return Err(Failure::Denied { reason }.into());
-        }
-        let mut found = nearest::find(&self.ctx, &caller, request).await?;
+        self.unpack(&caller, "exclude", &mut request.exclude)?;
+        let view = request.view.clone();
+        let is_hidden = move |column: &str| pii_policy.hides_column(Some(&view), column);
+        let mut found = nearest::find(&self.ctx, &caller, request, is_hidden).await?;
         found.entities = format.encode(found.entities)?;
         Ok(Response::new(found))
     }

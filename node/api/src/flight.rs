@@ -120,7 +120,7 @@ impl FlightApi {
                 format!("{:?} is not the name of one view", descriptor.path),
             ));
         };
-        schema::usable(&self.ctx, &caller, &view).await?;
+        schema::destination(&self.ctx, &caller, &view).await?;
         let descriptor_message = FlightData {
             flight_descriptor: Some(FlightDescriptor::new_path(descriptor.path)),
             ..FlightData::default()
@@ -255,7 +255,11 @@ fn totals(reply: v1::PushReply) -> Bytes {
     let first: Vec<_> = first
         .map(|it| serde_json::json!({"row": it.row, "reason": it.reason}))
         .collect();
-    let totals =
+    let mut totals =
         serde_json::json!({"accepted": reply.accepted, "refused": reply.refused.len(), "reasons": first});
+    for it in &reply.views {
+        totals["views"][it.view.as_str()] =
+            serde_json::json!({"accepted": it.accepted, "refused": it.refused, "skipped": it.skipped});
+    }
     totals.to_string().into()
 }

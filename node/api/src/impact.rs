@@ -121,7 +121,7 @@ impl Impact<'_> {
             if model
                 .signature
                 .iter()
-                .any(|input| redefined.contains(&input.name))
+                .any(|input| redefined.contains(input.feature()))
             {
                 change.deployments.push(deployment.to_owned());
             }

@@ -13,6 +13,7 @@ pub mod monitoring;
 pub mod node_peer;
 mod outputs;
 mod quality;
+mod recommend;
 pub mod registry;
 pub mod serving;
 mod settings;

@@ -185,6 +185,9 @@ impl Monitoring for MonitoringApi {
         let pii_policy = Guard::pii_policy(request.extensions());
         let pipeline = request.into_inner().pipeline.unwrap_or_default();
         let mut pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
+        if let Some((predict, guard)) = pipeline.predict.as_mut().zip(guard.as_ref()) {
+            predict.declared_by = covey_state::pipeline::Declarer::of(&guard.requester().principal);
+        }
         if let Some(program) = &mut pipeline.run {
             let guard = guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
             custom_jobs::admit(

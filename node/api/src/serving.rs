@@ -77,6 +77,21 @@ impl Serving for ServingApi {
         let reply = covey_serving::predict(&self.context, replica_table, &caller, &query).await?;
         let mut reply = masking::prediction(reply, &pii_policy);
         reply.features = format.encode(reply.features)?;
+        if let Some(outputs) = &mut reply.output_values {
+            outputs.table = format.encode(outputs.table.take())?;
+        }
+        Ok(Response::new(reply))
+    }
+
+    async fn recommend(
+        &self,
+        request: Request<v1::RecommendRequest>,
+    ) -> Result<Response<v1::RecommendReply>, Status> {
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let look_up = || covey_serving::replica_table(&self.context);
+        let replica_table = self.replica_table.get_or_try_init(look_up).await?;
+        let (access, request) = ((&caller, &pii_policy), request.into_inner());
+        let reply = crate::recommend::recommend(&self.context, replica_table, access, request).await?;
         Ok(Response::new(reply))
     }
 

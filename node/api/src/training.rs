@@ -76,6 +76,7 @@ impl TrainingApi {
                 let mut warnings =
                     dataset::null_features::warnings(&self.context, &manifest, &spec.exclude).await;
                 warnings.extend(dataset::staleness::definition_warning(&self.context, &manifest));
+                warnings.extend(covey_training::free_text_warnings(&self.context, &manifest, spec).await);
                 warnings
             }
             // A finished job can be submitted again after its training set was erased.
@@ -138,7 +139,7 @@ impl Training for TrainingApi {
             let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "the caller is unknown"))?;
             custom_jobs::submit(&self.context, (&caller, &guard.requester().principal), &id, spec).await?
         } else if spec.batch.is_some() {
-            covey_batch::submit(&self.context, &caller, &id, spec).await?
+            covey_batch::submit(&self.context, &caller, &id, spec, &pii_policy).await?
         } else {
             covey_training::submit(&self.context, &caller, &id, spec).await?
         };

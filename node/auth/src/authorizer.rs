@@ -1,5 +1,6 @@
 //! Request authentication and authorization.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -8,8 +9,10 @@ use covey_runtime::caller::{Caller, Sender};
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::access::{AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, Principal};
-use covey_state::{Command, Digest, GroupId, RequestId};
+use covey_state::access::{
+    AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, ObjectKind, Principal,
+};
+use covey_state::{Command, Digest, GroupId, RequestId, stream};
 use covey_tls::{Holder, Subject};
 
 use super::credentials::{Credentials, parse_credentials};
@@ -190,6 +193,27 @@ impl Authorizer {
         }
     }
 
+    /// The requester for background work that a user declared. Fails if the user was a token that is no longer valid.
+    pub fn stored_requester(&self, principal: Principal) -> Result<Requester, Failure> {
+        let (control, now) = (self.control_state(), self.0.context.clock.now());
+        let is_valid = |token: &ApiToken| {
+            let spec = &token.spec;
+            spec.name == principal.name
+                && principal.role.as_ref() == Some(&spec.role)
+                && token.ended(now).is_none()
+        };
+        if matches!(principal.method, Method::Token | Method::Job)
+            && !control.access.tokens.values().any(is_valid)
+        {
+            let reason = format!(
+                "token `{}`, which declared this work, is no longer valid",
+                principal.name
+            );
+            return Err(Failure::Denied { reason });
+        }
+        Ok(Requester::from_principal(principal))
+    }
+
     /// Checks that a requester has all these permissions. Looks up the token again, because it may have been revoked mid-stream.
     pub fn authorize(
         &self,
@@ -206,7 +230,7 @@ impl Authorizer {
             .as_ref()
             .map(|secret| self.token(&control, secret))
             .transpose()?;
-        for (action, object) in permissions {
+        for (action, object) in expand_streams(&control, permissions).iter() {
             let verdict = control.access.rules.decide(&requester.principal, *action, object);
             if !verdict.is_allowed() {
                 let name = &requester.principal.name;
@@ -323,6 +347,39 @@ impl Authorizer {
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// Replaces each permission to write to or alter a stream with that on all its views.
+fn expand_streams<'a>(
+    control: &ControlState,
+    permissions: &'a [(Action, Object)],
+) -> Cow<'a, [(Action, Object)]> {
+    let views = |(action, object): &(Action, Object)| -> Vec<(Action, Object)> {
+        let applies = object.kind == ObjectKind::View && matches!(action, Action::Write | Action::Alter);
+        let name = object.name.as_deref();
+        let Some(name) = name.filter(|name| applies && !control.views.contains_key(*name)) else {
+            return Vec::new();
+        };
+        stream::members(control.views.values(), name)
+            .map(|view| {
+                (
+                    *action,
+                    Object::named(ObjectKind::View, view.definition.name.clone()),
+                )
+            })
+            .collect()
+    };
+    if permissions.iter().all(|permission| views(permission).is_empty()) {
+        return Cow::Borrowed(permissions);
+    }
+    let mut expanded = Vec::new();
+    for permission in permissions {
+        match views(permission) {
+            none if none.is_empty() => expanded.push(permission.clone()),
+            views => expanded.extend(views),
+        }
+    }
+    Cow::Owned(expanded)
 }
 
 /// The request id for consuming a token. Requests are deduplicated by client-chosen id alone, so this id also depends on the

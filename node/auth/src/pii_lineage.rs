@@ -10,7 +10,7 @@ use covey_runtime::error::Failure;
 use covey_state::Key;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::JobSpec;
-use covey_state::registry::VersionSpec;
+use covey_state::registry::{VersionSpec, component};
 
 use super::PiiPolicy;
 
@@ -78,7 +78,8 @@ impl PiiPolicy {
     /// Whether an input is hidden in the drift results of a version. `in_model` is `None` for a deleted version, whose lineage is
     /// unknown.
     pub fn hides_input(&self, in_model: Option<&HiddenInModel>, column: &str) -> bool {
-        let is_input = |model: &HiddenInModel| model.inputs.iter().any(|input| input == column);
+        let is_column = |input: &String| input == column || component::feature(input) == column;
+        let is_input = |model: &HiddenInModel| model.inputs.iter().any(is_column);
         in_model.is_none_or(is_input) || self.hides(column)
     }
 
@@ -116,17 +117,17 @@ impl PiiPolicy {
     }
 
     fn hides_values(&self, manifest: &DatasetManifest, column: &str) -> bool {
-        let is_empty = manifest.masked.iter().any(|masked| masked == column);
+        let is_empty = manifest
+            .masked
+            .iter()
+            .any(|masked| masked == component::feature(column));
         !is_empty && self.hides_column(spine_view(&manifest.spec.spine), column)
     }
 }
 
 /// The view whose rows are the examples of a training set, if they come from one.
 pub fn spine_view(spine: &Spine) -> Option<&str> {
-    match spine {
-        Spine::View { view, .. } => Some(view),
-        Spine::File { .. } | Spine::Served { .. } => None,
-    }
+    spine.view()
 }
 
 /// The manifest of a training set, even if its file was erased.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use covey_runtime::control::ControlState;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::registry::component;
 
 use super::{Authorizer, Requester};
 
@@ -80,7 +81,13 @@ impl PiiPolicy {
     }
 
     /// Whether a feature is hidden, by its name in feature vectors. A transformation is hidden if any past or present input is.
+    /// So is a deployment's output, by its name in the prediction log.
     pub fn hides(&self, feature: &str) -> bool {
+        if let Some((_, mut sources)) = covey_state::outputs::parse_logged_name(feature) {
+            return sources.any(|source| self.hides(source));
+        }
+        // The components of a vector are as sensitive as the vector.
+        let feature = component::feature(feature);
         self.hides_stored(feature)
             || self
                 .origins(feature)
@@ -91,6 +98,7 @@ impl PiiPolicy {
     /// The past and present inputs that can cause a transformation to be hidden. Uses the latest catalog, because the request may
     /// have read with a newer one than its own copy.
     pub fn origins(&self, feature: &str) -> Vec<String> {
+        let feature = component::feature(feature);
         let scope = self.0.as_ref().filter(|_| !feature.contains(SEPARATOR));
         let found = scope.and_then(|scope| scope.latest_control().derived.get(feature).cloned());
         found.unwrap_or_default()
@@ -110,6 +118,7 @@ impl PiiPolicy {
 
     /// Whether a current or former column or aggregate of a view is hidden.
     pub fn hides_in_view(&self, view: &str, feature: &str) -> bool {
+        let feature = component::feature(feature);
         let Some(scope) = &self.0 else { return false };
         let deleted = scope
             .control
@@ -123,10 +132,20 @@ impl PiiPolicy {
     }
 
     /// Whether the raw content of a view's dead letters is hidden. It may hold any column, and fields that the view does not have,
-    /// so it needs permission on `column/VIEW__*`.
+    /// so it needs permission on `column/VIEW__*`, also for the other views of its stream.
     pub fn hides_raw_rows(&self, view: &str) -> bool {
         let scope = self.0.as_ref();
-        scope.is_some_and(|scope| scope.is_hidden(format!("{view}__*")))
+        scope.is_some_and(|scope| {
+            let views = &scope.control.views;
+            let stream = views.get(view).and_then(|view| view.definition.stream.as_deref());
+            let members = stream
+                .into_iter()
+                .flat_map(|stream| covey_state::stream::members(views.values(), stream));
+            let mut names = members
+                .map(|member| member.definition.name.as_str())
+                .chain([view]);
+            names.any(|view| scope.is_hidden(format!("{view}__*")))
+        })
     }
 }
 

@@ -149,9 +149,13 @@ struct Columns(Vec<(String, DataType)>);
 impl Columns {
     fn merge(&mut self, found: &[ServedColumn]) {
         for column in found {
-            match self.0.iter_mut().find(|(name, _)| *name == column.name) {
+            match self
+                .0
+                .iter_mut()
+                .find(|(name, _)| name.as_str() == column.export_name())
+            {
                 Some((_, known)) => *known = known.common(column.data_type),
-                None => self.0.push((column.name.clone(), column.data_type)),
+                None => self.0.push((column.export_name().to_owned(), column.data_type)),
             }
         }
     }
@@ -244,7 +248,10 @@ impl RowGroup {
         let mut found: Vec<ServedColumn> = rows.keys.into_iter().chain(rows.features).collect();
         self.string_bytes += string_bytes(found.iter().flat_map(|column| &column.values));
         for ((name, data_type), values) in columns.0.iter().zip(&mut self.others) {
-            match found.iter().position(|column| column.name == *name) {
+            match found
+                .iter()
+                .position(|column| column.export_name() == name.as_str())
+            {
                 Some(position) => {
                     let column = found.swap_remove(position);
                     values.extend(column.values.iter().map(|value| as_common(value, *data_type)));

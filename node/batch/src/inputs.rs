@@ -179,7 +179,8 @@ fn find(types: &ColumnTypes, schema: &Schema) -> Result<Vec<Column>, Failure> {
     for (position, name) in names.into_iter().enumerate() {
         let Some(name) = name else { continue };
         let arrow = schema.field(position).data_type();
-        if infer_type(arrow).is_none() {
+        let is_sequence = types.get(&name).is_some_and(|data_type| data_type.is_sequence());
+        if !is_sequence && infer_type(arrow).is_none() {
             let reason = format!("column `{name}` is {arrow}, which is not supported");
             return Err(Failure::invalid("batch.file", reason));
         }

@@ -35,7 +35,7 @@ use covey_runtime::supervisor;
 use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery};
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
-use covey_state::registry::{FeatureKind, ModelVersion};
+use covey_state::registry::{FeatureKind, ModelVersion, component};
 use covey_state::{ClusterVersion, Command, DataType, Rejection};
 
 use inputs::InputColumns;
@@ -187,8 +187,10 @@ fn input_types(context: &Context, version: &ModelVersion, raw: bool) -> Result<C
             FeatureKind::Numeric => DataType::Float64,
             FeatureKind::Categorical => DataType::String,
         };
-        return Ok(signature
-            .map(|field| (field.name.clone(), data_type(field.kind)))
+        let vectors = component::vectors_of(&version.spec.signature).into_iter();
+        return Ok(vectors
+            .map(|(name, dimension)| (name, DataType::Vector(dimension)))
+            .chain(signature.map(|field| (field.name.clone(), data_type(field.kind))))
             .collect());
     }
     let Some(service) = version.spec.pinned_service() else {
@@ -210,7 +212,7 @@ fn with_dataset(batch: BatchPrediction, dataset: DatasetManifest) -> BatchPredic
     let time = match dataset.spec.spine {
         Spine::View { timestamp, .. } => timestamp,
         Spine::File { timestamp, .. } => Some(timestamp),
-        Spine::Served { .. } => None,
+        Spine::Served { .. } | Spine::Grid(_) => None,
     };
     BatchPrediction {
         file: vec![dataset.artifact],

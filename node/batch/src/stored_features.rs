@@ -13,7 +13,7 @@ use covey_runtime::rows::quoted;
 use covey_serving::PinnedDeployment;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, RowTime};
-use covey_state::registry::VersionSpec;
+use covey_state::registry::{SignatureField, VersionSpec};
 use covey_state::revision::ServiceRef;
 
 use super::input_types;
@@ -72,6 +72,7 @@ fn obstacle(
     let own_time = match &set.spec.spine {
         Spine::View { timestamp, .. } => timestamp.as_deref().unwrap_or(EVENT_TIME),
         Spine::File { timestamp, .. } => timestamp.as_str(),
+        Spine::Grid(_) => EVENT_TIME,
         Spine::Served { .. } => {
             let reason = "other model versions may have been served with them; build a set from a view";
             return Ok(Some(reason.to_owned()));
@@ -90,9 +91,9 @@ fn obstacle(
     let changed = needed.iter().filter(|feature| !built.contains(feature));
     let mut differing: Vec<&str> = changed.map(|feature| feature.name.as_str()).collect();
     if differing.is_empty() {
-        let inputs = model.signature.iter().map(|input| &input.name);
-        let absent = inputs.filter(|name| !set.columns.contains(name));
-        differing.extend(absent.map(String::as_str));
+        let inputs = model.signature.iter().map(SignatureField::feature);
+        differing.extend(inputs.filter(|name| !set.columns.iter().any(|column| column.as_str() == *name)));
+        differing.dedup();
     }
     if !differing.is_empty() {
         return Ok(Some(format!(

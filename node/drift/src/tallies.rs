@@ -24,6 +24,15 @@ impl Tallies {
         tally
     }
 
+    /// Any tally of a deployment, which need not have a replica on this node.
+    pub fn shared(&self, deployment: &str) -> Arc<Tally> {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let existing = open.iter().find(|(name, _)| name == deployment);
+        let existing = existing.map(|(_, tally)| Arc::clone(tally));
+        drop(open);
+        existing.unwrap_or_else(|| self.open(deployment))
+    }
+
     /// Every tally with its deployment. Removes those that are empty and that no replica uses any more.
     pub(super) fn all(&self) -> NamedTallies {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);

@@ -66,6 +66,7 @@ pub async fn apply(
             CommandOutput::View(_, version) => u64::from(version),
             CommandOutput::Done
             | CommandOutput::Node(_)
+            | CommandOutput::Receipt(_)
             | CommandOutput::Number(_)
             | CommandOutput::Rows { .. }
             | CommandOutput::Labels { .. } => 0,

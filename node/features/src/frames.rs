@@ -1,12 +1,16 @@
-//! Converts training sets to model input frames: strings stay strings, and all other values become numbers.
+//! Converts training sets to model input frames: strings stay strings, vectors become their components, and all other values
+//! become numbers.
 //!
 //! Invariant: serving converts a value to the same number or string.
 
+mod components;
+
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, RecordBatchReader};
-use arrow_schema::{ArrowError, DataType as ArrowType, Schema};
+use arrow_schema::{DataType as ArrowType, Schema};
 use covey_files::{inputs, written_type};
 use covey_ml::frame::strings::StringValues;
 use covey_ml::frame::{Column, ColumnValues, Frame};
@@ -22,6 +26,7 @@ use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::reader::ChunkReader;
 use parquet::file::statistics::Statistics;
 
+use self::components::Components;
 use crate::batches::Batches;
 
 /// The rows that are decoded at a time.
@@ -34,6 +39,8 @@ pub struct DatasetFile<T: ChunkReader + 'static> {
     footer: ArrowReaderMetadata,
     /// The only column to read, if not all.
     only: Option<String>,
+    /// The columns to read as vectors, with their dimensions.
+    vectors: BTreeMap<String, u16>,
 }
 
 impl<T: ChunkReader + 'static> DatasetFile<T> {
@@ -44,6 +51,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
             footer: footer.map_err(|error| read_error(error.into()))?,
             file,
             only: None,
+            vectors: BTreeMap::new(),
         })
     }
 
@@ -51,6 +59,19 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     #[must_use]
     pub fn only(mut self, column: &str) -> Self {
         self.only = Some(column.to_owned());
+        self
+    }
+
+    /// Also reads these list columns, each as one column per component. Parquet does not record a vector's dimension. Names that are
+    /// not list columns are ignored.
+    #[must_use]
+    pub fn with_vectors(mut self, mut vectors: BTreeMap<String, u16>) -> Self {
+        let is_list = |name: &str| {
+            let field = self.schema().field_with_name(name);
+            field.is_ok_and(|field| field.data_type().is_nested())
+        };
+        vectors.retain(|name, _| is_list(name));
+        self.vectors = vectors;
         self
     }
 
@@ -63,7 +84,8 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     pub fn memory_bytes(&self) -> u64 {
         let groups = 0..self.footer.metadata().num_row_groups();
         let chunks = groups.flat_map(|group| self.chunks(group));
-        chunks.map(column_memory_bytes).sum()
+        let components: u64 = self.vectors.values().copied().map(u64::from).sum();
+        chunks.map(column_memory_bytes).sum::<u64>() + self.rows() * components * 8
     }
 
     /// The parts of the file that hold these rows, one per row group.
@@ -89,7 +111,8 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     /// One frame for each logical partition, with the sizes from the manifest.
     pub fn partitions(self, sizes: &[u64]) -> Result<Vec<Frame>, Failure> {
         self.check_rows(sizes.iter().sum())?;
-        read(self.into_builder(), sizes)
+        let vectors = self.vectors.clone();
+        read(self.into_builder(), sizes, &vectors)
     }
 
     /// All rows in one frame.
@@ -114,9 +137,10 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     pub fn partition(self, rows: Range<u64>) -> Result<Frame, Failure> {
         let (size, (groups, skipped)) = (rows.end.saturating_sub(rows.start), self.row_groups(&rows));
         let count = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
+        let vectors = self.vectors.clone();
         let builder = self.into_builder().with_row_groups(groups);
         let builder = builder.with_offset(count(skipped)).with_limit(count(size));
-        let mut frames = read(builder, &[size])?;
+        let mut frames = read(builder, &[size], &vectors)?;
         frames.pop().ok_or_else(|| read_error("no frame was read".into()))
     }
 
@@ -160,10 +184,16 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
 
     /// A reader of the selected columns, without those that no model reads.
     fn into_builder(self) -> ParquetRecordBatchReaderBuilder<T> {
-        let Self { file, footer, only } = self;
+        let Self {
+            file,
+            footer,
+            only,
+            vectors,
+        } = self;
         let fields = footer.schema().fields().iter().enumerate();
         let inputs = fields.filter(|(_, field)| {
-            written_type(field.data_type()).is_none_or(|own| own.feature_kind().is_some())
+            let is_scalar = written_type(field.data_type()).is_none_or(|own| own.feature_kind().is_some());
+            (is_scalar || vectors.contains_key(field.name()))
                 && only.as_ref().is_none_or(|name| name == field.name())
         });
         let mask = ProjectionMask::roots(footer.parquet_schema(), inputs.map(|(position, _)| position));
@@ -172,7 +202,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     }
 }
 
-/// The memory size of a column: 0 for lists, which no model reads; 8 bytes per number; 24 per string, plus its length. Files
+/// The memory size of a column: 0 for lists, which are counted as vectors or not read; 8 bytes per number; 24 per string, plus its length. Files
 /// written by Covey record the total string length; for other files this is a lower bound.
 fn column_memory_bytes(column: &ColumnChunkMetaData) -> u64 {
     let is_list = column.column_path().parts().len() > 1;
@@ -196,6 +226,7 @@ fn read_error(error: BoxError) -> Failure {
 fn read<T: ChunkReader + 'static>(
     builder: ParquetRecordBatchReaderBuilder<T>,
     sizes: &[u64],
+    vectors: &BTreeMap<String, u16>,
 ) -> Result<Vec<Frame>, Failure> {
     let reader = builder.build().map_err(|error| read_error(error.into()))?;
     let schema = reader.schema();
@@ -205,19 +236,26 @@ fn read<T: ChunkReader + 'static>(
         let size = usize::try_from(*size).unwrap_or(usize::MAX);
         let fields = schema.fields().iter();
         let mut columns = fields
-            .map(|field| ColumnBuilder::new(field.name(), field.data_type(), size))
+            .map(|field| match vectors.get(field.name()) {
+                Some(dimension) => Ok(ColumnBuilder::Vectors(Components::new(
+                    field.name(),
+                    *dimension,
+                    size,
+                ))),
+                None => ColumnBuilder::new(field.name(), field.data_type(), size),
+            })
             .collect::<Result<Vec<_>, _>>()?;
         let mut missing = size;
         while missing > 0 {
             let batch = batches.next(missing).map_err(|error| read_error(error.into()))?;
             let batch = batch.ok_or_else(|| read_error("unexpected end of file".into()))?;
             for (column, array) in columns.iter_mut().zip(batch.columns()) {
-                column.add(array).map_err(|error| read_error(error.into()))?;
+                column.add(array)?;
             }
             missing -= batch.num_rows();
         }
         let columns = schema.fields().iter().zip(columns);
-        let columns = columns.map(|(field, column)| column.finish(field.name()));
+        let columns = columns.flat_map(|(field, column)| column.finish(field.name()));
         frames.push(frame(columns.collect())?);
     }
     Ok(frames)
@@ -227,6 +265,7 @@ fn read<T: ChunkReader + 'static>(
 enum ColumnBuilder {
     Numbers(Vec<f64>),
     Strings(StringValues),
+    Vectors(Components),
 }
 
 impl ColumnBuilder {
@@ -239,10 +278,10 @@ impl ColumnBuilder {
     }
 
     /// Appends the values of an array with the column's type. A missing number becomes NaN.
-    fn add(&mut self, array: &ArrayRef) -> Result<(), ArrowError> {
+    fn add(&mut self, array: &ArrayRef) -> Result<(), Failure> {
         match self {
             Self::Numbers(numbers) => {
-                let inputs = inputs(array)?;
+                let inputs = inputs(array).map_err(|error| read_error(error.into()))?;
                 match inputs.null_count() {
                     0 => numbers.extend_from_slice(inputs.values()),
                     _ => numbers.extend(inputs.iter().map(|number| number.unwrap_or(f64::NAN))),
@@ -252,20 +291,22 @@ impl ColumnBuilder {
                 let array = array.as_string::<i32>();
                 strings.extend(array.iter());
             }
+            Self::Vectors(components) => components.add(array)?,
         }
         Ok(())
     }
 
-    fn finish(self, name: &str) -> Column {
+    fn finish(self, name: &str) -> Vec<Column> {
         match self {
-            Self::Numbers(numbers) => Column::float(name, numbers),
+            Self::Numbers(numbers) => vec![Column::float(name, numbers)],
             Self::Strings(mut strings) => {
                 strings.shrink_to_fit();
-                Column {
+                vec![Column {
                     name: name.to_owned(),
                     values: ColumnValues::Text(strings),
-                }
+                }]
             }
+            Self::Vectors(components) => components.finish(),
         }
     }
 }

@@ -93,6 +93,8 @@ pub enum Query {
     Rows(ViewId, Vec<(EntityKey, RowVersion)>),
     /// Since cluster version 3: a read for a training set.
     Bulk(bulk::BulkQuery),
+    /// Since cluster version 3: like [`Self::Nearest`], with a filter and from an index if possible.
+    FilteredNearest(Box<FilteredQuery>),
 }
 
 /// A group's reply. The variant matches the query.
@@ -122,6 +124,8 @@ pub enum Reply {
     Rows(Vec<Option<Row>>),
     /// See [`Query::Bulk`].
     Bulk(bulk::BulkReply),
+    /// See [`Query::FilteredNearest`].
+    FilteredNearest(FilteredNeighbours),
 }
 
 /// Reads a page of a view's history as of a group's log index. Before cluster version 3, ties are neither kept nor counted.

@@ -89,7 +89,19 @@ async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(
     let mut sources = records
         .into_iter()
         .filter_map(|(_, record)| SourceRecord::try_from(record).ok());
-    match sources.find(|book| book.source.view == view) {
+    let catalog = ctx.control.current();
+    if covey_state::stream::members(catalog.views.values(), view)
+        .next()
+        .is_some()
+    {
+        let reason = format!("`{view}` is a stream; replace the rows of each of its views instead");
+        return Err(Failure::invalid("view", reason));
+    }
+    let stream = catalog
+        .views
+        .get(view)
+        .and_then(|view| view.definition.stream.as_ref());
+    match sources.find(|book| book.source.view == view || stream == Some(&book.source.view)) {
         None => Ok(()),
         Some(book) => Err(Failure::Rejected(Rejection::WrongState {
             kind: "feature view".to_owned(),

@@ -298,14 +298,10 @@ pub fn row_errors(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Fa
 }
 
 fn coerce(name: &str, data_type: DataType, row: usize, value: &Value) -> Result<Value, Failure> {
-    let value = value.widened(data_type);
-    match value.data_type().filter(|found| *found != data_type) {
-        None => Ok(value),
-        Some(found) => {
-            let reason = format!("request feature `{name}` of row {row} must be {data_type} and is {found}");
-            Err(Failure::invalid("entities", reason))
-        }
-    }
+    value.provided_as(data_type).map_err(|found| {
+        let reason = format!("request feature `{name}` of row {row} must be {data_type} and is {found}");
+        Failure::invalid("entities", reason)
+    })
 }
 
 pub(super) fn status_of(value: &Value) -> FeatureStatus {

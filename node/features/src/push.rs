@@ -13,6 +13,7 @@ mod mapping;
 mod packing;
 mod routing;
 mod trace;
+mod validation;
 mod view_write;
 mod warnings;
 

@@ -97,6 +97,9 @@ pub(crate) fn check_spine(
     now: Timestamp,
 ) -> Result<(), Failure> {
     match (spine, earliest_example(inputs, now)) {
+        (Spine::Grid(grid), Some((since, view))) if grid.from < since => {
+            Err(expired_error("spine.from", grid.from, view, since))
+        }
         (Spine::View { from, .. }, Some((since, view))) if *from < since => {
             Err(expired_error("spine.view.from", *from, view, since))
         }

@@ -28,8 +28,18 @@ pub fn online(mut reply: v1::GetOnlineFeaturesReply, pii_policy: &PiiPolicy) -> 
     reply
 }
 
-/// Masks a prediction's input features and their contributions.
+/// Masks a prediction's input features, their contributions, and the outputs that derive from them.
 pub fn prediction(mut reply: v1::PredictReply, pii_policy: &PiiPolicy) -> v1::PredictReply {
+    if let Some(outputs) = &mut reply.output_values {
+        let values = outputs.table.iter_mut().flat_map(|table| &mut table.columns);
+        for (column, values) in outputs.columns.iter_mut().zip(values) {
+            let sources = std::mem::take(&mut column.sources);
+            column.masked = sources.iter().any(|source| pii_policy.hides(source));
+            if column.masked {
+                values.values.fill(v1::Value::default());
+            }
+        }
+    }
     if let Some(table) = &mut reply.features {
         clear_hidden_columns(table, pii_policy);
     }
@@ -46,6 +56,14 @@ pub fn prediction(mut reply: v1::PredictReply, pii_policy: &PiiPolicy) -> v1::Pr
                 .step_by(width)
                 .for_each(|value| *value = f64::NAN);
         }
+    }
+    reply
+}
+
+/// Masks the features of recommended items.
+pub fn recommendation(mut reply: v1::RecommendReply, pii_policy: &PiiPolicy) -> v1::RecommendReply {
+    if let Some(table) = &mut reply.features {
+        clear_hidden_columns(table, pii_policy);
     }
     reply
 }

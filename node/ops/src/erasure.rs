@@ -68,7 +68,7 @@ async fn describe_sources(ctx: &Context, caller: &Caller, target: &Target) -> Re
         target
             .views
             .iter()
-            .any(|(view, _)| view.definition.name == source.view)
+            .any(|(view, _)| view.definition.is_fed_by(&source.view))
     };
     let describe = |Source { name, from, .. }| {
         format!("`{from}`, from which source `{name}` may ingest their rows again")

@@ -205,6 +205,7 @@ mod tests {
             file: vec![file("rows")],
             rows: 1,
             piece_rows: 1,
+            pinned_deployment: None,
             service: None,
             raw: false,
             as_of: None,

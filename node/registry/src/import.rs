@@ -16,7 +16,9 @@ use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::plan::check_name;
-use covey_state::registry::{Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec};
+use covey_state::registry::{
+    Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec, component,
+};
 use covey_state::{ClusterVersion, Digest};
 
 use crate::python;
@@ -151,7 +153,9 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
         return Err(Failure::invalid("file", reason));
     }
     check_format(context, &scorer, import.expected.is_some())?;
-    let signature = signature(&scorer, &import.inputs)?;
+    let signature = signature(&scorer, &component::expand(&import.inputs))?;
+    // A model file may number the columns of a matrix in the same way, although they are unrelated features.
+    let has_vectors = import.service.is_some() || !import.inputs.is_empty();
     let mut spec = VersionSpec {
         signature: signature.clone(),
         service: import.service.clone(),
@@ -176,7 +180,7 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
     let mut artifacts = vec![import.file];
     if let Some(reference) = &import.reference {
         let files = (artifacts[0].digest, reference);
-        let profile = profile(context, caller, (scorer, &signature), files).await?;
+        let profile = profile(context, caller, (scorer, &signature, has_vectors), files).await?;
         artifacts.push(context.artifacts.store(PROFILE_FILE, profile).await?);
     }
     let profile = artifacts.get(1).map(|profile| profile.digest);
@@ -341,12 +345,14 @@ fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan
 async fn profile(
     context: &Context,
     caller: &Caller,
-    (scorer, signature): (Scorer, &[SignatureField]),
+    (scorer, signature, has_vectors): (Scorer, &[SignatureField], bool),
     (model, reference): (Digest, &Artifact),
 ) -> Result<Bytes, Failure> {
     let name = format!("scoring the reference rows {} for {model}", reference.digest);
-    let file = open_reference(context, caller, reference).await?;
+    let file = open_reference(context, caller, reference, signature).await?;
     let specs: Vec<FeatureSpec> = signature.iter().map(spec).collect();
+    let vectors = component::vectors_of(signature).into_keys();
+    let vectors: BTreeSet<String> = vectors.filter(|_| has_vectors).collect();
     let build = move || {
         let frame = select(&file.read_all()?, &specs)?;
         let predictions = scorer.predict(&frame)?.predictions;
@@ -354,6 +360,7 @@ async fn profile(
             // The rows are not kept, and may be those that the model was fitted to.
             profile.store_segments(&frame, &predictions)?;
             profile.held_out = false;
+            profile.vectors = vectors;
             profile.to_bytes()
         });
         bytes
@@ -374,7 +381,7 @@ pub async fn has_reference(
         return Ok(false);
     };
     let name = format!("counting the reference rows {}", reference.digest);
-    let file = open_reference(context, caller, reference).await?;
+    let file = open_reference(context, caller, reference, &version.spec.signature).await?;
     let specs: Vec<FeatureSpec> = version.spec.signature.iter().map(spec).collect();
     let compare = move || -> Result<bool, Failure> {
         let frame = select(&file.read_all()?, &specs);
@@ -388,9 +395,11 @@ async fn open_reference(
     context: &Context,
     caller: &Caller,
     reference: &Artifact,
+    signature: &[SignatureField],
 ) -> Result<DatasetFile<Bytes>, Failure> {
     let file = DatasetFile::open(context.artifacts.load(reference).await?)
         .map_err(|_| Failure::invalid("reference", format!("`{}` is not a Parquet file", reference.name)))?;
+    let file = file.with_vectors(component::vectors_of(signature));
     caller.reserve(&context.memory.requests, IMPORTING, file.memory_bytes())?;
     Ok(file)
 }

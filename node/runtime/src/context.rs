@@ -2,6 +2,7 @@
 
 mod background;
 mod compute;
+mod extension;
 mod results;
 mod slot;
 mod upload_receipts;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 pub use background::Background;
 pub use compute::ComputePool;
+pub use extension::Extension;
 pub use results::ResultCache;
 pub use slot::Overdue;
 pub use upload_receipts::UploadReceipts;
@@ -58,6 +60,8 @@ pub struct NodeComponents {
     pub plans: PlanCache,
     /// Results that are expensive to compute.
     pub results: ResultCache,
+    /// The vector indexes over this node's replicas.
+    pub vector_indexes: Extension,
     /// Connections to the other nodes.
     pub peers: Peers,
     /// The artifact store of the cluster.

@@ -3,13 +3,14 @@
 mod pinned;
 mod stages;
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use covey_state::DataType;
 use covey_state::catalog::{FeatureService, InstalledView, JoinKey, RequestFeature, ViewSelection};
-use covey_state::registry::{FeatureKind, SignatureField};
+use covey_state::registry::{FeatureKind, SignatureField, component};
 use covey_state::revision::ServiceRef;
 use covey_state::transformation::Formula;
 use serde::{Deserialize, Serialize};
@@ -164,7 +165,7 @@ impl ServicePlan {
     fn transitive_inputs<'a>(&'a self, model: &[SignatureField]) -> BTreeSet<&'a String> {
         let mut read = BTreeSet::new();
         for ComputedFeature { formula, .. } in self.computed.iter().rev() {
-            if read.contains(&formula.name) || model.iter().any(|field| field.name == formula.name) {
+            if read.contains(&formula.name) || model.iter().any(|field| field.feature() == formula.name) {
                 read.extend(&formula.inputs);
             }
         }
@@ -217,8 +218,9 @@ impl ServicePlan {
     /// whose join keys are missing, and what is computed from these. `None` if there are no such parts.
     pub fn without_missing(&self, model: &[SignatureField], provided: &TableRows) -> Option<Self> {
         let transitive = LazyCell::new(|| self.transitive_inputs(model));
-        let is_read =
-            |name: &String| model.iter().any(|field| field.name == *name) || transitive.contains(name);
+        let is_read = |name: &String| {
+            model.iter().any(|field| field.feature() == name.as_str()) || transitive.contains(name)
+        };
         let is_provided = |name: &str| provided.column(name).is_some();
         let names_of = |view: &ViewPlan| view.first..view.first + view.sources.len();
         let keeps_view = |view: &&ViewPlan| {
@@ -261,11 +263,18 @@ impl ServicePlan {
         Some(pruned)
     }
 
-    /// The features that models can read, with the kind that they treat them as.
-    pub fn signature(&self) -> BTreeMap<&str, FeatureKind> {
-        let kinds = self.data_types.iter().copied().map(DataType::feature_kind);
-        let features = self.names.iter().map(String::as_str).zip(kinds);
-        features.filter_map(|(name, kind)| Some((name, kind?))).collect()
+    /// The inputs that models can read, with the kind that they treat them as. A vector provides its components.
+    pub fn signature(&self) -> BTreeMap<Cow<'_, str>, FeatureKind> {
+        let mut inputs = BTreeMap::new();
+        for (name, data_type) in self.names.iter().zip(&self.data_types) {
+            if let Some(kind) = data_type.feature_kind() {
+                inputs.insert(Cow::Borrowed(name.as_str()), kind);
+            } else {
+                let components = component::fields(name, *data_type).into_iter();
+                inputs.extend(components.map(|field| (Cow::Owned(field.name), field.kind)));
+            }
+        }
+        inputs
     }
 
     /// The names of all columns that the caller must provide: join keys first, then request features, without duplicates.

@@ -59,7 +59,7 @@ pub(super) fn check_current(
         .spec
         .signature
         .iter()
-        .find(|it| changed.contains(&it.name))
+        .find(|it| changed.contains(it.feature()))
     else {
         return Ok(());
     };

@@ -33,6 +33,7 @@ pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<
     let version = registry::version(context, caller, &model, number).await?;
     let version = ensemble::public_version(context, caller, record, version).await?;
     let inputs = adapt::inputs(context, caller, &version).await?.into_iter();
+    let computed = super::outputs::describe(&catalog, &record.spec, &version, newest_report);
     Ok(ServedModel {
         name: name.to_owned(),
         versions,
@@ -50,6 +51,7 @@ pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<
             .collect(),
         output_names: newest_report.outputs.clone(),
         classes: newest_report.classes,
+        computed,
         replicas: record.replicas(),
         rows_max: READ_ROWS_MAX,
     })
@@ -109,6 +111,8 @@ mod tests {
             queue_limit: 9,
             log_predictions: false,
             log_retention_micros: None,
+            retrieval: None,
+            outputs: Vec::new(),
             ensemble: None,
             rollout: None,
             scaling: None,

@@ -311,6 +311,7 @@ impl FollowerState {
             }
             let next = default_service::bind(&catalog, self.service.as_ref(), next.clone())?;
             health::check_features(context, caller, &next).await?;
+            crate::recommend::check_takeover(&catalog, &spec.name, &next)?;
             Ok::<_, Failure>(next)
         };
         let obstacle = match checked.await {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use covey_features::{online, retention};
+use covey_proto::convert::type_parameters;
 use covey_proto::v1;
 use covey_proto::v1::deployment_signature::Input;
 use covey_registry::registry;
@@ -184,6 +185,8 @@ fn accepted_inputs(context: &Context, version: &ModelVersion) -> Result<Vec<Inpu
     let input = |name: &str, data_type: DataType, join_key| Input {
         name: name.to_owned(),
         data_type: v1::DataType::from(data_type).into(),
+        element: type_parameters(data_type).0,
+        dimension: type_parameters(data_type).1,
         join_key,
     };
     let Some(service) = version.spec.pinned_service() else {

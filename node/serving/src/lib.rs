@@ -23,14 +23,19 @@ mod follower;
 mod health;
 mod inputs;
 mod loaded;
+mod log_entry;
 mod logged_inputs;
+mod logged_vectors;
 mod outcome;
+mod outputs;
 mod pinned;
 mod placement;
 mod preparation;
 mod query;
 mod queue_slot;
+mod recommend;
 mod reconciler;
+mod record;
 mod replica;
 mod replica_slot;
 mod replica_table;
@@ -67,9 +72,12 @@ use ractor::{ActorRef, call};
 use tokio::time::Instant;
 
 pub use description::describe;
+pub use ensemble::{ModelSelection, PinnedDeployment, select_models};
 pub use health::findings;
+pub use outputs::{OutputPlan, OutputValues};
 pub use pinned::{PinnedVersion, version_of};
 pub use query::{PredictQuery, Prediction};
+pub use recommend::recommend;
 pub use replica_table::ReplicaTable;
 pub use repository::{load, unload};
 pub use rollback::roll_back;
@@ -106,6 +114,8 @@ pub async fn apply(
     spec: Deployment,
 ) -> Result<DeploymentRecord, Failure> {
     ensemble::check(context, caller, &spec).await?;
+    outputs::check_declaration(context, caller, &spec).await?;
+    recommend::check_declaration(context, caller, &spec).await?;
     rollout::check_limits(context, caller, &spec).await?;
     let (name, desired) = (spec.name.clone(), spec.clone());
     context
@@ -189,8 +199,18 @@ pub async fn predict(
     caller: &Caller,
     query: &PredictQuery,
 ) -> Result<v1::PredictReply, Failure> {
+    if query.ranking().is_some() {
+        return Err(Failure::invalid(
+            "ranking",
+            "only nodes set it; call `Recommend` instead",
+        ));
+    }
     let outcome = outcome::OutcomeGuard::begin(context, &query.deployment, caller.deadline);
-    let reply = ensemble::predict(context, replica_table, caller, query).await;
+    let reply = match query.record() {
+        None => ensemble::predict(context, replica_table, caller, query).await,
+        // Boxed, so that it does not enlarge the future of other predictions.
+        Some(name) => Box::pin(record::predict(context, replica_table, caller, (query, name))).await,
+    };
     outcome.end(reply.as_ref().err());
     reply
 }

@@ -15,17 +15,17 @@ pub(super) fn collect(
     features: &TableRows,
     inputs: &Frame,
 ) -> LoggedColumns {
-    match plan {
+    let scalars = match plan {
         Some(plan) => from_service(plan, request_rows, features),
         None => from_inputs(inputs),
-    }
+    };
+    super::logged_vectors::add(scalars, plan, features, inputs)
 }
 
-/// The request keys and feature vectors of a feature service, with the types of their views. Omits features that no model reads,
-/// such as embeddings.
+/// The request keys and feature vectors of a feature service, with the types of their views. Omits vectors, lists and bytes.
 fn from_service(plan: &ServicePlan, request_rows: &TableRows, features: &TableRows) -> LoggedColumns {
     let mut keys: Vec<ServedColumn> = Vec::new();
-    for key in plan.views.iter().flat_map(|view| &view.keys) {
+    for key in plan.request_keys() {
         let is_included =
             features.column(&key.name).is_some() || keys.iter().any(|existing| existing.name == key.name);
         if let Some(values) = request_rows.column(&key.name).filter(|_| !is_included) {

@@ -12,12 +12,13 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
-use covey_state::deployment::{DefaultService, Target};
+use covey_state::deployment::{DefaultService, Deployment, Target};
 use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
 use tokio::time::Instant;
 
 use super::loaded::{self, LoadedVersion};
+use super::outputs::{ModelResults, OutputPlan};
 use super::preparation::prepare;
 use super::query::{PredictQuery, Prediction};
 use super::timeout::CallTimeout;
@@ -26,8 +27,8 @@ use super::{call, default_service, validation};
 /// Time limit for one call. No client waits for it, so a slow model may take longer than for a request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// A loaded version.
-pub struct PinnedVersion(Arc<LoadedVersion>);
+/// A loaded version, and optionally the outputs of its deployment.
+pub struct PinnedVersion(Arc<LoadedVersion>, Option<OutputPlan>);
 
 /// The version that a deployment serves, or is about to serve, with the default service. Rejects an ensemble.
 pub async fn version_of(
@@ -86,14 +87,29 @@ impl PinnedVersion {
         let version = registry::version(context, caller, &id.model, id.number).await?;
         let version = default_service::bind(&context.control.current(), service, version)?;
         if let Some(loaded) = super::replica_table(context).await?.version(&version) {
-            return Ok(Self(loaded));
+            return Ok(Self(loaded, None));
         }
-        Ok(Self(loaded::load(context, version).await?))
+        Ok(Self(loaded::load(context, version).await?, None))
     }
 
-    /// The version with its feature service.
+    /// Adds a deployment's outputs to the predictions. Fails if they do not fit the version.
+    pub fn with_outputs(self, context: &Context, spec: &Deployment) -> Result<Self, Failure> {
+        if spec.outputs.is_empty() {
+            return Ok(self);
+        }
+        let results = ModelResults::new(spec, [&self.0.model]);
+        let plan = OutputPlan::new(&context.control.current(), spec, &self.0.version, &results)?;
+        Ok(Self(self.0, Some(plan)))
+    }
+
+    /// The outputs from [`Self::with_outputs`], if there are any.
+    pub const fn output_plan(&self) -> Option<&OutputPlan> {
+        self.1.as_ref()
+    }
+
+    /// The version with its feature service. Its inputs include the features that only the outputs read.
     pub fn version(&self) -> &ModelVersion {
-        &self.0.version
+        self.1.as_ref().map_or(&self.0.version, OutputPlan::reader)
     }
 
     /// The model itself.
@@ -117,11 +133,18 @@ impl PinnedVersion {
         let validated = validation::validate_rows(context, caller, query, &self.0.version).await?;
         let mut prediction = Prediction::empty(&self.0, context.groups.node());
         if let Some(valid) = validated.valid_query(query) {
-            let (inputs, _) = prepare(context, caller, &valid, &self.0).await?;
+            let (inputs, read) = prepare(context, caller, &valid, &self.0).await?;
             let inputs = Arc::new(inputs);
             let call_timeout = CallTimeout::while_awaited(Instant::now() + CALL_TIMEOUT, is_awaited);
             let scored = call::score_row_by_row(&self.0, &inputs, call_timeout).await?;
             (prediction.scores, prediction.reasons) = (scored.scores, scored.reasons);
+            if let Some(outputs) = &self.1 {
+                let (request, read) = (
+                    (&*valid, context.clock.now()),
+                    (read.plan.as_deref(), &*read.features),
+                );
+                outputs.apply((context, caller), request, read, &mut prediction)?;
+            }
         }
         Ok(validated.scatter(prediction))
     }

@@ -200,6 +200,11 @@ impl PredictQuery {
         self.rows.names().iter().chain(&self.rest.omitted_columns)
     }
 
+    /// The options of a recommendation, if the single row is the context of one.
+    pub(super) fn ranking(&self) -> Option<&v1::Ranking> {
+        self.rest.ranking.as_ref()
+    }
+
     /// Whether explanations were requested.
     pub(super) fn explains(&self) -> bool {
         self.rest.explain

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::ensemble::{ModelRouting, deployment_of};
 use super::loaded::LoadedVersion;
+use super::outputs::OutputCache;
 use super::queue_slot::SlotReservation;
 use super::replica_slot::{ReplicaSlot, SlotStatus};
 use super::scaling;
@@ -61,6 +62,8 @@ pub(super) struct ServedDeployment {
     pub(super) routing: ModelRouting,
     /// Prediction counters.
     pub(super) counters: Counters,
+    /// The deployment's outputs, checked against the serving version.
+    pub(super) outputs: OutputCache,
     /// What a new version must be able to serve.
     pub(super) recent: RecentRequests,
     retired: Retired,
@@ -101,6 +104,11 @@ impl ReplicaTable {
     /// The requests to other nodes, which determine which node gets the next one.
     pub(super) fn traffic(&self) -> &Traffic {
         &self.inner.traffic
+    }
+
+    /// A buffer for the prediction log of a deployment, even if it has no replica on this node.
+    pub(super) fn tally(&self, deployment: &str) -> Arc<Tally> {
+        self.inner.tallies.shared(deployment)
     }
 
     /// The score pairs and quality comparisons of rollouts.
@@ -212,6 +220,7 @@ impl ServedDeployment {
             tally,
             routing,
             counters: Counters::default(),
+            outputs: OutputCache::default(),
             recent: RecentRequests::default(),
             retired,
             state: Mutex::new(state),

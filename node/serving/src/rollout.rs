@@ -36,6 +36,7 @@ use futures::future::join;
 use self::comparison::{ServedPart, ShadowComparison};
 use super::ensemble::gather_scores;
 use super::fetch_reports;
+use super::outputs::OutputValues;
 use super::query::{PredictQuery, Prediction};
 use super::queue_slot::QueueSlot;
 use super::replica_table::ServedDeployment;
@@ -184,8 +185,14 @@ fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Predi
         parts.iter().map(|(_, part)| part.cached).sum(),
     );
     let features = merge_features(rows, &parts);
-    let [(_, stable), _] = parts;
+    let outputs = parts
+        .iter()
+        .map(|(indexes, part)| (indexes.as_slice(), part.output_values.as_ref()));
+    let output_values = OutputValues::gather(rows, outputs);
+    let [(_, mut stable), (_, candidate)] = parts;
+    stable.deferred_log.extend(candidate.deferred_log);
     Prediction {
+        output_values,
         scores,
         reasons,
         served_by,

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_drift::LoggedColumns;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -19,11 +18,13 @@ use tokio::time::Instant;
 
 use super::adapt::{adapt_query, check_version};
 use super::ensemble::{self, ServingMode};
+use super::log_entry::LogEntry;
+use super::outputs::{OutputCache, OutputPlan};
 use super::preparation::{FetchedFeatures, PREDICTING, prepare};
 use super::query::{PredictQuery, Prediction};
 use super::queue_slot::{QueueSlot, replica_of};
 use super::replica_table::{ReplicaTable, ServedDeployment};
-use super::scoring::{ScoreInput, ScoreResponse, ServingMetadata};
+use super::scoring::{ScoreInput, ServingMetadata};
 use super::traffic::{QUEUE_DEPTH_KEY, SelectedNode};
 use super::{explanations, logged_inputs, rollout, validation};
 
@@ -123,6 +124,8 @@ pub(super) async fn predict_local(
     let pinned = match local.routing.mode() {
         ServingMode::Primary => None,
         ServingMode::Previous(served) => Some(served),
+        // A recommendation runs the steps itself, before it has candidates.
+        ServingMode::Ensemble(_) if query.ranking().is_some() => local.routing.pinned_version(),
         ServingMode::Ensemble(models) => {
             return ensemble::execute(context, replica_table, caller, query, (&local, &models)).await;
         }
@@ -158,6 +161,9 @@ pub(super) async fn validate_and_score(
     explanations::check_size(query, &slot.loaded)?;
     // Checked even if no row is valid.
     check_version(query, &slot.loaded.version)?;
+    if query.ranking().is_some() {
+        return crate::recommend::serve(context, caller, query, (local, slot)).await;
+    }
     if !query.row_by_row {
         return score(context, caller, query, (local, slot)).await;
     }
@@ -180,7 +186,15 @@ async fn score(
     let loaded = Arc::clone(&slot.loaded);
     // If the replica fails, the request is retried, so the memory of this attempt must be released by then.
     let attempt = caller.attempt();
-    let adapted = adapt_query(context, &attempt, query, &loaded.version).await?;
+    let outputs = OutputCache::get(context, local, (query.deployment.as_str(), &*loaded))?;
+    let reader = outputs.as_deref().filter(|_| !query.has_inputs(&loaded.version));
+    let adapted = adapt_query(
+        context,
+        &attempt,
+        query,
+        reader.map_or(&loaded.version, OutputPlan::reader),
+    )
+    .await?;
     let query = &*adapted;
     let (inputs, read) = prepare(context, &attempt, query, &loaded).await?;
     let FetchedFeatures {
@@ -189,42 +203,46 @@ async fn score(
         plan,
     } = read;
     let explanations = explanations::explain(context, &attempt, query, (&loaded, &inputs)).await?;
-    let mut ids = Vec::new();
-    let mut logged_inputs = LoggedColumns::default();
+    let mut logged = None;
     if !query.ids.is_empty() && local.logs_predictions() {
         let copies = memory::estimate_table(query.rows.len(), features.names().len());
         attempt.reserve(&context.memory.requests, PREDICTING, copies)?;
-        ids.clone_from(&query.ids);
-        logged_inputs = logged_inputs::collect(plan.as_deref(), &query.rows, &features, &inputs);
+        logged = Some(logged_inputs::collect(
+            plan.as_deref(),
+            &query.rows,
+            &features,
+            &inputs,
+        ));
     }
     let at = query.event_times(now);
     let input = ScoreInput {
         inputs: Arc::new(inputs),
         row_by_row: query.row_by_row,
         input_time: started.elapsed(),
-        metadata: Some(ServingMetadata {
-            at,
-            ids,
-            logged_inputs,
-        }),
+        metadata: Some(ServingMetadata { at }),
     };
-    let ScoreResponse {
-        scores,
-        cached,
-        reasons,
-    } = slot.score(&attempt, input).await?;
-    if query.return_features || explanations.is_some() {
+    let scored = slot.score(&attempt, input).await?;
+    let mut prediction = Prediction {
+        scores: scored.scores,
+        read_point,
+        explanations,
+        cached: scored.cached,
+        reasons: scored.reasons,
+        ..Prediction::empty(&loaded, context.groups.node())
+    };
+    if let Some(outputs) = &outputs {
+        let features = (plan.as_deref(), &*features);
+        outputs.apply((context, &attempt), (query, now), features, &mut prediction)?;
+    }
+    if let Some(columns) = logged.filter(|_| Instant::now() < caller.deadline) {
+        let entry = LogEntry::new(&loaded.id, (0..query.rows.len()).collect(), columns, now);
+        entry.submit((context, &*local.tally), query, &mut prediction);
+    }
+    if query.return_features || prediction.explanations.is_some() || outputs.is_some() {
         caller.adopt(&attempt);
     }
-    Ok(Prediction {
-        scores,
-        read_point,
-        features: query.return_features.then(|| features.into_owned()),
-        explanations,
-        cached,
-        reasons,
-        ..Prediction::empty(&loaded, context.groups.node())
-    })
+    prediction.features = query.return_features.then(|| features.into_owned());
+    Ok(prediction)
 }
 
 /// Sends the request to another node. The time limit for one node applies unless this is the last one to try.

@@ -75,7 +75,9 @@ async fn rejection_reasons(
             let now = context.clock.now();
             for (row, fault) in faults.iter_mut().enumerate() {
                 if fault.is_none() {
-                    *fault = retention::check(&plan, &read_times, row..row + 1, now).err();
+                    *fault = retention::check(&plan, &read_times, row..row + 1, now)
+                        .and_then(|()| covey_features::future::check(&plan, &read_times, row..row + 1, now))
+                        .err();
                 }
             }
             faults

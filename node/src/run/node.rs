@@ -116,7 +116,12 @@ impl RunningNode {
         let observed = AuditBuffer::default();
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
         let mlflow_error = covey_mlflow::error_response;
-        let admission = AdmissionControl::new(context.clone(), membership.clone(), authorizer, mlflow_error);
+        let admission = AdmissionControl::new(
+            context.clone(),
+            membership.clone(),
+            authorizer.clone(),
+            mlflow_error,
+        );
         let peer_routes = services::peer_routes(&context, &membership, admission.clone());
         listeners
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)
@@ -128,7 +133,7 @@ impl RunningNode {
         let seeds = seeds.into_iter().chain(last_known).chain(former).collect();
         spawn_seed_persistence(&context, &root, &data, identity);
         membership.spawn(&root, seeds);
-        services::spawn(&context, &root, observed).await?;
+        services::spawn(&context, &root, observed, authorizer).await?;
         let (health, api_routes) = services::public_routes(&context, admission).await?;
         listeners
             .serve((ports.api, tls), Audience::Clients, api_routes)
@@ -285,6 +290,7 @@ fn build_context(
         control,
         plans: PlanCache::default(),
         results: context::ResultCache::default(),
+        vector_indexes: context::Extension::default(),
         peers,
         artifacts,
         liveness: Liveness::new(config.dead_after),

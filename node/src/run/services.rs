@@ -13,7 +13,7 @@ use covey_api::serving::ServingApi;
 use covey_api::sources::SourcesApi;
 use covey_api::tracking::TrackingApi;
 use covey_api::training::TrainingApi;
-use covey_auth::{AuditBuffer, run_audit_flusher};
+use covey_auth::{AuditBuffer, Authorizer, run_audit_flusher};
 use covey_drift::Tallies;
 use covey_http::{AdmissionControl, Health};
 use covey_inference::InferenceApi;
@@ -53,6 +53,7 @@ pub(super) async fn spawn(
     context: &Context,
     root: &RootSupervisor,
     observed: AuditBuffer,
+    authorizer: Authorizer,
 ) -> Result<(), Failure> {
     let ctx = context.clone();
     root.run("access", move || run_audit_flusher(ctx.clone(), observed.clone()));
@@ -89,13 +90,17 @@ pub(super) async fn spawn(
     root.run("programs", move || {
         covey_training::custom_jobs::run_jobs(ctx.clone())
     });
-    pipelines::spawn(context).await
+    pipelines::spawn(context, covey_batch::pipeline_step(context.clone(), authorizer)).await
 }
 
 /// Starts the services that maintain stored data.
 fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
     let ctx = context.clone();
     root.run("backfill", move || covey_features::backfill::run(ctx.clone()));
+    let ctx = context.clone();
+    root.run("vector indexes", move || {
+        covey_features::vector_index::run(ctx.clone())
+    });
     let ctx = context.clone();
     root.run("garbage collection", move || covey_ops::garbage::run(ctx.clone()));
     let ctx = context.clone();

@@ -173,6 +173,10 @@ async fn serve(admin: &Client) {
         model: "risk".to_owned(),
         target: Some(v1::deployment_spec::Target::Alias("champion".to_owned())),
         log_predictions: true,
+        retrieval: Some(v1::Retrieval {
+            item: "person".to_owned(),
+            ..v1::Retrieval::default()
+        }),
         ..v1::DeploymentSpec::default()
     };
     let request = v1::ApplyDeploymentRequest { spec: Some(spec) };

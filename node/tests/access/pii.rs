@@ -65,6 +65,19 @@ async fn exposes_pii(caller: &Client, call: &str) -> bool {
     }
 }
 
+async fn recommendations_expose_pii(caller: &Client) -> bool {
+    let values = vec!["p7".to_owned()];
+    let list = v1::value::Kind::StringList(Box::new(v1::StringList { values }));
+    let request = v1::RecommendRequest {
+        deployment: "live".to_owned(),
+        candidates: Some(v1::Value { kind: Some(list) }),
+        return_features: true,
+        ..v1::RecommendRequest::default()
+    };
+    let reply = caller.serving().recommend(request).await.unwrap();
+    has_values(reply.into_inner().features, INCOME)
+}
+
 async fn streamed_features_expose_pii(caller: &Client) -> bool {
     let stream = caller.feature_stream().await.unwrap();
     let reply = stream.get(super::read_stream::request("risk", 1)).await;
@@ -277,6 +290,7 @@ async fn predictions_expose_pii(caller: &Client, call: &str) -> bool {
             let reply = caller.serving().predict(prediction()).await.unwrap();
             has_values(reply.into_inner().features, INCOME)
         }
+        "covey.v1.Serving/Recommend" => recommendations_expose_pii(caller).await,
         "covey.v1.Monitoring/GetDriftDistribution" => {
             let request = v1::GetDriftDistributionRequest {
                 deployment: "live".to_owned(),

@@ -64,6 +64,7 @@ pub(crate) fn weather() -> v1::FeatureView {
         future_tolerance_micros: 0,
         retention_micros: 0,
         event_key: Vec::new(),
+        stream: String::new(),
         aggregates: vec![
             aggregate(v1::AggregateFunction::Mean),
             aggregate(v1::AggregateFunction::Count),
@@ -87,6 +88,7 @@ fn flights() -> v1::FeatureView {
         future_tolerance_micros: 0,
         retention_micros: 0,
         event_key: Vec::new(),
+        stream: String::new(),
         aggregates: Vec::new(),
         ..Default::default()
     }
@@ -100,6 +102,7 @@ fn delays() -> v1::FeatureService {
     let hour = v1::RequestFeature {
         name: "hour".to_owned(),
         data_type: v1::DataType::Int64.into(),
+        ..v1::RequestFeature::default()
     };
     v1::FeatureService {
         name: "delays".to_owned(),

@@ -139,7 +139,7 @@ fn train_and_serve(terminal: &Terminal) {
     let train = "train --dataset returns --algorithm logistic_regression --model returns";
     let error = terminal.fails(&train.split(' ').collect::<Vec<_>>());
     assert!(
-        error.contains("models accept only numbers, strings and booleans; exclude it"),
+        error.contains("models accept only numbers, strings, booleans and vectors; exclude it"),
         "{error}"
     );
     let training = "kind: Training\nid: first\ndataset: returns\nalgorithm: logistic_regression\n\

@@ -307,6 +307,7 @@ async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
     let gusts = v1::RequestFeature {
         name: "gusts".to_owned(),
         data_type: v1::DataType::Float64.into(),
+        ..v1::RequestFeature::default()
     };
     let declared = v1::ApplyCatalogRequest {
         services: vec![v1::FeatureService {

@@ -187,7 +187,7 @@ pub fn time_column(spec: &DatasetSpec) -> &str {
     match &spec.spine {
         Spine::View { timestamp, .. } => timestamp.as_deref().unwrap_or(EVENT_TIME),
         Spine::File { timestamp, .. } => timestamp,
-        Spine::Served { .. } => EVENT_TIME,
+        Spine::Served { .. } | Spine::Grid(_) => EVENT_TIME,
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) async fn with_time_split(
     trainer: Trainer,
 ) -> Result<Trainer, Failure> {
     let is_sorted = match dataset.spec.spine {
-        Spine::View { .. } => true,
+        Spine::View { .. } | Spine::Grid(_) => true,
         Spine::File { .. } | Spine::Served { .. } => false,
     };
     let fraction = Options::of(job)?.holdout_fraction;
@@ -28,12 +28,21 @@ pub(super) async fn with_time_split(
     }
     let column = evaluate::time_column(&dataset.spec).to_owned();
     let times = evaluate::column(context, dataset, &column).await?;
+    // The labels of a grid are from after its origins.
+    let gap = match &dataset.spec.spine {
+        Spine::Grid(grid) => Some(grid.reach_micros() as f64),
+        Spine::View { .. } | Spine::File { .. } | Spine::Served { .. } => None,
+    };
     let sizes = dataset.partitions.clone();
     let configured = move || -> covey_ml::Result<Trainer> {
         let spec = trainer.spec().clone();
         let split =
             fraction.map(|fraction| TestSplit::new(fraction, (column.as_str(), times.as_slice()), &sizes));
-        let algorithm = spec.algorithm.with_test_split(split.transpose()?);
+        let split = match (split.transpose()?, gap) {
+            (Some(split), Some(gap)) => Some(split.with_gap(gap, &times, &sizes)?),
+            (split, _) => split,
+        };
+        let algorithm = spec.algorithm.with_test_split(split);
         let times = algorithm.training_times(times);
         let algorithm = algorithm.with_timestamps(&column, &times);
         Trainer::new(TrainingSpec { algorithm, ..spec }, trainer.partitions())

@@ -57,6 +57,7 @@ pub const PII_HANDLING: &[(&str, PiiHandling)] = &[
     ("covey.v1.Serving/ApplyDeployment", DECLARED),
     ("covey.v1.Serving/ListDeployments", DECLARED),
     ("covey.v1.Serving/Predict", Masked),
+    ("covey.v1.Serving/Recommend", Masked),
     ("covey.v1.Monitoring/ListDrift", Masked),
     ("covey.v1.Monitoring/GetDriftDistribution", Masked),
     ("covey.v1.Monitoring/GetPerformance", Masked),
@@ -64,11 +65,11 @@ pub const PII_HANDLING: &[(&str, PiiHandling)] = &[
     ("covey.v1.Tracking/GetRunFile", UPLOADED),
     (
         "inference.GRPCInferenceService/ModelInfer",
-        Elsewhere("model predictions"),
+        Elsewhere("the reply of `Serving/Predict`, after masking"),
     ),
     (
         "inference.GRPCInferenceService/ModelStreamInfer",
-        Elsewhere("model predictions"),
+        Elsewhere("the reply of `Serving/Predict`, after masking"),
     ),
 ];
 

@@ -190,6 +190,8 @@ const ROWS: &[Row] = &[
         each(Write, Namespace, "entities.namespace"),
         each(Alter, Entity, "entities.name"),
         each(Alter, View, "views.name"),
+        // A view receives the events of its stream, and can make pushes to it fail.
+        each(Alter, View, "views.stream"),
         each(Alter, Service, "services.name"),
         // A caller that chooses a service's features can read them.
         each(Read, View, "services.views.view"),
@@ -277,6 +279,7 @@ const ROWS: &[Row] = &[
         to(Alter, Deployment, "spec.name"),
         to(Read, Model, "spec.model"),
         each(Read, Service, "spec.ensemble.service"),
+        each(Read, View, "spec.retrieval.sources.nearest.view"),
         each(Read, Model, "spec.ensemble.steps.member.model"),
         each(Read, Model, "spec.ensemble.switch.cases.member.model"),
         each(Read, Model, "spec.ensemble.average.others.member.model"),
@@ -284,7 +287,9 @@ const ROWS: &[Row] = &[
     ]),
     row("covey.v1.Serving/RemoveDeployment", &[to(Alter, Deployment, "name")]),
     row("covey.v1.Serving/ListDeployments", &[to(Describe, Deployment, "name")]),
-    row("covey.v1.Serving/Predict", &[to(Predict, Deployment, "deployment")]),
+    // The audit log attributes the recorded events to the first permission.
+    row("covey.v1.Serving/Predict", &[each(Write, View, "record"), to(Predict, Deployment, "deployment")]),
+    row("covey.v1.Serving/Recommend", &[to(Predict, Deployment, "deployment")]),
     row("covey.v1.Serving/RollBack", &[to(Alter, Deployment, "name")]),
     row("covey.v1.Serving/SteerRollout", &[to(Alter, Deployment, "name")]),
 
@@ -340,8 +345,13 @@ const ROWS: &[Row] = &[
     row("covey.v1.Monitoring/ApplyPipeline", &[
         to(Alter, Pipeline, "pipeline.name"),
         // A run builds the dataset, registers a version and moves the alias.
-        to(Write, Dataset, "pipeline.dataset"),
-        to(Alter, Model, "pipeline.model"),
+        each(Write, Dataset, "pipeline.dataset"),
+        each(Alter, Model, "pipeline.model"),
+        // Each run checks these again.
+        each(Predict, Deployment, "pipeline.predict.deployment"),
+        each(Read, View, "pipeline.predict.entities"),
+        each(Read, Dataset, "pipeline.predict.grid"),
+        each(Write, View, "pipeline.predict.into"),
         all(Run, Job).when("pipeline.run"),
     ]),
     row("covey.v1.Monitoring/ListPipelines", &[all(Describe, Pipeline)]),

@@ -209,6 +209,7 @@ fn built_in_roles_allow_the_intended_calls() {
     assert!(rows().all(|row| allows("admin", row.call)));
     for (name, roles) in [
         ("covey.v1.Serving/Predict", "admin engineer scientist service"),
+        ("covey.v1.Serving/Recommend", "admin engineer scientist service"),
         (
             "covey.v1.Features/GetOnlineFeatures",
             "admin engineer scientist service",

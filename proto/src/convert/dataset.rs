@@ -1,6 +1,6 @@
 //! Training sets: their specifications and manifests.
 
-use covey_state::dataset::{DatasetManifest, DatasetSpec, NegativeSampling, Spine};
+use covey_state::dataset::{DatasetManifest, DatasetSpec, GridSpine, LabelFunction, NegativeSampling, Spine};
 use covey_state::labels::LabelRule;
 use covey_state::read::Cutoff;
 use covey_state::{GroupId, Timestamp};
@@ -30,12 +30,34 @@ impl TryFrom<v1::Spine> for Spine {
                     timestamp: from.timestamp,
                 })
             }
+            Kind::Grid(grid) => grid.try_into().map(Self::Grid),
             Kind::Served(from) => Ok(Self::Served {
                 deployment: from.deployment,
                 from: from.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros),
                 until: from.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros),
             }),
         }
+    }
+}
+
+impl TryFrom<v1::spine::GridSpine> for GridSpine {
+    type Error = InvalidField;
+
+    fn try_from(wire: v1::spine::GridSpine) -> Result<Self, InvalidField> {
+        let function = wire.function.parse::<LabelFunction>();
+        let grid = Self {
+            view: wire.view,
+            from: Timestamp::from_micros(wire.from_micros),
+            until: Timestamp::from_micros(wire.until_micros),
+            every_micros: wire.every_micros,
+            period_micros: wire.period_micros,
+            horizons: wire.horizons,
+            function: function.map_err(|reason| InvalidField::new("grid.function", reason))?,
+            delay_micros: wire.delay_micros,
+        };
+        grid.validate()
+            .map_err(|(field, reason)| InvalidField::new(field, reason).within("grid"))?;
+        Ok(grid)
     }
 }
 
@@ -53,6 +75,16 @@ impl From<Spine> for v1::Spine {
                 from_micros: from.micros(),
                 until_micros: until.micros(),
                 keep_ties: false,
+            }),
+            Spine::Grid(grid) => Kind::Grid(v1::spine::GridSpine {
+                view: grid.view,
+                from_micros: grid.from.micros(),
+                until_micros: grid.until.micros(),
+                every_micros: grid.every_micros,
+                period_micros: grid.period_micros,
+                horizons: grid.horizons,
+                function: grid.function.name().to_owned(),
+                delay_micros: grid.delay_micros,
             }),
             Spine::File { artifact, timestamp } => Kind::File(FileSpine {
                 artifact: Some(artifact.into()),

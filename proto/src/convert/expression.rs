@@ -124,8 +124,14 @@ fn call<'a>(function: Function, arguments: impl IntoIterator<Item = &'a Expr>, d
     Ok(Expression::Call(function, arguments))
 }
 
-fn convert_all<'a>(arguments: impl IntoIterator<Item = &'a Expr>, depth: usize) -> Result<Vec<Expression>, String> {
-    arguments.into_iter().map(|argument| convert(argument, depth + 1)).collect()
+fn convert_all<'a>(
+    arguments: impl IntoIterator<Item = &'a Expr>,
+    depth: usize,
+) -> Result<Vec<Expression>, String> {
+    arguments
+        .into_iter()
+        .map(|argument| convert(argument, depth + 1))
+        .collect()
 }
 
 fn convert(parsed: &Expr, depth: usize) -> ParseResult {
@@ -191,14 +197,29 @@ fn convert(parsed: &Expr, depth: usize) -> ParseResult {
 
 fn convert_string_or_time(parsed: &Expr, depth: usize) -> ParseResult {
     match parsed {
-        Expr::Like { negated: not, any: false, expr, pattern, escape_char: None } => {
-            Ok(negated(*not, call(Function::Like, [&**expr, &**pattern], depth)?))
-        }
-        Expr::ILike { negated: not, any: false, expr, pattern, escape_char: None } => {
+        Expr::Like {
+            negated: not,
+            any: false,
+            expr,
+            pattern,
+            escape_char: None,
+        } => Ok(negated(*not, call(Function::Like, [&**expr, &**pattern], depth)?)),
+        Expr::ILike {
+            negated: not,
+            any: false,
+            expr,
+            pattern,
+            escape_char: None,
+        } => {
             let lower = |text: &Expr| call(Function::Lower, [text], depth + 1);
-            Ok(negated(*not, Expression::Call(Function::Like, vec![lower(expr)?, lower(pattern)?])))
+            Ok(negated(
+                *not,
+                Expression::Call(Function::Like, vec![lower(expr)?, lower(pattern)?]),
+            ))
         }
-        Expr::AtTimeZone { timestamp, time_zone } => call(Function::TimeZone, [&**time_zone, &**timestamp], depth),
+        Expr::AtTimeZone { timestamp, time_zone } => {
+            call(Function::TimeZone, [&**time_zone, &**timestamp], depth)
+        }
         Expr::TypedString(literal) => time::literal(literal),
         Expr::Interval(_) => Err(time::MISPLACED_INTERVAL.to_owned()),
         other => Err(unsupported(other)),
@@ -224,7 +245,9 @@ fn constant(value: &ast::Value) -> Result<Value, String> {
 }
 
 fn binary(operator: &Binary, left: &Expr, right: &Expr, depth: usize) -> ParseResult {
-    if let (Binary::Plus | Binary::Minus, at, Expr::Interval(interval)) | (Binary::Plus, Expr::Interval(interval), at) = (operator, left, right) {
+    if let (Binary::Plus | Binary::Minus, at, Expr::Interval(interval))
+    | (Binary::Plus, Expr::Interval(interval), at) = (operator, left, right)
+    {
         let sign = if *operator == Binary::Plus { 1 } else { -1 };
         return time::add_interval(convert(at, depth + 1)?, interval, sign, depth);
     }

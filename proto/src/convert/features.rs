@@ -101,22 +101,29 @@ impl From<Rule> for v1::Rule {
     }
 }
 
-/// Decodes a column type, including a list's element type or a vector's dimension.
-fn column_type(column: &v1::Column) -> Result<DataType, InvalidField> {
-    match v1::DataType::try_from(column.data_type) {
+/// The `element` and `dimension` fields of a message with this type.
+pub fn type_parameters(data_type: DataType) -> (i32, u32) {
+    match data_type {
+        DataType::List(element) => (v1::DataType::from(element.data_type()).into(), 0),
+        DataType::Vector(dimension) => (v1::DataType::Unspecified.into(), dimension.into()),
+        _ => (v1::DataType::Unspecified.into(), 0),
+    }
+}
+
+/// Decodes the `data_type`, `element` and `dimension` fields of a message.
+pub fn declared_type(number: i32, element: i32, dimension: u32) -> Result<DataType, InvalidField> {
+    match v1::DataType::try_from(number) {
         Ok(v1::DataType::Vector) => {
-            let dimension = u16::try_from(column.dimension);
-            let too_large =
-                |_| InvalidField::new("dimension", format!("`{}` is too large", column.dimension));
-            dimension.map(DataType::Vector).map_err(too_large)
+            let too_large = |_| InvalidField::new("dimension", format!("`{dimension}` is too large"));
+            u16::try_from(dimension).map(DataType::Vector).map_err(too_large)
         }
         Ok(v1::DataType::List) => {
-            let element = Element::new(data_type(column.element, "element")?);
+            let element = Element::new(data_type(element, "element")?);
             Ok(DataType::List(
                 element.expect("data_type returns only scalar types"),
             ))
         }
-        _ => data_type(column.data_type, "data_type"),
+        _ => data_type(number, "data_type"),
     }
 }
 
@@ -124,7 +131,7 @@ impl TryFrom<v1::Column> for Column {
     type Error = InvalidField;
 
     fn try_from(column: v1::Column) -> Result<Self, InvalidField> {
-        let data_type = column_type(&column)?;
+        let data_type = declared_type(column.data_type, column.element, column.dimension)?;
         let rules = try_convert_all(column.rules, "rules")?;
         Ok(Self {
             name: column.name,
@@ -139,11 +146,7 @@ impl TryFrom<v1::Column> for Column {
 
 impl From<Column> for v1::Column {
     fn from(column: Column) -> Self {
-        let (element, dimension) = match column.data_type {
-            DataType::List(element) => (element.data_type().into(), 0),
-            DataType::Vector(dimension) => (v1::DataType::Unspecified, dimension.into()),
-            _ => (v1::DataType::Unspecified, 0),
-        };
+        let (element, dimension) = type_parameters(column.data_type);
         Self {
             name: column.name,
             data_type: v1::DataType::from(column.data_type).into(),
@@ -151,7 +154,7 @@ impl From<Column> for v1::Column {
             rules: convert_all(column.rules),
             pii: column.pii,
             renamed_from: column.renamed_from.unwrap_or_default(),
-            element: element.into(),
+            element,
             dimension,
         }
     }
@@ -163,6 +166,7 @@ impl TryFrom<v1::FeatureView> for FeatureView {
     fn try_from(view: v1::FeatureView) -> Result<Self, InvalidField> {
         Ok(Self {
             columns: try_convert_all(view.columns, "columns")?,
+            indexes: try_convert_all(view.indexes, "indexes")?,
             aggregates: try_convert_all(view.aggregates, "aggregates")?,
             name: view.name,
             description: view.description,
@@ -170,6 +174,7 @@ impl TryFrom<v1::FeatureView> for FeatureView {
             ttl_micros: (view.ttl_micros != 0).then_some(view.ttl_micros),
             future_tolerance_micros: view.future_tolerance_micros,
             retention_micros: (view.retention_micros != 0).then_some(view.retention_micros),
+            stream: Some(view.stream).filter(|stream| !stream.is_empty()),
             event_key: view.event_key,
             annotations: Annotations {
                 owner: view.owner,
@@ -186,10 +191,12 @@ impl From<FeatureView> for v1::FeatureView {
             description: view.description,
             entity: view.entity,
             columns: convert_all(view.columns),
+            indexes: convert_all(view.indexes),
             ttl_micros: view.ttl_micros.unwrap_or(0),
             future_tolerance_micros: view.future_tolerance_micros,
             aggregates: convert_all(view.aggregates),
             retention_micros: view.retention_micros.unwrap_or(0),
+            stream: view.stream.unwrap_or_default(),
             event_key: view.event_key,
             owner: view.annotations.owner,
             tags: view.annotations.tags,
@@ -214,6 +221,7 @@ impl From<InstalledView> for v1::InstalledView {
                 Phase::Active => true,
             },
             changed_at_micros: view.changed_at.micros(),
+            indexes: Vec::new(),
         }
     }
 }
@@ -245,7 +253,7 @@ impl TryFrom<v1::RequestFeature> for RequestFeature {
 
     fn try_from(feature: v1::RequestFeature) -> Result<Self, InvalidField> {
         Ok(Self {
-            data_type: data_type(feature.data_type, "data_type")?,
+            data_type: declared_type(feature.data_type, feature.element, feature.dimension)?,
             name: feature.name,
         })
     }
@@ -253,9 +261,12 @@ impl TryFrom<v1::RequestFeature> for RequestFeature {
 
 impl From<RequestFeature> for v1::RequestFeature {
     fn from(feature: RequestFeature) -> Self {
+        let (element, dimension) = type_parameters(feature.data_type);
         Self {
             name: feature.name,
             data_type: v1::DataType::from(feature.data_type).into(),
+            element,
+            dimension,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! The same types serve gRPC ([`crate::inference`]) and HTTP ([`json`]).
 
 pub mod client;
+pub mod computed;
 pub mod datatype;
 mod elements;
 pub mod error;

@@ -2,7 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::custom_job::Program;
-use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
+use covey_state::pipeline::{Pipeline, PipelineRun, Predict, PredictInput, Stage};
 use covey_state::schedule::Schedule;
 
 use super::InvalidField;
@@ -35,7 +35,66 @@ impl TryFrom<v1::Pipeline> for Pipeline {
             }),
             label_maturity_micros: (pipeline.label_maturity_micros != 0)
                 .then_some(pipeline.label_maturity_micros),
+            predict: pipeline.predict.map(Predict::try_from).transpose()?.map(Box::new),
+            paused: pipeline.paused,
         })
+    }
+}
+
+impl TryFrom<v1::pipeline::Predict> for Predict {
+    type Error = InvalidField;
+
+    fn try_from(predict: v1::pipeline::Predict) -> Result<Self, InvalidField> {
+        let input = match (predict.entities.is_empty(), predict.grid.is_empty()) {
+            (false, true) => PredictInput::Entities(predict.entities),
+            (true, false) => PredictInput::Grid(predict.grid),
+            _ => {
+                return Err(InvalidField::new(
+                    "predict",
+                    "set exactly one of `entities` and `grid`",
+                ));
+            }
+        };
+        Ok(Self {
+            deployment: predict.deployment,
+            input,
+            into: predict.into,
+            declared_by: None,
+        })
+    }
+}
+
+/// Omits the declarer, which is internal to the cluster.
+impl From<Predict> for v1::pipeline::Predict {
+    fn from(predict: Predict) -> Self {
+        let (entities, grid) = match predict.input {
+            PredictInput::Entities(view) => (view, String::new()),
+            PredictInput::Grid(dataset) => (String::new(), dataset),
+        };
+        Self {
+            deployment: predict.deployment,
+            entities,
+            grid,
+            into: predict.into,
+        }
+    }
+}
+
+/// A run in stage `written`.
+fn written(run: v1::PipelineRun, job: String, (rows, skipped_rows): (u64, u64)) -> v1::PipelineRun {
+    let reason = match skipped_rows {
+        0 => String::new(),
+        _ => format!(
+            "{skipped_rows} rows were skipped; see the result of job `{job}` and the view's dead letters"
+        ),
+    };
+    v1::PipelineRun {
+        stage: "written".to_owned(),
+        reason,
+        job,
+        rows,
+        skipped_rows,
+        ..run
     }
 }
 
@@ -77,23 +136,30 @@ impl From<Pipeline> for v1::Pipeline {
             schedule: pipeline.schedule.map(v1::pipeline::Schedule::from),
             run: pipeline.run.map(|program| (*program).into()),
             label_maturity_micros: pipeline.label_maturity_micros.unwrap_or(0),
+            predict: pipeline.predict.map(|predict| (*predict).into()),
+            paused: pipeline.paused,
         }
+    }
+}
+
+/// The fields that a run has in every stage.
+fn without_stage(run: &PipelineRun) -> v1::PipelineRun {
+    v1::PipelineRun {
+        pipeline: run.pipeline.name.clone(),
+        number: run.number,
+        trigger: run.trigger.clone(),
+        as_of_micros: run.as_of.micros(),
+        started_at_micros: run.started_at.micros(),
+        updated_at_micros: run.updated_at.micros(),
+        champion: run.gate.as_ref().map_or(0, |gate| gate.champion),
+        comparison: run.gate.clone().map(|gate| gate.comparison.into()),
+        ..v1::PipelineRun::default()
     }
 }
 
 impl From<PipelineRun> for v1::PipelineRun {
     fn from(run: PipelineRun) -> Self {
-        let started = Self {
-            pipeline: run.pipeline.name,
-            number: run.number,
-            trigger: run.trigger,
-            as_of_micros: run.as_of.micros(),
-            started_at_micros: run.started_at.micros(),
-            updated_at_micros: run.updated_at.micros(),
-            champion: run.gate.as_ref().map_or(0, |gate| gate.champion),
-            comparison: run.gate.map(|gate| gate.comparison.into()),
-            ..Self::default()
-        };
+        let started = without_stage(&run);
         let stage = |name: &str| name.to_owned();
         match run.stage {
             Stage::Dataset => Self {
@@ -137,6 +203,16 @@ impl From<PipelineRun> for v1::PipelineRun {
                 champion_metric,
                 ..started
             },
+            Stage::Predicting { job } => Self {
+                stage: stage("predicting"),
+                job,
+                ..started
+            },
+            Stage::Written {
+                job,
+                rows,
+                skipped_rows,
+            } => written(started, job, (rows, skipped_rows)),
             Stage::Failed { reason } => Self {
                 stage: stage("failed"),
                 reason,
@@ -173,6 +249,8 @@ mod tests {
             }),
             run: None,
             label_maturity_micros: lookback_micros,
+            predict: None,
+            paused: lookback_micros.is_some(),
         }
     }
 

@@ -1,11 +1,14 @@
 //! Deployments.
 
 mod ensemble;
+mod outputs;
+mod retrieval;
 mod rollout;
 mod scaling;
 
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::Ensemble;
+use covey_state::retrieval::Retrieval;
 use covey_state::rollout::Rollout;
 use covey_state::scaling::{AutoscalingState, Scaling};
 
@@ -26,6 +29,7 @@ impl TryFrom<v1::DeploymentSpec> for Deployment {
             v1::deployment_spec::Target::Version(version) => Target::Version(version),
         };
         let ensemble = spec.ensemble.map(Ensemble::try_from).transpose();
+        let retrieval = spec.retrieval.map(Retrieval::try_from).transpose();
         let rollout = spec.rollout.map(Rollout::try_from).transpose();
         let scaling = spec.scaling.map(Scaling::try_from).transpose();
         let or_default = |number, default| if number == 0 { default } else { number };
@@ -38,7 +42,11 @@ impl TryFrom<v1::DeploymentSpec> for Deployment {
             log_predictions: spec.log_predictions,
             log_retention_micros: spec.log_retention_micros,
             labels: spec.labels.map(Into::into),
+            outputs: super::try_convert_all(spec.outputs, "outputs")?,
             ensemble: ensemble.map_err(|error| error.within("ensemble"))?,
+            retrieval: retrieval
+                .map_err(|error| error.within("retrieval"))?
+                .map(Box::new),
             rollout: rollout.map_err(|error| error.within("rollout"))?,
             scaling: scaling.map_err(|error| error.within("scaling"))?,
         })
@@ -60,7 +68,9 @@ impl From<Deployment> for v1::DeploymentSpec {
             log_predictions: deployment.log_predictions,
             log_retention_micros: deployment.log_retention_micros,
             labels: deployment.labels.map(Into::into),
+            outputs: deployment.outputs.into_iter().map(Into::into).collect(),
             ensemble: deployment.ensemble.map(v1::Ensemble::from),
+            retrieval: deployment.retrieval.map(|it| v1::Retrieval::from(*it)),
             rollout: deployment.rollout.map(v1::Rollout::from),
             scaling: deployment.scaling.map(v1::Scaling::from),
         }
@@ -101,6 +111,8 @@ mod tests {
                 queue_limit: 9,
                 log_predictions: true,
                 log_retention_micros: Some(86_400_000_000),
+                retrieval: None,
+                outputs: Vec::new(),
                 ensemble: None,
                 rollout: None,
                 scaling: None,

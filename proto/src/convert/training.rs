@@ -21,6 +21,7 @@ impl TryFrom<v1::BatchPrediction> for BatchPrediction {
             rows: batch.rows,
             piece_rows: batch.piece_rows,
             service: None,
+            pinned_deployment: None,
             raw: batch.raw,
             as_of: batch.as_of.map(|as_of| match as_of {
                 AsOf::AsOfColumn(column) => RowTime::Column(column),
@@ -227,6 +228,7 @@ mod tests {
                 file: vec![part.clone(); 2],
                 rows: 9,
                 piece_rows: 4,
+                pinned_deployment: None,
                 service: None,
                 raw: true,
                 as_of,

@@ -79,7 +79,7 @@ pub fn data_type(number: i32, field: &str) -> Result<DataType, InvalidField> {
         Ok(v1::DataType::Unspecified) => Err(InvalidField::new(field, "no type is given")),
         Ok(v1::DataType::Vector | v1::DataType::List) => Err(InvalidField::new(
             field,
-            "only view columns can be vectors or lists",
+            "only view columns and request features can be vectors or lists",
         )),
         Ok(scalar) => {
             let known = DataType::SCALARS.into_iter();

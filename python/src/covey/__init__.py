@@ -22,6 +22,7 @@ from . import node as _node
 from .access import access as _access
 from .access import local_access as _local_access
 from .arguments import names as _names
+from .backtesting import Backtest
 from .client import AsyncClient, Client
 from .client import check_connection as _check_connection
 from .definitions import (
@@ -39,6 +40,7 @@ from .definitions import (
     FeatureView,
     Gate,
     Grant,
+    Grid,
     IcebergCatalog,
     LabelPolicy,
     Limits,
@@ -46,9 +48,13 @@ from .definitions import (
     Model,
     Monitor,
     Namespace,
+    Nearest,
     NegativeSampling,
+    Output,
     Pipeline,
+    Predict,
     Quality,
+    Retrieval,
     Role,
     RoleBinding,
     Rollout,
@@ -61,6 +67,7 @@ from .definitions import (
     Step,
     Switch,
     Training,
+    VectorIndex,
 )
 from .errors import (
     AlreadyExistsError,
@@ -75,6 +82,7 @@ from .errors import (
     UnavailableError,
     UnsupportedError,
 )
+from .importing.text import OnnxEncoder
 from .local import LocalModel
 from .models import Verification
 from .splitting import split_by_time
@@ -193,6 +201,7 @@ __all__ = [
     "AlreadyExistsError",
     "AsyncClient",
     "Average",
+    "Backtest",
     "Case",
     "Client",
     "Column",
@@ -209,6 +218,7 @@ __all__ = [
     "FeatureView",
     "Gate",
     "Grant",
+    "Grid",
     "IcebergCatalog",
     "InvalidError",
     "LabelPolicy",
@@ -218,11 +228,16 @@ __all__ = [
     "Model",
     "Monitor",
     "Namespace",
+    "Nearest",
     "NegativeSampling",
     "NotFoundError",
+    "OnnxEncoder",
     "PermissionDeniedError",
+    "Output",
     "Pipeline",
+    "Predict",
     "Quality",
+    "Retrieval",
     "Role",
     "RoleBinding",
     "Rollout",
@@ -239,6 +254,7 @@ __all__ = [
     "UnauthenticatedError",
     "UnavailableError",
     "UnsupportedError",
+    "VectorIndex",
     "Verification",
     "connect",
     "connect_async",

@@ -15,6 +15,7 @@ from . import (
     aliases,
     api,
     applying,
+    backtesting,
     batches,
     builds,
     datasets,
@@ -24,18 +25,21 @@ from . import (
     labeling,
     lifecycle,
     local,
+    logged,
     models,
     monitoring,
     objects,
     outputs,
     pipelines,
     quality,
+    recommending,
     reports,
     rollouts,
     serving,
     sources,
     store,
     training,
+    vector_search,
 )
 from .asyncio_connection import AsyncConnection
 from .connection import Connection
@@ -106,7 +110,9 @@ class Client:
     discard_dead_letters = _blocking(dead_letters.discard_dead_letters)
     dead_letters = _blocking(dead_letters.dead_letters)
     features = _blocking(store.read_features)
-    nearest = _blocking(store.nearest)
+    nearest = _blocking(vector_search.nearest)
+    index_status = _blocking(vector_search.index_status)
+    wait_for_index = _blocking(vector_search.wait_for_index)
     dataset = _blocking(datasets.dataset)
     build_dataset = _blocking(datasets.build_dataset)
     rebuild_dataset = _blocking(datasets.rebuild_dataset)
@@ -118,6 +124,7 @@ class Client:
     export_predictions = _blocking(outputs.export_predictions)
     train = _blocking(training.train)
     evaluate = _blocking(training.evaluate)
+    backtest = _blocking(backtesting.backtest)
     wait_for_job = _blocking(jobs.wait_for_job)
     cancel_job = _blocking(jobs.cancel_job)
     job_log = _blocking(jobs.job_log)
@@ -135,9 +142,11 @@ class Client:
     protected_aliases = _blocking(aliases.protected_aliases)
     report = _blocking(reports.report)
     predict = _blocking(serving.predict)
+    recommend = _blocking(recommending.recommend)
     predict_all = _blocking(batches.predict_all)
     submit_predictions = _blocking(builds.submit_predictions)
     label = _blocking(labeling.label)
+    prediction_log = _blocking(logged.prediction_log)
     performance = _blocking(quality.performance)
     calibration = _blocking(quality.calibration)
     drift = _blocking(monitoring.drift)
@@ -186,7 +195,9 @@ class AsyncClient:
     discard_dead_letters = _async(dead_letters.discard_dead_letters)
     dead_letters = _async(dead_letters.dead_letters)
     features = _async(store.read_features)
-    nearest = _async(store.nearest)
+    nearest = _async(vector_search.nearest)
+    index_status = _async(vector_search.index_status)
+    wait_for_index = _async(vector_search.wait_for_index)
     dataset = _async(datasets.dataset)
     build_dataset = _async(datasets.build_dataset)
     rebuild_dataset = _async(datasets.rebuild_dataset)
@@ -198,6 +209,7 @@ class AsyncClient:
     export_predictions = _async(outputs.export_predictions)
     train = _async(training.train)
     evaluate = _async(training.evaluate)
+    backtest = _async(backtesting.backtest)
     wait_for_job = _async(jobs.wait_for_job)
     cancel_job = _async(jobs.cancel_job)
     job_log = _async(jobs.job_log)
@@ -215,9 +227,11 @@ class AsyncClient:
     protected_aliases = _async(aliases.protected_aliases)
     report = _async(reports.report)
     predict = _async(serving.predict)
+    recommend = _async(recommending.recommend)
     predict_all = _async(batches.predict_all)
     submit_predictions = _async(builds.submit_predictions)
     label = _async(labeling.label)
+    prediction_log = _async(logged.prediction_log)
     performance = _async(quality.performance)
     calibration = _async(quality.calibration)
     drift = _async(monitoring.drift)

@@ -64,7 +64,8 @@ class Connection:
                 return response
             try:
                 result, step = self._perform(effect, intercept), plan.send
-            except errors.Error as error:
+            # An interrupted plan may still delete its temporary objects.
+            except (errors.Error, KeyboardInterrupt) as error:
                 result, step = error, plan.throw
 
     def _perform(self, effect: object, intercept: Intercept | None) -> Any:

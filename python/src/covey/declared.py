@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import pyarrow as pa
 
-from . import api, effects
+from . import api, components, effects
 from .columns import TIMESTAMP
 from .effects import Plan
 from .errors import NotFoundError, PermissionDeniedError
@@ -53,34 +53,54 @@ class Inputs:
 
     def select(self, table: pa.Table) -> pa.Table:
         """Selects the expected columns of the table, or all columns if none match."""
-        requested = [name for name in table.column_names if name in self.types]
+        requested = [
+            name for name in table.column_names if name in self.types or components.is_vector(name, self.types)
+        ]
         return table.select(requested) if requested else table
 
 
 def view_columns(name: str, provided: Iterable[str]) -> Plan[dict[str, pa.DataType]]:
     """Returns the columns that a view accepts; empty if its schema is unavailable."""
+    types, _ = yield from destination_columns(name, provided)
+    return types
+
+
+def destination_columns(
+    name: str, provided: Iterable[str]
+) -> Plan[tuple[dict[str, pa.DataType], dict[str, list[str]]]]:
+    """Returns the columns that a view or stream accepts, and those of each view of a stream."""
     cache = yield from _schemas()
     cached = cache.get(f"view {name}")
     # An unknown column may have been added since the schema was cached.
     if cached is not None and cached.types.keys() >= set(provided):
-        return cached.types
+        return cached.types, {}
     try:
         catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
     except PermissionDeniedError:
-        return {}
-    view = next((each.definition for each in catalog.views if each.definition.name == name), None)
-    if view is None:
-        known_names = ", ".join(f"`{each.definition.name}`" for each in catalog.views) or "none"
+        return {}, {}
+    views = {each.definition.name: each.definition for each in catalog.views}
+    if name in views:
+        types = _view_types(catalog, views[name])
+        cache[f"view {name}"] = Inputs(types)
+        return types, {}
+    # A stream is not cached, because its views may change without a change of its columns.
+    members = {it.name: _view_types(catalog, it) for it in views.values() if name and it.stream == name}
+    if not members:
+        known_names = ", ".join(f"`{each}`" for each in views) or "none"
         raise NotFoundError(
             f"view `{name}` does not exist; known: {known_names}", "declare it with `Client.apply`"
         )
+    types = {column: data_type for each in members.values() for column, data_type in each.items()}
+    return types, {view: list(columns) for view, columns in members.items()}
+
+
+def _view_types(catalog: features.Catalog, view: features.FeatureView) -> dict[str, pa.DataType]:
     types = _key_types(catalog, {view.entity})
     types |= {column.renamed_from: _arrow_type(column) for column in view.columns if column.renamed_from}
     types |= {column.name: _arrow_type(column) for column in view.columns}
     types |= {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP}
     if view.event_key:
         types[DELETED] = pa.bool_()
-    cache[f"view {name}"] = Inputs(types)
     return types
 
 
@@ -122,10 +142,12 @@ def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataTyp
         keys = _key_types(catalog, {entities[selection.view]} if selection.view in entities else set())
         # A service may rename a view's join keys in requests.
         types |= {selection.keys.get(name, name): kind for name, kind in keys.items()}
-    return types | {feature.name: _ARROW[feature.data_type] for feature in service.request}
+    return types | {feature.name: _arrow_type(feature) for feature in service.request}
 
 
-def _arrow_type(column: features.Column) -> pa.DataType:
+def _arrow_type(
+    column: features.Column | features.RequestFeature | serving.DeploymentSignature.Input,
+) -> pa.DataType:
     """Returns the Arrow input type of a column."""
     if column.data_type == _VECTOR:
         return pa.list_(pa.float32(), column.dimension)
@@ -159,9 +181,7 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
         return Inputs()
     spec, signature = reply.deployments[0].spec, reply.deployments[0].signature
     if signature.version and not (signature.raw and spec.HasField("ensemble")):
-        types = {
-            each.name: _ARROW[each.data_type] for each in (*signature.inputs, *signature.candidate_inputs)
-        }
+        types = {each.name: _arrow_type(each) for each in (*signature.inputs, *signature.candidate_inputs)}
         return Inputs(types, signature.raw, frozenset(each.name for each in signature.candidate_inputs))
     # Older servers do not report the signature.
     if spec.ensemble.service:

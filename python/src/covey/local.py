@@ -18,7 +18,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import artifacts
+from . import artifacts, components
 from .effects import Plan
 from .errors import InvalidError
 from .node import find_binary
@@ -54,7 +54,7 @@ class LocalModel:
 
     def predict(self, rows: Rows) -> Predictions:
         """Scores rows that contain the model's `inputs`, as `Client.predict` does with `raw=True`."""
-        table = to_table(rows, self.inputs)
+        table = components.expand_columns(to_table(rows, self.inputs), self.inputs)
         reply = serving.PredictReply(
             model=self.model, version=self.version, outputs=self.outputs, classes=bool(self.classes)
         )

@@ -1,4 +1,4 @@
-"""Starts retraining pipelines and follows their runs."""
+"""Starts pipelines and follows their runs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def start_pipeline(name: str, *, as_of: Timestamp | None = None, reason: str = "
 
     Args:
         name: The pipeline name.
-        as_of: The event time at which the new training data ends. Defaults to now.
+        as_of: The event time at which the new training data ends, or of the predictions. Defaults to now.
         reason: The reason to record as the run's `trigger`.
     """
     micros = 0 if as_of is None else timestamp_micros("as_of", as_of)
@@ -45,7 +45,7 @@ def pipeline_runs(name: str | None = None) -> Plan[Frame]:
 def wait_for_pipeline(
     name: str, number: int | None = None, *, timeout: float | Duration | None = None
 ) -> Plan[Record]:
-    """Waits until a run's `stage` is `promoted` or `kept`, and returns it. Raises `StateError` if it fails.
+    """Waits until a run's `stage` is `promoted`, `kept` or `written`. Raises `StateError` if it fails.
 
     After a comparison with the champion, the run's `comparison` has the gate's `outcome` (`pass`, `fail` or
     `insufficient`), its `reason`, and the `lower` and `upper` confidence bounds of the improvement.
@@ -63,7 +63,7 @@ def wait_for_pipeline(
     deadline = time.monotonic() + (math.inf if timeout is None else duration_seconds("timeout", timeout))
     run = yield from _find_run(name, number)
     subject = f"run {run.number} of pipeline `{name}`"
-    while run.stage not in ("promoted", "kept", "failed"):
+    while run.stage not in ("promoted", "kept", "written", "failed"):
         if time.monotonic() > deadline:
             reason = f"the wait timed out; {subject} is in stage `{run.stage}`"
             raise DeadlineError(reason, "the run continues; call `Client.wait_for_pipeline` again")

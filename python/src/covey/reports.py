@@ -47,6 +47,8 @@ class Report(Card):
     slices: Frame = field(repr=False)
     losses: list[float] = field(repr=False)
     held_out_losses: list[float] = field(repr=False)
+    # Problems that make the metrics misleading, such as a feature that holds free text.
+    warnings: list[str] = field(default_factory=list, repr=False)
 
 
 def report(model: str, version: int | None = None, *, alias: str | None = None) -> Plan[Report]:
@@ -79,6 +81,7 @@ def report(model: str, version: int | None = None, *, alias: str | None = None) 
         slices=Frame(pa.Table.from_pylist([_slice(each) for each in message.slices])),
         losses=list(message.learnt_losses),
         held_out_losses=list(message.held_out_losses),
+        warnings=list(message.warnings),
     )
 
 

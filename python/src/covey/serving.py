@@ -9,12 +9,13 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from . import api, columns, effects, freshness
+from . import api, columns, effects, freshness, recording
 from .declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
 from .effects import Plan
 from .errors import InvalidError
 from .frame import Frame, concat
 from .freshness import Consistency, by_group, staleness
+from .importing.signature import EMBEDDING, is_vector
 from .moments import AsOf, Timestamps, resolve_as_of
 from .tables import Rows, array, cast_table, pages, to_table
 from .wire import common_pb2 as common
@@ -31,8 +32,9 @@ class Predictions(Frame):
     """One prediction per row, in the column `prediction`.
 
     A multi-output model adds a column per output, and a classifier adds the most probable class as `label`.
+    A model with a vector output adds the column `embedding`.
     With `row_by_row`, `reason` explains each row that could not be scored. If different models scored
-    different rows, `answered_by` names each row's model.
+    different rows, `answered_by` names each row's model. Each of the deployment's outputs is a column too.
     """
 
     def __init__(
@@ -44,6 +46,13 @@ class Predictions(Frame):
         self.model, self.version = last.model, last.version
         # Whether the deployment's fallback served the last page.
         self.fallback = last.fallback
+        # The version of the deployment's outputs, and those that are null because they derive from PII.
+        self.outputs_version = last.output_values.version or None
+        names = columns.decode(last.output_values.table).column_names if self.outputs_version else []
+        described = zip(names, last.output_values.columns, strict=True)
+        self.masked_outputs = [name for name, column in described if column.masked]
+        # With `record`: the prediction IDs, and whether an earlier attempt decided the result.
+        self.ids, self.replayed = list(last.ids), last.replayed
         # The node that served the request.
         self.node = last.node
         # The log positions at which the features were read, and their maximum staleness in seconds.
@@ -98,6 +107,8 @@ def predict(
     explain: bool = False,
     row_by_row: bool = False,
     consistency: Consistency = None,
+    record: str | None = None,
+    request_id: str | None = None,
 ) -> Plan[Predictions]:
     """Scores rows that contain a model's join keys and request features. Other columns are ignored.
 
@@ -113,6 +124,10 @@ def predict(
         explain: Whether to include each input's contribution to the predictions (exact SHAP values).
         row_by_row: Whether a row that cannot be scored gets a `reason` instead of failing the whole request.
         consistency: The consistency level of the feature read. Defaults to read-your-writes.
+        record: A stream or view to write the rows to, as events. Each is scored as of its `event_time`, and
+            `consistency` defaults to linearizable. At most 1,000 rows.
+        request_id: With `record`, the idempotency key, such as a payment's ID. For a day, a call with the
+            same key records nothing again, and returns the first result.
     """
     read_consistency = yield from freshness.consistency(consistency)
     inputs = yield from deployment_inputs(deployment)
@@ -131,6 +146,18 @@ def predict(
         )
         return _predictions(options, cast_table(selected, schema.types), times)
 
+    if record is not None and table.num_rows:
+        given_ids = _ids(ids, table)
+        options = _Options(deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, [])
+        events = yield from recording.event_table(record, table, inputs)
+        request = options.request(resolve_as_of(as_of, table), 0, events)
+        if consistency is None:
+            request.ClearField("consistency")
+        reply = yield from recording.send(request, record, request_id)
+        scores = prediction_table(reply, columns.decode(reply.features))
+        return Predictions(scores, [reply], _explanation_table(reply.explanations))
+    if record is None and request_id is not None:
+        raise InvalidError("`request_id` has no effect without `record`", "pass `record`, or use `ids`")
     if not table.num_rows:
         # A request must contain at least one row.
         return Predictions(pa.table({_PREDICTION: pa.array([], pa.float64())}), [], pa.table({}))
@@ -191,16 +218,30 @@ def prediction_table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
     if reply.classes and outputs.shape[1]:
         name = _OTHER_LABEL if _LABEL in reply.outputs else _LABEL
         arrays[name] = _predicted_classes(list(reply.outputs), outputs)
-    for name, values in zip(reply.outputs, outputs.T, strict=False):
-        arrays[name] = pa.array(values, mask=np.isnan(values))
+    arrays |= _output_columns(list(reply.outputs), outputs)
     if reply.reasons:
         arrays[_REASON] = pa.array([reason or None for reason in reply.reasons], pa.string())
     if reply.answered:
         models = [f"{each.model}/{each.version}" for each in reply.answered_by]
         arrays[_ANSWERED_BY] = pa.array([models[index] for index in reply.answered])
+    computed = columns.decode(reply.output_values.table)
+    for name, column in zip(computed.column_names, computed.columns, strict=True):
+        if name in arrays:
+            # A class or target has the name of an output.
+            arrays[f"{'probability' if reply.classes else _PREDICTION}_{name}"] = arrays.pop(name)
+        arrays[name] = column
     for name, column in zip(scored.column_names, scored.columns, strict=True):
         arrays[f"given_{name}" if name in arrays else name] = column
     return pa.table(arrays)
+
+
+def _output_columns(names: list[str], outputs: npt.NDArray[np.float64]) -> dict[str, pa.Array]:
+    """Returns one column per output, or a single one for a vector."""
+    if not is_vector(names):
+        pairs = zip(names, outputs.T, strict=False)
+        return {name: pa.array(values, mask=np.isnan(values)) for name, values in pairs}
+    rows = [row if np.isfinite(row).all() else None for row in outputs.astype(np.float32)]
+    return {EMBEDDING: pa.array(rows, pa.list_(pa.float32()))}
 
 
 def _predicted_classes(classes: list[str], probabilities: npt.NDArray[np.float64]) -> pa.Array:

@@ -6,22 +6,20 @@ import uuid
 from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Literal
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from . import api, bulk, columns, effects
-from .arguments import listed
 from .columns import TIMESTAMP
 from .declared import (
     CREATED_TIME,
     EVENT_TIME,
     Inputs,
+    destination_columns,
     invalidate_schemas,
     service_inputs,
-    view_columns,
     view_keys,
 )
 from .display import Card
@@ -52,6 +50,8 @@ class Pushed(Card):
     refused: dict[int, str] = field(default_factory=dict)
     # Each group's log position after the push. Reads can require at least these positions.
     positions: dict[int, int] = field(default_factory=dict, repr=False)
+    # For a stream, each view's `accepted`, `present`, `refused` and `skipped` rows. The totals add them up.
+    views: dict[str, dict[str, int]] = field(default_factory=dict, repr=False)
 
 
 class Features(Frame):
@@ -88,7 +88,7 @@ def push(
     Rows that violate the view's rules are rejected, and the others are stored.
 
     Args:
-        view: The feature view name.
+        view: The name of a feature view, or of a stream to write to all its views.
         rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns or a list of rows.
         event_time: For rows without `event_time`: the column to use, or one timestamp for all rows.
         count_again: Whether to count already stored rows again.
@@ -99,7 +99,7 @@ def push(
     table = to_table(rows)
     if event_time is not None:
         table = _with_event_time(table, event_time)
-    types = yield from view_columns(view, table.column_names)
+    types, members = yield from destination_columns(view, table.column_names)
     unknown = [name for name in table.column_names if types and name not in types]
     unreported = [name for name in unknown if name != event_time]
     if unreported:
@@ -113,7 +113,10 @@ def push(
         table = table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, created_times)
     if replace:
         return (yield from _replace(view, table))
-    totals = yield from _send(features.PushRequest(view=view), table, deduplicate=not count_again)
+    if members:
+        totals = yield from _send_to_stream(view, table, {} if count_again else members)
+    else:
+        totals = yield from _send(features.PushRequest(view=view), table, deduplicate=not count_again)
     yield from record_writes(totals.positions)
     return totals.result(view, strict=strict)
 
@@ -218,6 +221,26 @@ def _send(template: features.PushRequest, table: pa.Table, *, deduplicate: bool)
     return totals
 
 
+def _send_to_stream(stream: str, table: pa.Table, compared: dict[str, list[str]]) -> Plan[_PushTotals]:
+    """Sends all rows in order. Each of the `compared` views skips those that it has, by its own columns."""
+    template, totals = features.PushRequest(view=stream), _PushTotals()
+    ordinals = {
+        view: _ordinals(table.select([name for name in table.column_names if name in names]))
+        for view, names in compared.items()
+    }
+
+    def request(page: _Page) -> features.PushRequest:
+        message = totals.request(template, page)
+        for view, each in ordinals.items():
+            message.view_copies.add(view=view, copies=each.numbers[page.rows].tolist())
+        return message
+
+    numbered = _numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), None)
+    in_flight = effects.IN_FLIGHT if all(each.all_unique for each in ordinals.values()) else 1
+    yield from effects.call_each(api.PUSH, map(request, numbered), totals.add, in_flight=in_flight)
+    return totals
+
+
 def _send_by_entity(
     template: features.PushRequest, table: pa.Table, keys: list[str], *, deduplicate: bool
 ) -> Plan[_PushTotals]:
@@ -262,6 +285,7 @@ class _PushTotals:
         self._pending: deque[bulk.RowNumbers] = deque()
         self._accepted = self._present = 0
         self._rejected: dict[int, str] = {}
+        self._views: dict[str, dict[str, int]] = {}
         # For each warning the number of rows, and one of them.
         self._warnings: dict[str, tuple[int, int]] = {}
         self._example = "for example" if is_rearranged else "the first is"
@@ -283,6 +307,10 @@ class _PushTotals:
         rows = self._pending.popleft()
         self._accepted += reply.accepted
         self._present += reply.present
+        for counts in reply.views:
+            known = self._views.get(counts.view, {})
+            names = ("accepted", "present", "refused", "skipped")
+            self._views[counts.view] = {name: known.get(name, 0) + getattr(counts, name) for name in names}
         self._rejected |= {int(rows[rejected.row]): rejected.reason for rejected in reply.refused}
         for warning in reply.warnings:
             count, first = self._warnings.get(warning.message, (0, int(rows[warning.first_row])))
@@ -301,6 +329,7 @@ class _PushTotals:
         for message, (count, first) in self._warnings.items():
             warn(f"{message} (rows: {count}, {self._example} row {first})")
         if rejection := self.rejection():
+            view = next((name for name, counts in self._views.items() if counts["refused"]), view)
             next_step = f'correct them and push again; client.dead_letters("{view}") lists them'
             if self._accepted + self._present == 0:
                 raise InvalidError(rejection, next_step)
@@ -308,7 +337,8 @@ class _PushTotals:
                 stored = self._accepted + self._present
                 raise InvalidError(f"{rejection}; {stored} rows are stored", next_step)
             warn(f"{rejection}\nnext: {next_step}")
-        return Pushed(self._accepted, self._present, dict(sorted(self._rejected.items())), self.positions)
+        rejected = dict(sorted(self._rejected.items()))
+        return Pushed(self._accepted, self._present, rejected, self.positions, self._views)
 
 
 def _positions(positions: dict[int, int]) -> list[common.LogPosition]:
@@ -383,56 +413,6 @@ def _features(
         by_group(position for point in points for position in point.positions),
         staleness(points),
     )
-
-
-def nearest(
-    view: str,
-    column: str,
-    *,
-    vector: Iterable[float] | None = None,
-    entity: Rows | None = None,
-    by: Literal["cosine", "dot_product", "euclidean"] = "cosine",
-    count: int = 10,
-) -> Plan[Frame]:
-    """Runs a nearest-neighbor search. Returns join keys and `similarity`, nearest first.
-
-    Args:
-        view: The feature view name.
-        column: The vector column to search.
-        vector: The query vector.
-        entity: Instead of a vector, the join keys of the entity whose vector is the query, such as
-            `{"item_id": 42}`.
-        by: The similarity metric. With `euclidean`, `similarity` is the distance.
-        count: The number of neighbors, at most 1,000.
-    """
-    if (vector is None) == (entity is None):
-        raise InvalidError(
-            "a nearest-neighbor search requires exactly one query", "pass a `vector` or an `entity`"
-        )
-    input_table = pa.table({})
-    if entity is not None:
-        input_table = to_table(entity)
-        input_table = cast_table(input_table, (yield from view_columns(view, input_table.column_names)))
-    request = features.FindNearestRequest(
-        view=view,
-        column=column,
-        vector=() if vector is None else _query_vector(vector),
-        entity=columns.encode(input_table),
-        similarity=f"SIMILARITY_{by.upper()}",
-        count=count,
-    )
-    reply = yield from effects.call(api.FIND_NEAREST, request)
-    neighbors = columns.decode(reply.entities)
-    return Frame(neighbors.append_column("similarity", pa.array(list(reply.scores), pa.float64())))
-
-
-def _query_vector(vector: Iterable[float]) -> list[float]:
-    try:
-        return [float(each) for each in listed("vector", vector)]
-    except (TypeError, ValueError):
-        raise InvalidError(
-            f"vector {vector!r:.80} is not a list of numbers", "pass one flat vector"
-        ) from None
 
 
 def _quoted(names: list[str]) -> str:

@@ -252,7 +252,12 @@ def _complete_timestamps(strings: pa.ChunkedArray) -> pa.ChunkedArray:
 def to_parquet(table: pa.Table) -> bytes:
     """Encodes a table as a Parquet file that nodes can read in small row groups."""
     out = pa.BufferOutputStream()
-    pq.write_table(table, out, row_group_size=_ROW_GROUP_SIZE)
+    # Parquet has no fixed-length lists, and not every reader accepts nulls in them.
+    fields = [
+        each.with_type(pa.list_(each.type.value_type)) if pa.types.is_fixed_size_list(each.type) else each
+        for each in table.schema
+    ]
+    pq.write_table(table.cast(pa.schema(fields)), out, row_group_size=_ROW_GROUP_SIZE)
     return bytes(out.getvalue())
 
 

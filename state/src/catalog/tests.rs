@@ -30,7 +30,9 @@ fn windows_expose_their_columns_but_counts_expose_no_values() {
         aggregates: vec![window(Function::Max), window(Function::Count), rich],
         retention_micros: None,
         event_key: Vec::new(),
+        stream: None,
         annotations: Default::default(),
+        indexes: Vec::new(),
     };
     let pii_column = |feature: &str| {
         view.pii_columns(feature)

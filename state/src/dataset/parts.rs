@@ -61,6 +61,9 @@ pub struct DatasetPart {
     /// Whether the labels from a prediction log are class names.
     #[n(4)]
     pub has_class_names: bool,
+    /// Whether the examples from a prediction log include the results of recommendations.
+    #[cbor(n(5), skip_if = "std::ops::Not::not")]
+    pub has_impressions: bool,
 }
 
 /// A position in the order of a spine's examples.

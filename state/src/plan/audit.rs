@@ -336,6 +336,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::ScorePairs(_)
         | Command::RecordLabels { .. }
         | Command::SubmitLabels(_)
+        | Command::KeepReceipt(_)
         | Command::Observe(_)
         | Command::Fence(_)
         | Command::Erase(

@@ -5,13 +5,17 @@
 
 mod evolution;
 mod feature_view;
+mod lookups;
+mod stream;
 mod transformations;
+mod vector_index;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crate::catalog::{
-    Annotations, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, ViewSelection,
+    Annotations, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, RequestFeature,
+    ViewSelection,
 };
 use crate::id::ViewId;
 use crate::key::Key;
@@ -23,6 +27,8 @@ use crate::plan::field::{
 use crate::plan::{backfill, namespace, topology};
 use crate::record::Record;
 use crate::rejection::Rejection;
+use crate::value::DataType;
+use crate::value::vector::DIMENSION_MAX;
 use crate::version::ClusterVersion;
 
 /// Maximum number of join keys per entity.
@@ -107,10 +113,13 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
         "entity",
         &definition.entity,
     )?;
-    feature_view::check(definition, &entity.join_keys)?;
+    feature_view::check(definition, &entity.join_keys, draft.version)?;
     check_annotations(&definition.annotations)?;
+    vector_index::check(definition)?;
     let key = Key::View(definition.name.clone());
     let existing = draft.get::<InstalledView>(&key)?;
+    let previous = existing.as_ref().map(|view| &view.definition);
+    stream::check(draft, (&entity.join_keys, definition), previous)?;
     let definition = &match draft.version >= ClusterVersion::V3 {
         true => evolution::round_constants(existing.as_ref(), definition),
         false => definition.clone(),
@@ -136,6 +145,7 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
             }
             check_services_keep_their_features(draft, definition)?;
             transformations::check_view_change(draft, definition)?;
+            lookups::check_view_change(draft, definition)?;
             (existing.id, existing.schema_version + 1)
         }
         None => {
@@ -176,6 +186,37 @@ pub(super) fn activate_view(draft: &mut Draft<'_>, name: &str, schema_version: u
     Ok(CommandOutput::Done)
 }
 
+/// Checks the type of the request feature at `field`.
+fn check_request_type(
+    version: ClusterVersion,
+    field: &str,
+    feature: &RequestFeature,
+) -> Result<(), Rejection> {
+    let (name, data_type) = (&feature.name, feature.data_type);
+    let has_sequences = version >= ClusterVersion::V3;
+    let is_supported = data_type.is_legacy() || (has_sequences && data_type.is_sequence());
+    ensure(
+        is_supported,
+        &format!("{field}.data_type"),
+        || match has_sequences {
+            true => format!(
+                "`{name}` is {data_type}; a request feature is int64, float64, string, timestamp, bool, a vector or a list"
+            ),
+            false => format!(
+                "`{name}` is {data_type}; what comes with requests is int64, float64, string, timestamp or bool"
+            ),
+        },
+    )?;
+    let DataType::Vector(dimension) = data_type else {
+        return Ok(());
+    };
+    ensure(
+        (1..=DIMENSION_MAX).contains(&dimension),
+        &format!("{field}.dimension"),
+        || format!("{dimension} is not a number of dimensions from 1 to {DIMENSION_MAX}"),
+    )
+}
+
 /// Declares or changes a feature service.
 pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> PlanResult {
     topology::cluster(draft)?;
@@ -197,20 +238,12 @@ pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
         check_name(&field, &feature.name)?;
         let is_new = features.insert(feature.name.clone());
         ensure(is_new, &field, || format!("`{}` is there twice", feature.name))?;
-        ensure(
-            feature.data_type.is_legacy(),
-            &format!("request[{position}].data_type"),
-            || {
-                let (name, data_type) = (&feature.name, feature.data_type);
-                format!(
-                    "`{name}` is {data_type}; what comes with requests is int64, float64, string, timestamp or bool"
-                )
-            },
-        )?;
+        check_request_type(draft.version, &format!("request[{position}]"), feature)?;
     }
     ensure(!features.is_empty(), "views", || {
         "a feature service needs at least one feature".to_owned()
     })?;
+    lookups::check_service(draft, service)?;
     let service = &transformations::round_constants(draft, service)?;
     transformations::declare(draft, service)?;
     let key = Key::Service(service.name.clone());
@@ -232,7 +265,7 @@ pub(super) fn remove_service(draft: &mut Draft<'_>, name: &str) -> PlanResult {
 pub(super) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> PlanResult {
     let key = Key::Schema(schema.id, schema.schema_version);
     let name = format!("{} version {}", schema.id, schema.schema_version);
-    feature_view::check(&schema.definition, &schema.join_keys)?;
+    feature_view::check(&schema.definition, &schema.join_keys, draft.version)?;
     if let Some(existing) = draft.get::<InstalledView>(&key)? {
         if existing.definition == schema.definition && existing.join_keys == schema.join_keys {
             return Ok(CommandOutput::Done);
@@ -280,7 +313,11 @@ fn check_selection(
             let join_keys = format_keys(&view.join_keys);
             format!("`{join_key}` is no join key of view `{name}`, which has {join_keys}")
         })?;
-        check_column_name(&field, alias)?;
+        if draft.version < ClusterVersion::V3 || !crate::catalog::is_lookup_key(alias) {
+            check_column_name(&field, alias)?;
+        } else {
+            check_text(&field, alias)?;
+        }
     }
     let available = view.definition.feature_names();
     let requested = if selection.features.is_empty() {

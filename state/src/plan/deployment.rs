@@ -3,6 +3,8 @@
 //! Invariant: the revision increments exactly when the deployment changes, so a reconciling node can tell which state is newer.
 
 mod ensemble;
+mod outputs;
+mod retrieval;
 mod rollout;
 mod scaling;
 
@@ -18,6 +20,7 @@ use crate::plan::drift::check_retention;
 use crate::plan::field::{check_finite, check_limit, check_name, check_text, conflict, ensure, wrong_state};
 use crate::plan::topology;
 use crate::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
+use crate::receipt::{RESULT_BYTES_MAX, Receipt};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::topology::NodeState;
@@ -91,6 +94,12 @@ fn pin_service(
     }
 }
 
+/// Returns a receipt, so that it is cached as the response to its request id.
+pub(super) fn keep_receipt(receipt: &Receipt) -> PlanResult {
+    check_limit(receipt.result.len(), RESULT_BYTES_MAX, "bytes of a receipt")?;
+    Ok(CommandOutput::Receipt(receipt.clone()))
+}
+
 /// Sets where the replicas run.
 pub(super) fn place(draft: &mut Draft<'_>, name: &str, expected: u64, placement: &[NodeId]) -> PlanResult {
     let key = Key::Deployment(name.to_owned());
@@ -157,6 +166,7 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     if let Some(retention) = spec.log_retention_micros {
         check_retention("log_retention_micros", retention)?;
     }
+    outputs::check(spec)?;
     if let Some(policy) = &spec.labels {
         check_label_policy(spec, policy)?;
     }
@@ -167,6 +177,9 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     )?;
     if let Some(ensemble) = &spec.ensemble {
         ensemble::check(&spec.primary(), ensemble)?;
+    }
+    if let Some(settings) = &spec.retrieval {
+        retrieval::check(spec, settings)?;
     }
     if let Some(scaling) = &spec.scaling {
         scaling::check(scaling)?;

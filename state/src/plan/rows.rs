@@ -39,7 +39,7 @@ use crate::version::ClusterVersion;
 
 use self::events::EventChanges;
 
-pub use self::check::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, row_validator};
+pub use self::check::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, row_error, row_validator};
 pub(super) use self::letters::{expire_letters, expire_receipts, remove_letters, update_letters};
 
 /// Maximum number of rows per command.

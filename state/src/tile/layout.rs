@@ -232,8 +232,16 @@ impl<'a> Layout<'a> {
     }
 
     /// The oldest or newest value, or its age at `at`; `None` for an empty window.
-    fn one_value(&self, (aggregate, index): (&Aggregate, usize), merged: &Tile, at: Timestamp) -> Option<Value> {
-        let (source, (rank, value)) = (&self.recent[index], merged.details.lists.recent.get(index)?.newest()?);
+    fn one_value(
+        &self,
+        (aggregate, index): (&Aggregate, usize),
+        merged: &Tile,
+        at: Timestamp,
+    ) -> Option<Value> {
+        let (source, (rank, value)) = (
+            &self.recent[index],
+            merged.details.lists.recent.get(index)?.newest()?,
+        );
         if aggregate.function == Function::First {
             return Some(value.clone().read_as(source.element?.data_type()));
         }
@@ -303,7 +311,11 @@ impl<'a> Source<'a> {
 
     /// Converts between a row's version and the version under which a [`Recent`] part keeps its value.
     pub(super) const fn rank(&self, version: RowVersion) -> RowVersion {
-        if self.kept.is_oldest { version.inverted() } else { version }
+        if self.kept.is_oldest {
+            version.inverted()
+        } else {
+            version
+        }
     }
 
     /// The value to aggregate; `None` if the row has none or does not meet the conditions.

@@ -43,7 +43,9 @@ impl TimeUnit {
     /// The unit with this name, in the singular or the plural and in any case.
     pub fn named(name: &str) -> Option<Self> {
         let singular = name.strip_suffix(['s', 'S']).unwrap_or(name);
-        let found = Self::ALL.iter().find(|(name, _)| name.eq_ignore_ascii_case(singular));
+        let found = Self::ALL
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(singular));
         found.map(|(_, unit)| *unit)
     }
 
@@ -63,7 +65,11 @@ impl TimeUnit {
             Self::Micros(micros) => at.micros().div_euclid(micros.min(DAY)),
         };
         let count = number(end).checked_sub(number(start))?;
-        Some(if self == Self::Micros(WEEK) { count / 7 } else { count })
+        Some(if self == Self::Micros(WEEK) {
+            count / 7
+        } else {
+            count
+        })
     }
 }
 
@@ -92,7 +98,8 @@ pub(super) fn part(function: F, at: Timestamp) -> Option<i64> {
 
 /// Midnight of a date; `None` if there is no such date.
 pub(super) fn make_date(year: i64, month: i64, day: i64) -> Option<Timestamp> {
-    let is_plausible = year.unsigned_abs() <= YEAR_MAX && (1..=12).contains(&month) && (1..=31).contains(&day);
+    let is_plausible =
+        year.unsigned_abs() <= YEAR_MAX && (1..=12).contains(&month) && (1..=31).contains(&day);
     let days = is_plausible.then(|| days_of((year, month, day)))?;
     midnight(days).filter(|_| date(days) == (year, month, day))
 }
@@ -105,7 +112,9 @@ pub(super) fn last_day(at: Timestamp) -> Option<Timestamp> {
 /// Adds months, then microseconds. A day that the new month lacks becomes its last day.
 pub(super) fn add_interval(at: Timestamp, months: i64, micros: i64) -> Option<Timestamp> {
     let month = first_of_month(month_number(at).checked_add(months)?)?;
-    let day = month.plus_micros((date(days(at)).2 - 1) * DAY).min(last_day(month)?);
+    let day = month
+        .plus_micros((date(days(at)).2 - 1) * DAY)
+        .min(last_day(month)?);
     let moved = day.micros().checked_add(at.micros().rem_euclid(DAY))?;
     moved.checked_add(micros).map(Timestamp::from_micros)
 }

@@ -250,13 +250,25 @@ fn eval_ternary(
     third_arg: &Value,
 ) -> Option<Value> {
     match (function, first_arg, second_arg, third_arg) {
-        (F::Substring, Text(text), Int64(first), Int64(length)) => strings::substring(text, *first, *length).map(Text),
-        (F::SplitPart, Text(text), Text(delimiter), Int64(number)) => strings::split_part(text, delimiter, *number).map(Text),
+        (F::Substring, Text(text), Int64(first), Int64(length)) => {
+            strings::substring(text, *first, *length).map(Text)
+        }
+        (F::SplitPart, Text(text), Text(delimiter), Int64(number)) => {
+            strings::split_part(text, delimiter, *number).map(Text)
+        }
         (F::Replace, Text(text), Text(old), Text(new)) => strings::replace(text, old, new).map(Text),
-        (F::LeftPad | F::RightPad, Text(text), Int64(length), Text(padding)) => strings::pad(function, text, *length, padding).map(Text),
-        (F::MakeDate, Int64(year), Int64(month), Int64(day)) => calendar::make_date(*year, *month, *day).map(Time),
-        (F::DateDiff, Text(unit), Time(start), Time(end)) => TimeUnit::named(unit)?.count_between(*start, *end).map(Int64),
-        (F::AddInterval, Time(at), Int64(months), Int64(micros)) => calendar::add_interval(*at, *months, *micros).map(Time),
+        (F::LeftPad | F::RightPad, Text(text), Int64(length), Text(padding)) => {
+            strings::pad(function, text, *length, padding).map(Text)
+        }
+        (F::MakeDate, Int64(year), Int64(month), Int64(day)) => {
+            calendar::make_date(*year, *month, *day).map(Time)
+        }
+        (F::DateDiff, Text(unit), Time(start), Time(end)) => {
+            TimeUnit::named(unit)?.count_between(*start, *end).map(Int64)
+        }
+        (F::AddInterval, Time(at), Int64(months), Int64(micros)) => {
+            calendar::add_interval(*at, *months, *micros).map(Time)
+        }
         (..) => None,
     }
 }

@@ -18,7 +18,35 @@ pub(crate) struct Float32Features {
     lists: BTreeSet<String>,
 }
 
+impl Transformation {
+    /// Rewrites the comparisons of an expression whose inputs are a view's columns, under their plain names.
+    pub fn round_for_columns(&mut self, view: &InstalledView) {
+        let mut features = Float32Features::default();
+        for (position, column) in view.columns() {
+            if view.holds_float32(position) {
+                features.numbers.insert(column.name.clone());
+            } else if matches!(column.data_type, DataType::List(it) if it.data_type() == DataType::Float32) {
+                features.lists.insert(column.name.clone());
+            }
+        }
+        features.resolve(self);
+    }
+}
+
 impl Float32Features {
+    /// The features that are declared as float32, or as lists of them.
+    pub(crate) fn of_types(types: &std::collections::BTreeMap<String, DataType>) -> Self {
+        let mut features = Self::default();
+        for (name, data_type) in types {
+            if *data_type == DataType::Float32 {
+                features.numbers.insert(name.clone());
+            } else if matches!(data_type, DataType::List(it) if it.data_type() == DataType::Float32) {
+                features.lists.insert(name.clone());
+            }
+        }
+        features
+    }
+
     /// Adds the selected float32 columns, and the aggregates that return values of such a column.
     pub(crate) fn add_view(&mut self, view: &InstalledView, selection: &ViewSelection) {
         let is_selected = |name: &String| selection.features.is_empty() || selection.features.contains(name);

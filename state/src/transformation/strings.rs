@@ -32,7 +32,8 @@ pub(super) fn split_part(text: &str, delimiter: &str, number: i64) -> Option<Str
 
 /// Removes `characters`, or else Unicode spaces, from the ends that `function` names.
 pub(super) fn trim(function: F, text: &str, characters: Option<&str>) -> String {
-    let is_space = |it: char| it.is_whitespace() && !it.is_control() && !matches!(it, '\u{2028}' | '\u{2029}');
+    let is_space =
+        |it: char| it.is_whitespace() && !it.is_control() && !matches!(it, '\u{2028}' | '\u{2029}');
     let is_trimmed = |it: char| characters.map_or_else(|| is_space(it), |set| set.contains(it));
     match function {
         F::LeftTrim => text.trim_start_matches(is_trimmed),
@@ -53,14 +54,20 @@ pub(super) fn end(function: F, text: &str, count: i64) -> String {
 
 /// `lpad` or `rpad`: pads or cuts a string to `length` characters.
 pub(super) fn pad(function: F, text: &str, length: i64, padding: &str) -> Option<String> {
-    let length = usize::try_from(length.max(0)).ok().filter(|it| *it <= BYTES_MAX)?;
+    let length = usize::try_from(length.max(0))
+        .ok()
+        .filter(|it| *it <= BYTES_MAX)?;
     let kept: String = text.chars().take(length).collect();
     let missing = length - kept.chars().count();
     if missing > 0 && padding.is_empty() {
         return None;
     }
     let padding: String = padding.chars().cycle().take(missing).collect();
-    concat(if function == F::LeftPad { [padding, kept] } else { [kept, padding] })
+    concat(if function == F::LeftPad {
+        [padding, kept]
+    } else {
+        [kept, padding]
+    })
 }
 
 /// Replaces every occurrence of `old`, unless it is empty.
@@ -73,7 +80,8 @@ pub(super) fn replace(text: &str, old: &str, new: &str) -> Option<String> {
 
 /// The position of the first occurrence; 0 if there is none.
 pub(super) fn position(text: &str, part: &str) -> usize {
-    text.find(part).map_or(0, |offset| text[..offset].chars().count() + 1)
+    text.find(part)
+        .map_or(0, |offset| text[..offset].chars().count() + 1)
 }
 
 /// Whether a string matches a pattern, in which `%` is any string and `_` any character.
@@ -84,7 +92,9 @@ pub(super) fn like(text: &str, pattern: &str) -> Option<bool> {
     while at < text.len() {
         match (pattern.get(next), retry) {
             (Some('%'), _) => (next, retry) = (next + 1, Some((at + 1, next + 1))),
-            (Some(expected), _) if *expected == '_' || *expected == text[at] => (at, next) = (at + 1, next + 1),
+            (Some(expected), _) if *expected == '_' || *expected == text[at] => {
+                (at, next) = (at + 1, next + 1)
+            }
             (_, Some(resumed)) => ((at, next), retry) = (resumed, Some((resumed.0 + 1, resumed.1))),
             (_, None) => return Some(false),
         }

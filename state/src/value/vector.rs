@@ -48,13 +48,17 @@ impl Vector {
 }
 
 /// A vector similarity metric.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cbor(index_only)]
 pub enum Similarity {
     /// The cosine of the angle between them; 0 if one of them is all zeros.
+    #[n(0)]
     Cosine,
     /// The dot product.
+    #[n(1)]
     DotProduct,
     /// Euclidean distance: smaller is closer.
+    #[n(2)]
     Euclidean,
 }
 

@@ -101,12 +101,14 @@ pub(crate) fn payments() -> FeatureView {
         future_tolerance_micros: MINUTE,
         retention_micros: None,
         event_key: Vec::new(),
+        stream: None,
         aggregates: vec![
             aggregate("amount", Function::Sum, 10 * MINUTE),
             aggregate("amount", Function::Mean, 24 * HOUR),
             aggregate("count", Function::Max, 30 * DAY),
         ],
         annotations: Default::default(),
+        indexes: Vec::new(),
     }
 }
 
@@ -298,6 +300,8 @@ pub(crate) fn deployment(replicas: u32) -> Deployment {
         queue_limit: 100,
         log_predictions: true,
         log_retention_micros: None,
+        retrieval: None,
+        outputs: Vec::new(),
         ensemble: None,
         rollout: None,
         scaling: None,
@@ -341,6 +345,8 @@ pub(crate) fn pipeline() -> Pipeline {
         gate_margin: 0.0,
         cooldown_micros: HOUR,
         label_maturity_micros: None,
+        predict: None,
+        paused: false,
         text_parameters: BTreeMap::new(),
         schedule: None,
         run: None,

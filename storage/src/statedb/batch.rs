@@ -192,8 +192,31 @@ impl GroupBatch {
         let guard = self.invalidate_hot();
         self.write(batch)?;
         drop(guard);
+        self.feed_rows();
         fault!("statedb::after_commit");
         Ok(())
+    }
+
+    /// Reports the written rows to the feeds. A feed that begins after this call reads them from the database.
+    fn feed_rows(&self) {
+        let feeds = self.shared.row_feeds.active();
+        if feeds.is_empty() {
+            return;
+        }
+        let staged = self.staged_from((Table::Latest, Vec::new()));
+        let keys: Result<Vec<Key>, Error> = staged
+            .map(|(key, _)| layout::parse_key(self.group, Table::Latest, key))
+            .collect();
+        let has_range = self.cleared.iter().any(|range| range.start.0 == Table::Latest);
+        for feed in feeds {
+            let is_retired = self
+                .staged
+                .contains_key(&self.table_key(&Key::Retired(feed.view())));
+            match &keys {
+                Ok(keys) if !has_range && !is_retired => feed.record(self.group, keys),
+                _ => feed.reset(self.group),
+            }
+        }
     }
 
     /// The staged changes in a table, starting at a key.

@@ -86,6 +86,7 @@ impl GroupState {
         let _guard = self.shared.hot.begin_write_all(self.group);
         let installed = install::install(&self.shared, (self.group, self.erasures), manifest, from);
         self.shared.reset_scan_hints(self.group);
+        self.shared.row_feeds.reset(self.group);
         installed
     }
 
@@ -105,6 +106,7 @@ impl GroupState {
         let _guard = self.shared.hot.begin_write_all(self.group);
         let cleared = install::clear(&self.shared, self.group);
         self.shared.reset_scan_hints(self.group);
+        self.shared.row_feeds.reset(self.group);
         cleared
     }
 }

@@ -153,7 +153,9 @@ mod tests {
             aggregates: Vec::new(),
             retention_micros: Some(10 * DAY),
             event_key: Vec::new(),
+            stream: None,
             annotations: Default::default(),
+            indexes: Vec::new(),
         };
         InstalledView {
             id: VIEW,

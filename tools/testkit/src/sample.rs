@@ -24,8 +24,10 @@ pub fn weather() -> InstalledView {
         future_tolerance_micros: 0,
         retention_micros: None,
         event_key: Vec::new(),
+        stream: None,
         aggregates: vec![Aggregate::new("wind", Function::Mean, 3 * HOUR)],
         annotations: Default::default(),
+        indexes: Vec::new(),
     };
     InstalledView {
         id: ViewId::new(1),

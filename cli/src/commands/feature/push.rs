@@ -6,6 +6,7 @@ mod files;
 mod load;
 mod pages;
 mod reader;
+mod stream;
 mod tally;
 
 use std::collections::BTreeSet;
@@ -19,7 +20,6 @@ use covey_files::{ColumnSelection, DuplicateCounter, EntityBatcher, FilteredBatc
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::Timestamp;
-use covey_state::catalog::{FeatureView, JoinKey};
 use futures::stream::{FuturesUnordered, StreamExt};
 use indicatif::ProgressBar;
 use tokio::time::{Duration, Instant, sleep};
@@ -42,7 +42,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Options of `covey feature push`.
 #[derive(Debug, clap::Args)]
 pub struct Push {
-    /// Name of the feature view
+    /// Name of the feature view or stream
     view: String,
     /// File (Parquet, CSV, JSON or .xlsx), directory to read recursively, or Delta Lake or Iceberg table. Accepts a local path,
     /// `-` for standard input, or s3://BUCKET/PATH, using the AWS environment variables
@@ -152,7 +152,7 @@ impl Push {
         let mut tally = Tally::new(reader.files.skipped(), self.strict);
         let counter = (!self.count_again && !self.replace).then(DuplicateCounter::default);
         // A producer's sequence numbers must mean the same rows in every release.
-        let may_rearrange = self.producer.is_none() && self.batch_size.is_none();
+        let may_rearrange = self.producer.is_none() && self.batch_size.is_none() && reader.views.is_empty();
         let batcher = may_rearrange.then(|| EntityBatcher::new(reader.keys.clone(), LANES_MAX));
         let mut events = pages::start(reader, counter, batcher);
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
@@ -203,7 +203,9 @@ impl Push {
     /// Finds the files and builds their reader.
     async fn reader(&self, client: &Client) -> Result<Reader, CliError> {
         let format = self.format.options()?;
-        let (columns, keys) = self.view_schema(&super::catalog(client).await?)?;
+        let ((keys, view), views) = stream::destination(&super::catalog(client).await?, &self.view)?;
+        let columns = ColumnSelection::for_view((&keys, &view), self.rename.clone());
+        let keys: Vec<String> = keys.into_iter().map(|key| key.name).collect();
         let mut options = ReadOptions::new(match (self.batch_size, &self.producer) {
             (Some(rows), _) => rows as usize,
             (None, Some(_)) => batch_size::NUMBERED_ROWS,
@@ -217,6 +219,7 @@ impl Push {
             files: Files::find(&self.file).await?,
             columns,
             keys,
+            views,
             view: self.view.clone(),
             event_time: self.event_time,
             options,
@@ -247,22 +250,6 @@ impl Push {
         }
     }
 
-    /// The columns that rows of the view can have, and the names of its join keys.
-    fn view_schema(&self, catalog: &v1::Catalog) -> Result<(ColumnSelection, Vec<String>), CliError> {
-        let (_, view) = super::find_view(catalog, &self.view)?;
-        let entities = catalog
-            .entities
-            .iter()
-            .filter(|entity| entity.name == view.entity);
-        let keys = entities.flat_map(|entity| entity.join_keys.clone());
-        let keys: Vec<JoinKey> = keys.filter_map(|key| key.try_into().ok()).collect();
-        let view = FeatureView::try_from(view.clone());
-        let view = view
-            .map_err(|error| CliError::rejected(error.to_string(), "use the release that the nodes run"))?;
-        let columns = ColumnSelection::for_view((&keys, &view), self.rename.clone());
-        Ok((columns, keys.into_iter().map(|key| key.name).collect()))
-    }
-
     /// Whether all nodes split a bulk request in the same way, so that it is safe to retry. A push without rows finds out.
     async fn supports_bulk(&self, client: &Client, page: &Page, load: u32) -> Result<bool, CliError> {
         let names = page.batch.names.clone();
@@ -288,6 +275,7 @@ impl Push {
             sequence,
             request_id: uuid::Uuid::new_v4().as_bytes().to_vec().into(),
             copies: page.copies,
+            view_copies: page.view_copies,
             load,
             bulk,
         };

@@ -75,6 +75,15 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
         .with("future tolerance", duration_json(view.future_tolerance_micros))
         .with("event key", view.event_key.join(", "))
         .with("changed", timestamp_json(installed.changed_at_micros));
+    let card = match view.stream.is_empty() {
+        true => card,
+        false => card.with("stream", view.stream.clone()),
+    };
+    let indexed: Vec<String> = view.indexes.iter().map(|index| index.column.clone()).collect();
+    let card = match indexed.is_empty() {
+        true => card,
+        false => card.with("indexes", indexed),
+    };
     let card = match &installed.backfill {
         None => card,
         Some(backfill) => card
@@ -129,7 +138,10 @@ fn describe_aggregate(aggregate: &Aggregate) -> String {
         Function::LastN => format!("{} newest values", aggregate.count),
         other => other.to_string(),
     };
-    text += &format!(" of {column} over {}", format_time_span(aggregate.window_micros));
+    text += &format!(" of {column} over {}", aggregate.length());
+    if aggregate.offset_micros > 0 {
+        text += &format!(" ending {} earlier", format_time_span(aggregate.offset_micros));
+    }
     if let Some(step) = aggregate.step_micros {
         text += &format!(" in steps of {}", format_time_span(step));
     }

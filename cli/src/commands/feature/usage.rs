@@ -8,6 +8,7 @@ use covey_client::Client;
 use covey_proto::convert::try_convert_all;
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, ViewSelection};
+use covey_state::registry::component;
 use covey_state::transformation::Transformation;
 
 /// The consumers of a feature.
@@ -118,7 +119,7 @@ fn derived_names(transformations: &[Transformation], feature: String) -> BTreeSe
 fn reads(version: &v1::ModelVersion, service: &str, input: &str) -> bool {
     let spec = version.spec.iter().filter(|spec| spec.service == service);
     spec.flat_map(|spec| &spec.signature)
-        .any(|field| field.name == input)
+        .any(|field| component::feature(&field.name) == input)
 }
 
 /// Whether a replica of a deployment has loaded a version.

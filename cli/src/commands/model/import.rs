@@ -10,6 +10,7 @@ use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{ColumnSelection, ColumnTypes};
 use covey_proto::v1;
+use covey_state::registry::component;
 
 use super::external::{External, ModelFile};
 use crate::commands::{artifact, table_upload};
@@ -139,7 +140,7 @@ impl Import {
                 .collect::<BTreeSet<_>>()
                 == *extra_files
             && spec.service == self.service.as_deref().unwrap_or_default()
-            && (inputs.is_empty() || names.eq(inputs))
+            && (inputs.is_empty() || names.eq(&component::expand(inputs)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! `covey model report`: a version's evaluation metrics, worst-performing slices and feature importance.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, print_json, print_line};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, print_json, print_line, warn};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
@@ -22,6 +22,7 @@ pub(super) async fn print(client: &Client, which: VersionChoice, output: Output)
         which: Some(Which::Number(version.number)),
     };
     let report = client.registry().get_report(request).await?.into_inner();
+    report.warnings.iter().for_each(|warning| warn(warning));
     match output {
         Output::Json => print_json(&as_json(&report)),
         Output::Table => {
@@ -162,6 +163,7 @@ fn as_json(report: &v1::ModelReport) -> Json {
     json!({
         "model": report.model,
         "version": report.version,
+        "warnings": report.warnings,
         "trained_on": {
             "dataset": trained_on.dataset,
             "dataset_version": trained_on.dataset_version,

@@ -3,12 +3,13 @@
 use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_files::{Batch, ColumnTypes};
+use covey_proto::convert::declared_type;
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::ensemble::{self, Choice, Member};
 use covey_proto::v1::get_version_request::Which;
 use covey_proto::v1::value::Kind;
-use covey_state::registry::FeatureKind;
+use covey_state::registry::{FeatureKind, component};
 use covey_state::{DataType, Value};
 
 use crate::commands::deploy;
@@ -60,6 +61,11 @@ impl Inputs {
             is_declared: false,
         };
         if raw {
+            let vectors = component::vectors(version.signature.iter().map(|field| field.name.as_str()));
+            let vectors = vectors
+                .into_iter()
+                .map(|(name, dimension)| (name, DataType::Vector(dimension)));
+            inputs.types.extend(vectors);
             for field in version.signature {
                 let is_text = field.kind() == v1::FeatureKind::Categorical;
                 if !is_text {
@@ -81,9 +87,7 @@ impl Inputs {
             .filter(|signature| signature.raw == raw)
             .unwrap_or_default();
         for input in signature.inputs.into_iter().chain(signature.candidate_inputs) {
-            let data_type = DataType::SCALARS
-                .into_iter()
-                .find(|it| v1::DataType::from(*it) == input.data_type());
+            let data_type = declared_type(input.data_type, input.element, input.dimension).ok();
             inputs.keys.extend(input.join_key.then(|| input.name.clone()));
             inputs
                 .types
@@ -162,7 +166,10 @@ impl Inputs {
 }
 
 /// The version that a deployment serves, or else its target.
-async fn served_version(client: &Client, deployment: v1::Deployment) -> Result<v1::VersionSpec, CliError> {
+pub(super) async fn served_version(
+    client: &Client,
+    deployment: v1::Deployment,
+) -> Result<v1::VersionSpec, CliError> {
     let spec = deployment.spec.unwrap_or_default();
     let which = match &spec.target {
         Some(Target::Alias(alias)) => Which::Alias(alias.clone()),
@@ -231,7 +238,9 @@ async fn with_ensemble_inputs(
         });
     }
     let is_step_output = |name: &str| ensemble.steps.iter().any(|step| step.input == name);
-    primary.signature.retain(|field| !is_step_output(&field.name));
+    primary
+        .signature
+        .retain(|field| !is_step_output(component::feature(&field.name)));
     Ok(primary)
 }
 

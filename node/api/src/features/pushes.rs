@@ -41,6 +41,7 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
         request_id,
         copies,
         load,
+        view_copies,
         bulk,
     } = request;
     let rows = TableRows::from_wire_lenient("rows", rows.unwrap_or_default())?;
@@ -71,6 +72,7 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
         view,
         rows,
         copies,
+        view_copies: view_copies.into_iter().map(|it| (it.view, it.copies)).collect(),
         load: (load > 0).then(|| ViewId::new(load)),
         id,
         bulk,
@@ -91,6 +93,13 @@ pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
             first_row: rows.first,
         });
     let positions = outcome.positions.into_iter();
+    let views = outcome.views.into_iter().map(|(view, counts)| v1::PushedView {
+        view,
+        accepted: counts.accepted,
+        present: counts.present,
+        refused: counts.rejected,
+        skipped: counts.skipped,
+    });
     v1::PushReply {
         accepted: outcome.accepted,
         present: outcome.present,
@@ -98,6 +107,7 @@ pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
         supports_bulk: outcome.supports_bulk,
         refused: rejected.collect(),
         warnings: warnings.collect(),
+        views: views.collect(),
         positions: positions
             .map(|(group, index)| v1::LogPosition {
                 group: group.get(),

@@ -215,7 +215,7 @@ impl Owner {
         let time_column = match manifest.spec.spine {
             Spine::View { timestamp, .. } => timestamp,
             Spine::File { timestamp, .. } => Some(timestamp),
-            Spine::Served { .. } => None,
+            Spine::Served { .. } | Spine::Grid(_) => None,
         };
         Ok(Self {
             key: Key::Dataset(rows.dataset.clone(), manifest.version),

@@ -106,7 +106,10 @@ fn check_pipeline(
 /// The settings that refer to inputs which `version` does not have.
 fn check_inputs(monitor: &Monitor, version: &str, inputs: &[SignatureField]) -> Vec<Ineffective> {
     let names: Vec<String> = inputs.iter().map(|input| input.name.clone()).collect();
-    let watchable = [names.clone(), vec![PREDICTION.to_owned()]].concat();
+    let vectors = covey_state::registry::component::vectors_of(inputs)
+        .into_keys()
+        .collect();
+    let watchable = [names.clone(), vectors, vec![PREDICTION.to_owned()]].concat();
     let mut found = Vec::new();
     for (field, given, known) in [
         ("watch", &monitor.watch, &watchable),

@@ -16,6 +16,15 @@ use super::spelling::suggest;
 use super::{Audit, Checked, Ineffective, ineffective, optional};
 
 pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeline: &Pipeline) -> Checked {
+    if let Some(predict) = &pipeline.predict {
+        let name = &predict.deployment;
+        let is_missing =
+            audit.may_describe(ObjectKind::Deployment, name) && !catalog.deployments.contains_key(name);
+        let problem = format!("deployment `{name}` does not exist, so every run fails");
+        let found =
+            is_missing.then(|| ineffective("predict.deployment", problem, "apply it, or correct the name"));
+        return Ok(found.into_iter().collect());
+    }
     let mut found = ignored(&build_job_spec(pipeline, 0), catalog);
     if let Some(problem) = covey_training::pipelines::ineffective_margin(pipeline) {
         found.push(ineffective("gate.margin", problem, "use a margin closer to 0"));

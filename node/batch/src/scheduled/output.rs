@@ -100,6 +100,7 @@ async fn push_rows(run: &Run<'_>, rows: TableRows, first: u64) -> Result<u64, Fa
         copies: vec![1; rows.len()],
         rows,
         load: None,
+        view_copies: std::collections::BTreeMap::new(),
         id: PushId::Unique(caller.request_id),
         bulk: false,
     };

@@ -37,7 +37,7 @@ pub(super) struct WriteRequest {
     pub(super) df: DataFrame,
 }
 
-/// Rows for a push source, which is a view here.
+/// Rows for a push source, which is a view or stream here.
 #[derive(Debug, Deserialize)]
 pub(super) struct FeastPushRequest {
     pub(super) push_source_name: String,
@@ -66,17 +66,17 @@ pub(super) async fn write(
     view: String,
     df: DataFrame,
 ) -> Result<(), Failure> {
-    let schema = schema::usable(ctx, caller, &view).await?;
-    let rows = table(&schema, &df)?;
-    let total = rows.len();
-    let push = Push {
-        view,
-        copies: duplicate_indexes(&rows),
-        rows,
-        load: None,
-        id: PushId::Unique(caller.request_id),
-        bulk: false,
-    };
+    let destination = schema::destination(ctx, caller, &view).await?;
+    let rows = table(&destination.schema, &df)?;
+    let total = rows.len() * destination.members.len().max(1);
+    let mut push = Push::new(view, rows, PushId::Unique(caller.request_id));
+    if destination.members.is_empty() {
+        push.copies = duplicate_indexes(&push.rows);
+    }
+    for view in &destination.members {
+        let copies = duplicate_indexes(&columns_of(view, &push.rows)?);
+        push.view_copies.insert(view.definition.name.clone(), copies);
+    }
     let outcome = push::push(ctx, caller, push).await?;
     match outcome.rejected.first() {
         None => Ok(()),
@@ -89,6 +89,15 @@ pub(super) async fn write(
             Err(Failure::invalid("df", reason))
         }
     }
+}
+
+/// The columns that a view takes from the events of its stream.
+fn columns_of(view: &InstalledView, rows: &TableRows) -> Result<TableRows, Failure> {
+    let names = view.definition.event_field_names(&view.join_keys).into_iter();
+    let (names, columns) = names
+        .filter_map(|name| Some((name.to_owned(), rows.column(name)?.to_vec())))
+        .unzip();
+    TableRows::new("df", names, columns)
 }
 
 /// The rows with the names and types of the view.

@@ -1,5 +1,9 @@
 //! Converts tensor requests to serving requests, and their replies back to tensors.
 
+use std::sync::Arc;
+
+use covey_auth::PiiPolicy;
+use covey_http::masking;
 use covey_proto::convert::inference::datatype::Datatype;
 use covey_proto::convert::inference::error::InferError;
 use covey_proto::convert::inference::outputs;
@@ -84,23 +88,23 @@ impl InferenceApi {
     /// Predicts for one message.
     pub(super) async fn infer_message(
         &self,
-        caller: &Caller,
+        (caller, pii_policy): (&Caller, &PiiPolicy),
         message: ModelInferRequest,
     ) -> Result<InferResponse, Status> {
         let read = self.read(caller, estimate_elements(&message), || {
             InferRequest::try_from(message)
         });
-        self.infer(caller, read.await?).await
+        self.infer((caller, pii_policy), read.await?).await
     }
 
     /// Predicts for one request.
     pub(super) async fn infer(
         &self,
-        caller: &Caller,
+        (caller, pii_policy): (&Caller, &PiiPolicy),
         mut request: InferRequest,
     ) -> Result<InferResponse, Status> {
         let reply = self.predict(caller, &mut request, v1::PredictRequest::default());
-        let reply = reply.await?;
+        let reply = masking::prediction(reply.await?, pii_policy);
         let InferRequest {
             model,
             id,
@@ -204,16 +208,16 @@ impl InferenceApi {
     /// Serves a stream of requests and responds in order. Each has its own deadline and memory reservation.
     pub(super) fn infer_each(
         self,
-        caller: Caller,
+        (caller, pii_policy): (Caller, Arc<PiiPolicy>),
         requests: Streaming<ModelInferRequest>,
     ) -> BoxStream<'static, Result<ModelStreamInferResponse, Status>> {
         let response = move |request: Result<ModelInferRequest, Status>| {
-            let (api, caller) = (self.clone(), caller.attempt());
+            let (api, caller, pii_policy) = (self.clone(), caller.attempt(), Arc::clone(&pii_policy));
             async move {
                 let request = request?;
                 let id = request.id.clone();
                 let caller = caller.with_deadline(Instant::now() + DEADLINE_DEFAULT);
-                let response = api.infer_message(&caller, request).await;
+                let response = api.infer_message((&caller, &*pii_policy), request).await;
                 let response = response.map_err(|status| status.message().to_owned());
                 Ok(to_stream_response(response, id))
             }

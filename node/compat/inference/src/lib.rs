@@ -120,7 +120,10 @@ impl GrpcInferenceService for InferenceApi {
         request: Request<ModelInferRequest>,
     ) -> Result<Response<ModelInferResponse>, Status> {
         let caller = Caller::of(&request);
-        let response = self.infer_message(&caller, request.into_inner()).await?;
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let response = self
+            .infer_message((&caller, &pii_policy), request.into_inner())
+            .await?;
         Ok(Response::new(response.into()))
     }
 
@@ -131,7 +134,10 @@ impl GrpcInferenceService for InferenceApi {
         request: Request<Streaming<ModelInferRequest>>,
     ) -> Result<Response<Self::ModelStreamInferStream>, Status> {
         let caller = Caller::of(&request);
-        let responses = self.clone().infer_each(caller, request.into_inner());
+        let pii_policy = Guard::pii_policy(request.extensions()).into();
+        let responses = self
+            .clone()
+            .infer_each((caller, pii_policy), request.into_inner());
         Ok(Response::new(responses))
     }
 

@@ -85,6 +85,8 @@ pub(super) struct Census {
     pub(super) marks: Vec<(SpinePosition, u64)>,
     /// Whether the labels from a prediction log are class names.
     pub(super) has_class_names: bool,
+    /// Whether the examples from a prediction log include the results of recommendations.
+    pub(super) has_impressions: bool,
     pub(super) warnings: Vec<String>,
 }
 

@@ -162,7 +162,7 @@ fn examples(
 /// The needed columns, without duplicates: the service's inputs and the time with their declared types, the label with the type
 /// in the file.
 fn required_columns(plan: &ServicePlan, timestamp: &str, label: Option<&str>) -> Vec<RequiredColumn> {
-    let keys = plan.views.iter().flat_map(|plan| &plan.keys);
+    let keys = plan.request_keys();
     let keys = keys.map(|key| (key.name.as_str(), Some(key.data_type)));
     let request = plan.request.iter();
     let request = request.map(|feature| (feature.name.as_str(), Some(feature.data_type)));
@@ -183,7 +183,7 @@ fn required_columns(plan: &ServicePlan, timestamp: &str, label: Option<&str>) ->
 /// The join keys of the service's views, without duplicates.
 fn key_names(plan: &ServicePlan) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
-    for key in plan.views.iter().flat_map(|plan| &plan.keys) {
+    for key in plan.request_keys() {
         if !names.contains(&key.name) {
             names.push(key.name.clone());
         }

@@ -84,6 +84,7 @@ fn whole(census: &Census, row_bytes: Option<u64>) -> DatasetPart {
         partition_rows: None,
         row_bytes,
         has_class_names: census.has_class_names,
+        has_impressions: census.has_impressions,
     }
 }
 

@@ -72,7 +72,7 @@ impl ServedSpine {
             rule: rule.clone(),
         };
         let mut columns: Vec<ExampleColumn> = Vec::new();
-        for key in inputs.plan.views.iter().flat_map(|plan| &plan.keys) {
+        for key in inputs.plan.request_keys() {
             if !columns.iter().any(|known| known.name == key.name) {
                 columns.push(ExampleColumn {
                     name: key.name.clone(),

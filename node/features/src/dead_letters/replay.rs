@@ -121,7 +121,7 @@ async fn current_sources(
         let source = sources::find(ctx, caller, &name)
             .await?
             .map(|record| record.source);
-        if let Some(source) = source.filter(|source| source.view == page.view.definition.name) {
+        if let Some(source) = source.filter(|source| page.view.definition.is_fed_by(&source.view)) {
             declared.insert(name, source);
         }
     }
@@ -289,6 +289,7 @@ impl Replay<'_> {
             copies: decoded.letters.iter().map(copy).collect(),
             rows: decoded.columns.into_table()?,
             load: None,
+            view_copies: BTreeMap::new(),
             bulk: false,
             id: PushId::Unique(Uuid::new_v4().as_u128()),
         };

@@ -45,8 +45,8 @@ impl<'a> ViewRows<'a> {
 
 /// Per-row metadata, by row number.
 pub(super) struct RowMetadata {
-    faults: BTreeMap<usize, String>,
-    deleted: BTreeSet<usize>,
+    pub(super) faults: BTreeMap<usize, String>,
+    pub(super) deleted: BTreeSet<usize>,
     pub(super) copies: Vec<u32>,
     /// The stored columns that the request does not have.
     omitted: BTreeSet<usize>,

@@ -24,9 +24,9 @@ const PARTS_IN_FLIGHT_MAX: usize = 16;
 
 /// Rows of one view that are ready to be proposed.
 pub(crate) struct ViewWrite {
-    view: Arc<InstalledView>,
+    pub(super) view: Arc<InstalledView>,
     pub(super) parts: Vec<Part>,
-    metadata: RowMetadata,
+    pub(super) metadata: RowMetadata,
     /// Whether the parts of a group must be written one at a time.
     is_ordered: bool,
     padded: PaddedKeys,

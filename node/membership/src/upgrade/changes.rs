@@ -94,6 +94,6 @@ fn dataset_change(catalog: &ControlState, spec: &DatasetSpec) -> Option<String> 
         Spine::View { .. } | Spine::File { .. } => (!views.is_empty()).then(|| {
             "new versions exclude rows from an example's exact timestamp, and rows created later".to_owned()
         }),
-        Spine::Served { .. } => None,
+        Spine::Served { .. } | Spine::Grid(_) => None,
     }
 }

@@ -40,7 +40,7 @@ async fn may_hold(ctx: &Context, target: &Target, build: &DatasetBuild) -> bool 
     let file = match &build.spec.spine {
         Spine::File { artifact, .. } => std::slice::from_ref(artifact),
         Spine::Served { .. } => return true,
-        Spine::View { .. } => return false,
+        Spine::View { .. } | Spine::Grid(_) => return false,
     };
     for names in &target.aliases {
         let found = columns::search(ctx, (target, names), file).await;

@@ -51,7 +51,14 @@ pub(super) async fn erase(
                 report.record(KIND, &title, manifest.rows);
             }
             Ok(ContainsEntity::Unknown) => {
-                let why = "its spine view has limited retention";
+                let why = match target
+                    .aliases
+                    .iter()
+                    .any(|names| lacks_lookup_key(&manifest, names))
+                {
+                    true => "it reads them through a chained lookup whose key it masks or omits",
+                    false => "its spine view has limited retention",
+                };
                 report
                     .remaining
                     .push(format!("training set `{title}`, which may hold them: {why}"));
@@ -92,6 +99,9 @@ async fn contains_entity_as(
     (target, names): (&Target, &[String]),
     manifest: &DatasetManifest,
 ) -> Result<ContainsEntity, Failure> {
+    if lacks_lookup_key(manifest, names) {
+        return Ok(ContainsEntity::Unknown);
+    }
     // A masked column exists but has no values.
     let is_present = |name: &String| manifest.columns.contains(name) && !manifest.masked.contains(name);
     if !names.iter().all(is_present) {
@@ -101,4 +111,12 @@ async fn contains_entity_as(
     Ok(columns::search(ctx, (target, names), file)
         .await?
         .unwrap_or(ContainsEntity::No))
+}
+
+/// Whether a training set reads entities through a chained lookup, but lacks the values of some of these join keys.
+fn lacks_lookup_key(manifest: &DatasetManifest, names: &[String]) -> bool {
+    let is_looked_up =
+        |name: &String| covey_state::catalog::is_lookup_key(name) && manifest.columns.contains(name);
+    let is_absent = |name: &String| !manifest.columns.contains(name) || manifest.masked.contains(name);
+    names.iter().any(is_looked_up) && names.iter().any(is_absent)
 }

@@ -28,14 +28,15 @@ pub(super) async fn search(
     let is_joined =
         |(view, _): &(InstalledView, _)| manifest.view_versions.contains_key(&view.definition.name);
     let catalog = ctx.control.current();
-    let Spine::View {
-        view,
-        timestamp,
-        from,
-        until,
-    } = &manifest.spec.spine
-    else {
-        return Ok(ContainsEntity::No);
+    let (view, timestamp, from, until) = match &manifest.spec.spine {
+        Spine::View {
+            view,
+            timestamp,
+            from,
+            until,
+        } => (view, timestamp, from, until),
+        Spine::Grid(grid) => (&grid.view, &None, &covey_state::Timestamp::MIN, &grid.until),
+        Spine::File { .. } | Spine::Served { .. } => return Ok(ContainsEntity::No),
     };
     let Some(view) = catalog
         .views

@@ -1,12 +1,13 @@
 //! Checks a version before it is registered.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use covey_formats::Format;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::registry::{FeatureKind, SignatureField, VersionSpec};
+use covey_state::registry::{FeatureKind, SignatureField, VersionSpec, component};
 use covey_state::{ClusterVersion, Rejection};
 
 use super::external;
@@ -102,7 +103,18 @@ pub fn check_cluster(context: &Context) -> Result<(), Failure> {
 }
 
 /// Checks that every input of the model is a feature of the service, of the same kind.
-fn check_inputs(signature: &[SignatureField], service: &BTreeMap<&str, FeatureKind>) -> Result<(), Failure> {
+fn check_inputs(
+    signature: &[SignatureField],
+    service: &BTreeMap<Cow<'_, str>, FeatureKind>,
+) -> Result<(), Failure> {
+    for (vector, dimension) in component::vectors_of(signature) {
+        if service.contains_key(component::name(&vector, dimension.into()).as_str()) {
+            let reason = format!(
+                "the model reads `{vector}` as vector({dimension}), but the feature service provides a longer one"
+            );
+            return Err(Failure::invalid("signature", reason));
+        }
+    }
     for (position, field) in signature.iter().enumerate() {
         let reason = match service.get(field.name.as_str()) {
             Some(kind) if *kind == field.kind => continue,

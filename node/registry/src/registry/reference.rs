@@ -18,7 +18,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::{LeaseOwner, Purpose};
 use covey_state::ClusterVersion;
 use covey_state::dataset::DatasetManifest;
-use covey_state::registry::ModelVersion;
+use covey_state::registry::{ModelVersion, component};
 use tokio::time::Instant;
 
 use crate::scorer::Scorer;
@@ -49,15 +49,22 @@ pub async fn complete(
         spec: spec.clone(),
         dataset_sha256: dataset.content.to_string(),
     }));
+    let vectors = vectors(&profile);
+    profile.vectors = vectors.keys().cloned().collect();
     let Some(survey) = TailSurvey::new(&profile) else {
         return Ok(profile);
     };
     let state = (survey, profile, spec.clone());
-    let (survey, mut profile, _) = read(context, (dataset, usize::MAX), state, |state, part, span| {
-        let (survey, profile, spec) = state;
-        let inputs = spec.reference_inputs(part, span).map_err(count_error)?;
-        survey.add(profile, &inputs).map_err(count_error)
-    })
+    let (survey, mut profile, _) = read(
+        context,
+        (dataset, vectors, usize::MAX),
+        state,
+        |state, part, span| {
+            let (survey, profile, spec) = state;
+            let inputs = spec.reference_inputs(part, span).map_err(count_error)?;
+            survey.add(profile, &inputs).map_err(count_error)
+        },
+    )
     .await?;
     survey.finish(&mut profile);
     Ok(profile)
@@ -108,7 +115,13 @@ pub async fn segments(
         return Ok(stored);
     };
     let state = (counts, Arc::clone(profile), model);
-    let (counts, ..) = read(context, (&dataset, SEGMENT_ROWS_MAX), state, count_segments).await?;
+    let (counts, ..) = read(
+        context,
+        (&dataset, vectors(profile), SEGMENT_ROWS_MAX),
+        state,
+        count_segments,
+    )
+    .await?;
     Ok(counts.into_counts().collect())
 }
 
@@ -146,7 +159,7 @@ fn count_segments(
 /// because it usually has the held-out rows.
 async fn read<T: Send + 'static>(
     context: &Context,
-    (dataset, rows_max): (&DatasetManifest, usize),
+    (dataset, vectors, rows_max): (&DatasetManifest, BTreeMap<String, u16>, usize),
     mut state: T,
     visit: fn(&mut T, &Frame, &PartitionSpan) -> Result<(), Failure>,
 ) -> Result<T, Failure> {
@@ -164,6 +177,7 @@ async fn read<T: Send + 'static>(
     for span in spans.into_iter().rev().step_by(stride) {
         let file = file.clone();
         let data = context.compute.run(move || DatasetFile::open(file)).await?;
+        let data = data.with_vectors(vectors.clone());
         let bytes = data.memory_bytes() / dataset.rows * span.rows as u64;
         let (owner, deadline) = (
             LeaseOwner::unique("drift reference"),
@@ -179,6 +193,11 @@ async fn read<T: Send + 'static>(
         state = context.compute.run(work).await?;
     }
     Ok(state)
+}
+
+/// The vectors that the profile's model reads, with their dimensions.
+fn vectors(profile: &ReferenceProfile) -> BTreeMap<String, u16> {
+    component::vectors(profile.features.iter().map(|feature| feature.name.as_str()))
 }
 
 fn count_error(error: covey_ml::Error) -> Failure {

@@ -22,6 +22,9 @@ pub struct ModelReport {
     /// The evaluation results.
     #[serde(flatten)]
     pub report: Report,
+    /// Problems that make the results misleading.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The data and settings of a training run.
@@ -116,6 +119,7 @@ impl ModelReport {
             slices: slices.into_iter().map(slice_to_wire).collect(),
             learnt_losses: curve.learnt,
             held_out_losses: curve.held_out,
+            warnings: self.warnings,
         }
     }
 }

@@ -55,7 +55,8 @@ impl ServicePlan {
     /// Rejects a model that reads a feature whose data is no longer kept.
     pub fn check_available(&self, model: &[SignatureField]) -> Result<(), Rejection> {
         let is_read = |name: &String| {
-            model.iter().any(|field| field.name == *name) || self.transitive_inputs(model).contains(name)
+            model.iter().any(|field| field.feature() == name.as_str())
+                || self.transitive_inputs(model).contains(name)
         };
         match self.unavailable.iter().find(|(name, _)| is_read(name)) {
             None => Ok(()),

@@ -16,6 +16,7 @@ use covey_state::value::embedding;
 use super::entries::entry;
 use super::signature;
 use crate::loaded::LoadedVersion;
+use crate::outputs::{self, ModelResults, OutputPlan};
 use crate::replica_table::{ReplicaTable, ServedDeployment, ServingVersion};
 use crate::rollout::TrafficSplit;
 
@@ -28,6 +29,8 @@ pub(crate) struct LoadedEnsemble {
     pub(super) members: Vec<LoadedMember>,
     /// The ensemble as a single version with the inputs of all its models.
     pub(super) combined: ModelVersion,
+    /// The spec's outputs, if it has any.
+    pub(super) outputs: Option<OutputPlan>,
 }
 
 /// A model of an ensemble.
@@ -254,13 +257,16 @@ fn assemble(
     super::vector_steps::check(ensemble, &versions, &schemas).map_err(|failure| failure.to_string())?;
     check_output_schemas(ensemble, &schemas)
         .and_then(|()| combined_version(catalog, spec, &versions))
-        .map(|combined| {
-            let spec = spec.clone();
-            Arc::new(LoadedEnsemble {
-                spec,
+        .and_then(|combined| {
+            let results = ModelResults::new(spec, parts.iter().map(|part| &part.loaded.model));
+            let outputs =
+                (!spec.outputs.is_empty()).then(|| OutputPlan::new(catalog, spec, &combined, &results));
+            Ok(Arc::new(LoadedEnsemble {
+                spec: spec.clone(),
                 members: parts,
                 combined,
-            })
+                outputs: outputs.transpose()?,
+            }))
         })
         .map_err(|failure| failure.to_string())
 }
@@ -281,7 +287,7 @@ pub(super) fn combined_version(
     let provided = service.zip(plan.as_ref().map(ServicePlan::signature));
     let mut combined = signature::combine_versions(spec, versions, provided.as_ref())?;
     combined.spec.service_revision = pinned.filter(|it| !it.is_legacy).and_then(|it| it.revision);
-    Ok(combined)
+    Ok(outputs::with_inputs(catalog, spec, combined))
 }
 
 /// The type and names of a model's outputs.

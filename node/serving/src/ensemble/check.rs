@@ -196,7 +196,8 @@ pub(crate) async fn public_version(
     let members = spec.ensemble.as_ref().map(Ensemble::members).unwrap_or_default();
     if members.is_empty() {
         let catalog = context.control.current();
-        return default_service::bind(&catalog, default_service::of(&catalog, record).as_ref(), primary);
+        let bound = default_service::bind(&catalog, default_service::of(&catalog, record).as_ref(), primary)?;
+        return Ok(crate::outputs::with_inputs(&catalog, spec, bound));
     }
     let mut versions = vec![primary];
     for (_, member) in members {

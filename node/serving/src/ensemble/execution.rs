@@ -151,15 +151,23 @@ impl EnsembleRequest<'_> {
         let finals = request.score_final_models(&features, &mut primary_slot).await?;
         drop(primary_slot);
         let finals = with_failed_rows(finals, &failed);
-        let prediction = request.combine(&finals);
+        let mut prediction = request.combine(&finals);
+        if let Some(outputs) = &request.models.outputs {
+            let features = (read.plan.as_deref(), &features);
+            outputs.apply(
+                (context, &request.caller),
+                (request.query, now),
+                features,
+                &mut prediction,
+            )?;
+        }
         if Instant::now() < caller.deadline {
             let rows = failed_rows::count_succeeded(request.query.rows.len(), &prediction.reasons);
             slot.predictions.fetch_add(rows, Ordering::Relaxed);
             request.count(now, (&steps, &finals), &prediction.reasons);
-            let log_data = (read.plan.as_deref(), &features, &prediction.scores);
-            request.log(now, &finals, log_data);
+            request.log(now, &finals, (read.plan.as_deref(), &features), &mut prediction);
         }
-        if request.query.return_features {
+        if request.query.return_features || prediction.output_values.is_some() {
             caller.adopt(&request.caller);
         }
         Ok(Prediction {

@@ -47,7 +47,11 @@ pub(crate) async fn predict(
             },
         };
         let fallback_result = match (&fallback, &entry) {
-            (Fallback::Value(value), _) => Ok(constant_reply(context, *value, query.rows.len())),
+            (Fallback::Value(value), _) => crate::outputs::for_constant(
+                context,
+                query,
+                constant_reply(context, *value, query.rows.len()),
+            ),
             (Fallback::Model(_), entry) => {
                 let query = query.to_entry(entry);
                 route::predict(context, replica_table, caller, (&query, Duration::ZERO)).await

@@ -63,6 +63,11 @@ pub(super) fn combine_versions(
         inputs.add_switch(feature, cases)?;
     }
     for (output, is_read) in &mut inputs.step_outputs {
+        *is_read |= spec
+            .outputs
+            .iter()
+            .flat_map(|it| it.inputs())
+            .any(|name| name == *output);
         *is_read |= spec.retrieval.as_ref().is_some_and(|it| it.searches_with(output));
     }
     inputs.check_step_outputs()?;
@@ -261,6 +266,8 @@ mod tests {
             queue_limit: 1,
             log_predictions: false,
             log_retention_micros: None,
+            retrieval: None,
+            outputs: Vec::new(),
             ensemble: Some(ensemble),
             rollout: None,
             scaling: None,

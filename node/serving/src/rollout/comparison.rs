@@ -85,7 +85,7 @@ impl ServedPart {
         };
         let part = Self {
             side,
-            query: query.clone(),
+            query: crate::recommend::as_served(query, result.as_ref().ok()),
             features: result.as_ref().ok().and_then(|result| result.features.clone()),
             outcome,
             timeout,
@@ -190,12 +190,19 @@ async fn score_shadow(
     (query, features): (&PredictQuery, Option<TableRows>),
     slot: QueueSlot<'_>,
 ) -> Result<ScoreResponse, Failure> {
+    if query.ranking().is_some() {
+        // The first version has failed or returned no items.
+        return crate::recommend::shadow(context, caller, query, slot).await;
+    }
     let loaded = Arc::clone(&slot.loaded);
     let signature = &loaded.version.spec.signature;
     let has_all = |features: &TableRows| {
-        signature
-            .iter()
-            .all(|field| features.column(&field.name).is_some())
+        signature.iter().all(|field| {
+            features
+                .column(&field.name)
+                .or_else(|| features.column(field.feature()))
+                .is_some()
+        })
     };
     let raw_query = features.filter(has_all).map(|features| {
         let times = query.as_of.clone();

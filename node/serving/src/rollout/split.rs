@@ -268,6 +268,9 @@ fn join_keys(catalog: &ControlState, primary: &LoadedVersion) -> Vec<String> {
     let service = primary.version.spec.pinned_service();
     let plan = service.and_then(|service| ServicePlan::from_catalog(catalog, service).ok());
     let views = plan.iter().flat_map(|plan| &plan.views);
-    let keys: BTreeSet<&String> = views.flat_map(|view| &view.keys).map(|key| &key.name).collect();
+    let keys: BTreeSet<&String> = views
+        .flat_map(|view| view.request_keys())
+        .map(|key| &key.name)
+        .collect();
     keys.into_iter().cloned().collect()
 }

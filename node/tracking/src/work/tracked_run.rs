@@ -119,7 +119,11 @@ impl TrackedRun {
         ]);
         let (mut points, mut status) = (Vec::new(), RunStatus::Finished);
         match &run.stage {
-            Stage::Dataset | Stage::Training { .. } | Stage::Gate { .. } => {}
+            Stage::Dataset
+            | Stage::Training { .. }
+            | Stage::Gate { .. }
+            | Stage::Predicting { .. }
+            | Stage::Written { .. } => {}
             Stage::Promoted {
                 candidate, evidence, ..
             }

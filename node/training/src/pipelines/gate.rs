@@ -125,6 +125,8 @@ pub(super) mod tests {
             schedule: None,
             run: None,
             label_maturity_micros: None,
+            predict: None,
+            paused: false,
         }
     }
 

@@ -50,6 +50,7 @@ pub(super) fn holdout(pipeline: &Pipeline, training: &DatasetSpec) -> Result<Dat
 fn range(spec: &DatasetSpec) -> Result<(Timestamp, Timestamp), Failure> {
     match &spec.spine {
         Spine::View { from, until, .. } | Spine::Served { from, until, .. } => Ok((*from, *until)),
+        Spine::Grid(grid) => Ok((grid.from, grid.until)),
         Spine::File { .. } => {
             let reason = format!(
                 "`{}` was built from a file; a pipeline needs one that is built from a view or from a deployment's prediction log",
@@ -64,6 +65,8 @@ fn with_range(spec: &DatasetSpec, name: String, range: (Timestamp, Timestamp)) -
     let mut spec = DatasetSpec { name, ..spec.clone() };
     if let Spine::View { from, until, .. } | Spine::Served { from, until, .. } = &mut spec.spine {
         (*from, *until) = range;
+    } else if let Spine::Grid(grid) = &mut spec.spine {
+        grid.set_range(range);
     }
     spec
 }

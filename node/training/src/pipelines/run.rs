@@ -304,7 +304,7 @@ impl RunnerState {
         let catalog = self.context.control.current();
         let deployment = match &newest.spec.spine {
             Spine::Served { deployment, .. } => catalog.deployments.get(deployment),
-            Spine::View { .. } | Spine::File { .. } => None,
+            Spine::View { .. } | Spine::File { .. } | Spine::Grid(_) => None,
         };
         let policy = deployment.and_then(|deployment| deployment.spec.labels.as_ref());
         let maturity = policy.map_or(0, |policy| policy.maturity_micros);

@@ -23,17 +23,24 @@ const SUFFIXES: [K; 21] = [
 /// Turns every other word into an identifier. Unquoted identifiers are case-insensitive.
 pub(super) fn normalize(tokens: &mut [TokenWithSpan]) {
     let tokens = tokens.iter_mut().map(|token| &mut token.token);
-    let mut tokens = tokens.filter(|token| !matches!(token, Token::Whitespace(_))).peekable();
+    let mut tokens = tokens
+        .filter(|token| !matches!(token, Token::Whitespace(_)))
+        .peekable();
     let mut follows_operand = false;
     while let Some(token) = tokens.next() {
         let Token::Word(word) = token else {
-            follows_operand = matches!(token, Token::RParen | Token::Number(..) | Token::SingleQuotedString(_));
+            follows_operand = matches!(
+                token,
+                Token::RParen | Token::Number(..) | Token::SingleQuotedString(_)
+            );
             continue;
         };
         let starts_literal = matches!(
             (word.keyword, tokens.peek()),
-            (K::INTERVAL | K::DATE | K::TIMESTAMP, Some(Token::SingleQuotedString(_)))
-                | (K::INTERVAL, Some(Token::Number(..) | Token::LParen))
+            (
+                K::INTERVAL | K::DATE | K::TIMESTAMP,
+                Some(Token::SingleQuotedString(_))
+            ) | (K::INTERVAL, Some(Token::Number(..) | Token::LParen))
         );
         follows_operand = match word.keyword {
             _ if word.quote_style.is_some() => true,

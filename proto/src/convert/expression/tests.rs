@@ -146,8 +146,14 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         ("1 << 2", "`<<` is not supported in transformations"),
         ("taste", "it gives vector(2), which no model reads"),
         ("null", "it is always null"),
-        ("now() at time zone 'Europe/Pariss'", "unknown time zone `Europe/Pariss`"),
-        ("now() at time zone zone at time zone zone", "is a local time already"),
+        (
+            "now() at time zone 'Europe/Pariss'",
+            "unknown time zone `Europe/Pariss`",
+        ),
+        (
+            "now() at time zone zone at time zone zone",
+            "is a local time already",
+        ),
         ("date_trunc('fortnight', now())", "unknown time unit `fortnight`"),
         ("now() - date > interval 1 day", "use `date_diff`"),
         ("now() + interval '1.5 days'", "`1.5 days` is not an interval"),

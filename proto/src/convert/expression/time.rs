@@ -9,11 +9,15 @@ use sqlparser::ast;
 use super::{ParseResult, convert, resolve_function, unsupported};
 
 /// The error for an interval in any other place.
-pub(super) const MISPLACED_INTERVAL: &str =
-    "an interval can only be added to or subtracted from a timestamp; use `date_diff` to compare two timestamps";
+pub(super) const MISPLACED_INTERVAL: &str = "an interval can only be added to or subtracted from a timestamp; use `date_diff` to compare two timestamps";
 
 /// `timestamp + sign * interval`.
-pub(super) fn add_interval(timestamp: Expression, interval: &ast::Interval, sign: i64, depth: usize) -> ParseResult {
+pub(super) fn add_interval(
+    timestamp: Expression,
+    interval: &ast::Interval,
+    sign: i64,
+    depth: usize,
+) -> ParseResult {
     if interval.last_field.is_some() {
         return Err(unsupported(interval));
     }
@@ -34,7 +38,10 @@ pub(super) fn add_interval(timestamp: Expression, interval: &ast::Interval, sign
         let term = Expression::Call(Function::Multiply, vec![count, integer(sign * size)]);
         *total = Expression::Call(Function::Add, vec![total.clone(), term]);
     }
-    Ok(Expression::Call(Function::AddInterval, vec![timestamp, months, micros]))
+    Ok(Expression::Call(
+        Function::AddInterval,
+        vec![timestamp, months, micros],
+    ))
 }
 
 const fn integer(number: i64) -> Expression {
@@ -43,7 +50,12 @@ const fn integer(number: i64) -> Expression {
 
 /// The counts and units of a string such as `1 day 12 hours`.
 fn parse_terms(text: &str) -> Result<Vec<(Expression, TimeUnit)>, String> {
-    let invalid = || format!("`{}` is not an interval of integers and units, such as `1 day 12 hours`", text.trim());
+    let invalid = || {
+        format!(
+            "`{}` is not an interval of integers and units, such as `1 day 12 hours`",
+            text.trim()
+        )
+    };
     let words: Vec<&str> = text.split_whitespace().collect();
     if words.is_empty() || words.len() > 2 * TimeUnit::ALL.len() {
         return Err(invalid());
@@ -67,7 +79,8 @@ pub(super) fn literal(literal: &ast::TypedString) -> ParseResult {
     let ast::Value::SingleQuotedString(text) = &literal.value.value else {
         return Err(unsupported(literal));
     };
-    let at = parse_utc(text).ok_or_else(|| format!("`{text}` is not a UTC time such as `2025-12-24 18:00:00`"))?;
+    let at =
+        parse_utc(text).ok_or_else(|| format!("`{text}` is not a UTC time such as `2025-12-24 18:00:00`"))?;
     Ok(Expression::Constant(Value::Timestamp(match literal.data_type {
         ast::DataType::Date => at.floor_to(covey_state::window::DAY),
         _ => at,
@@ -77,24 +90,31 @@ pub(super) fn literal(literal: &ast::TypedString) -> ParseResult {
 /// `date_part('hour', x)` as `hour(x)`.
 pub(super) fn date_part(mut arguments: Vec<Expression>) -> ParseResult {
     match (arguments.pop(), arguments.as_slice()) {
-        (Some(at), [Expression::Constant(Value::String(part))]) => Ok(Expression::Call(resolve_function(part)?, vec![at])),
-        _ => Err("`date_part` takes a quoted field and a timestamp, as in `date_part('hour', now())`".to_owned()),
+        (Some(at), [Expression::Constant(Value::String(part))]) => {
+            Ok(Expression::Call(resolve_function(part)?, vec![at]))
+        }
+        _ => Err(
+            "`date_part` takes a quoted field and a timestamp, as in `date_part('hour', now())`".to_owned(),
+        ),
     }
 }
 
 /// Rejects an unknown unit or time zone, which would otherwise make every result null.
 pub(super) fn check_arguments(function: Function, arguments: &[Expression]) -> Result<(), String> {
     match (function, arguments) {
-        (Function::DateDiff | Function::DateTrunc, [Expression::Constant(Value::String(name)), ..]) => unit(name).map(drop),
-        (Function::DateDiff | Function::DateTrunc, _) => {
-            Err(format!("the first argument of `{}` must be a quoted unit, such as 'day'", function.word()))
+        (Function::DateDiff | Function::DateTrunc, [Expression::Constant(Value::String(name)), ..]) => {
+            unit(name).map(drop)
         }
-        (Function::TimeZone, [Expression::Constant(Value::String(zone)), _]) if !is_time_zone(zone) => {
-            Err(format!("unknown time zone `{zone}`; use an IANA name such as `Europe/Paris`"))
-        }
-        (Function::TimeZone, [_, at]) if is_local(at) => {
-            Err("`at time zone` converts UTC to local time, and its operand is a local time already".to_owned())
-        }
+        (Function::DateDiff | Function::DateTrunc, _) => Err(format!(
+            "the first argument of `{}` must be a quoted unit, such as 'day'",
+            function.word()
+        )),
+        (Function::TimeZone, [Expression::Constant(Value::String(zone)), _]) if !is_time_zone(zone) => Err(
+            format!("unknown time zone `{zone}`; use an IANA name such as `Europe/Paris`"),
+        ),
+        (Function::TimeZone, [_, at]) if is_local(at) => Err(
+            "`at time zone` converts UTC to local time, and its operand is a local time already".to_owned(),
+        ),
         _ => Ok(()),
     }
 }

@@ -48,6 +48,7 @@ fn view() -> FeatureView {
         future_tolerance_micros: 7,
         retention_micros: Some(9),
         event_key: vec!["sky".to_owned()],
+        stream: Some("observations".to_owned()),
         aggregates: vec![
             Aggregate::new("temp", Function::Mean, 60),
             Aggregate {
@@ -59,6 +60,7 @@ fn view() -> FeatureView {
             },
         ],
         annotations: annotations(),
+        indexes: Vec::new(),
     }
 }
 

@@ -35,6 +35,8 @@ pub struct ServedModel {
     pub output_names: Vec<String>,
     /// Whether the outputs are class probabilities.
     pub classes: bool,
+    /// The names and types of the outputs that the deployment computes with expressions.
+    pub computed: Vec<(String, Datatype)>,
     /// The number of replicas.
     pub replicas: u32,
     /// Maximum rows per request.
@@ -48,7 +50,7 @@ impl ServedModel {
     }
 
     /// The name, type and per-row dimensions of each output, in order.
-    fn outputs(&self) -> Vec<(&'static str, Datatype, Vec<i64>)> {
+    fn outputs(&self) -> Vec<(&str, Datatype, Vec<i64>)> {
         let width = vec![i64::try_from(self.output_names.len()).unwrap_or(i64::MAX)];
         let mut outputs = vec![(PREDICTION, Datatype::Fp64, Vec::new())];
         match (self.output_names.is_empty(), self.classes) {
@@ -59,6 +61,8 @@ impl ServedModel {
                 (LABEL, Datatype::Bytes, Vec::new()),
             ]),
         }
+        let computed = self.computed.iter();
+        outputs.extend(computed.map(|(name, datatype)| (name.as_str(), *datatype, Vec::new())));
         outputs
     }
 }

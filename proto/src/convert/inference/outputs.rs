@@ -5,6 +5,7 @@
 
 use std::cmp::Ordering;
 
+use super::computed;
 use super::datatype::Datatype;
 use super::error::InferError;
 use super::request::RequestedOutput;
@@ -23,7 +24,7 @@ pub const LABEL: &str = "label";
 #[derive(Debug, Clone, PartialEq)]
 pub struct Output {
     /// Its name.
-    pub name: &'static str,
+    pub name: String,
     /// The number of rows, and the number of columns unless there is only one.
     pub shape: Vec<usize>,
     /// The elements, row by row.
@@ -83,18 +84,23 @@ pub fn select(
     model: &str,
     requested: &[RequestedOutput],
 ) -> Result<Vec<Output>, InferError> {
+    let computed = computed::tensors(reply);
     if requested.is_empty() {
         return Ok([PREDICTION, PROBABILITIES, VALUES, LABEL]
             .into_iter()
             .filter_map(|name| output(reply, name))
+            .chain(computed)
             .collect());
     }
     let mut selected = Vec::with_capacity(requested.len());
     for spec in requested {
-        let found = output(reply, &spec.name).ok_or_else(|| InferError::Output {
-            name: spec.name.clone(),
-            model: model.to_owned(),
-        })?;
+        let declared = || computed.iter().find(|it| it.name == spec.name).cloned();
+        let found = output(reply, &spec.name)
+            .or_else(declared)
+            .ok_or_else(|| InferError::Output {
+                name: spec.name.clone(),
+                model: model.to_owned(),
+            })?;
         let names: &[String] = if found.name == PREDICTION {
             &[]
         } else {
@@ -136,7 +142,7 @@ fn output(reply: &PredictReply, name: &str) -> Option<Output> {
         _ => return None,
     };
     Some(Output {
-        name,
+        name: name.to_owned(),
         shape,
         data,
         binary: None,
@@ -189,9 +195,9 @@ mod tests {
 
     #[test]
     fn default_outputs_depend_on_the_model_type() {
-        let names = |reply: &PredictReply| -> Vec<&str> {
+        let names = |reply: &PredictReply| -> Vec<String> {
             let outputs = select(reply, "m", &[]).unwrap();
-            outputs.iter().map(|output| output.name).collect()
+            outputs.into_iter().map(|output| output.name).collect()
         };
         assert_eq!(names(&classes()), ["prediction", "probabilities", "label"]);
         let targets = PredictReply {

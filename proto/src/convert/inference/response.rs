@@ -65,7 +65,7 @@ impl From<InferResponse> for ModelInferResponse {
         };
         for output in result.outputs {
             let mut tensor = InferOutputTensor {
-                name: output.name.to_owned(),
+                name: output.name.clone(),
                 datatype: output.datatype().name().to_owned(),
                 shape: dimensions(&output.shape),
                 ..InferOutputTensor::default()
@@ -110,8 +110,8 @@ mod tests {
     use super::*;
 
     fn sample_response(binary: bool) -> InferResponse {
-        let output = |name, data| Output {
-            name,
+        let output = |name: &str, data| Output {
+            name: name.to_owned(),
             shape: vec![2],
             data,
             binary: None,

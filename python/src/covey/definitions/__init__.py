@@ -18,9 +18,10 @@ from .catalog import (
     Selection,
     Source,
 )
-from .data import Dataset, Gate, NegativeSampling, Pipeline, Schedule, Search, Spine, Training
+from .data import Dataset, Gate, Grid, NegativeSampling, Pipeline, Predict, Schedule, Search, Spine, Training
 from .labels import LabelPolicy, Quality
 from .monitor import DriftReference, Monitor
+from .retrieval import Nearest, Retrieval
 from .rights import Grant, Limits, Role, RoleBinding
 from .serving import (
     Average,
@@ -29,11 +30,13 @@ from .serving import (
     Fallback,
     Member,
     Model,
+    Output,
     Rollout,
     Scaling,
     Step,
     Switch,
 )
+from .vector_index import VectorIndex
 
 Definition: TypeAlias = (
     Namespace
@@ -66,6 +69,7 @@ __all__ = [
     "FeatureView",
     "Gate",
     "Grant",
+    "Grid",
     "IcebergCatalog",
     "LabelPolicy",
     "Limits",
@@ -73,9 +77,13 @@ __all__ = [
     "Model",
     "Monitor",
     "Namespace",
+    "Nearest",
     "NegativeSampling",
+    "Output",
     "Pipeline",
+    "Predict",
     "Quality",
+    "Retrieval",
     "Role",
     "RoleBinding",
     "Rollout",
@@ -88,4 +96,5 @@ __all__ = [
     "Step",
     "Switch",
     "Training",
+    "VectorIndex",
 ]

@@ -12,6 +12,7 @@ from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
 from ..wire import common_pb2 as common
 from ..wire import features_pb2, sources_pb2
+from .vector_index import VectorIndex
 
 DataType: TypeAlias = Literal["bool", "int64", "float64", "string", "timestamp"]
 # A `DataType`, `int32`, `float32`, `date`, `bytes`, `vector(384)`, or a list such as `list(string)`.
@@ -29,6 +30,9 @@ Function: TypeAlias = Literal[
     "quantile",
     "top_k",
     "last_n",
+    "first",
+    "time_since_last",
+    "time_since_first",
 ]
 
 
@@ -122,7 +126,7 @@ class Aggregate(Normalized):
 
     `where` filters rows, as in `"channel = 'online' and amount > 10"`. `quantile` is the quantile level, such
     as `0.95`. `count` is the number of values that `top_k` and `last_n` return. The window start is rounded
-    to `step`.
+    to `step`. `window` is a duration or `"lifetime"`, and ends `offset` before the read time.
     """
 
     column: str
@@ -133,16 +137,20 @@ class Aggregate(Normalized):
     step: Duration | None = None
     name: str = ""
     count: int = 0
+    offset: Duration | None = None
 
     def wire(self) -> features_pb2.Aggregate:
         """Converts this definition to its protobuf message."""
         if self.function not in get_args(Function):
             reason = f"`{self.function}` of column `{self.column}` is not a supported function"
             raise InvalidError(reason, f"use one of {', '.join(get_args(Function))}")
+        is_lifetime = self.window == "lifetime"
         return features_pb2.Aggregate(
             column=self.column,
             function=f"AGGREGATE_FUNCTION_{self.function.upper()}",
-            window_micros=duration_micros("window", self.window),
+            window_micros=0 if is_lifetime else duration_micros("window", self.window),
+            lifetime=is_lifetime,
+            offset_micros=duration_micros("offset", self.offset or "0s"),
             condition=self.where,
             quantile=self.quantile or 0.0,
             step_micros=duration_micros("step", self.step or "0s"),
@@ -159,11 +167,14 @@ class FeatureView(Normalized):
     entity: str
     columns: Sequence[Column]
     aggregates: Sequence[Aggregate] = ()
+    indexes: Sequence[VectorIndex] = ()
     description: str = ""
     ttl: Duration | None = None
     retention: Duration | None = None
     future_tolerance: Duration = "1h"
     event_key: str | Sequence[str] = ()
+    # A push or source with this name writes to every view that declares it.
+    stream: str | None = None
     owner: str = ""
     tags: Sequence[str] = ()
 
@@ -179,7 +190,9 @@ class FeatureView(Normalized):
             retention_micros=duration_micros("retention", self.retention or "0s"),
             future_tolerance_micros=duration_micros("future_tolerance", self.future_tolerance),
             aggregates=[aggregate.wire() for aggregate in self.aggregates],
+            indexes=[index.wire() for index in self.indexes],
             event_key=event_key,
+            stream=self.stream,
             owner=self.owner,
             tags=self.tags,
         )
@@ -215,7 +228,7 @@ class FeatureService(Normalized):
 
     name: str
     views: Sequence[Selection] = ()
-    request: Mapping[str, DataType] = field(default_factory=dict)
+    request: Mapping[str, ColumnType] = field(default_factory=dict)
     description: str = ""
     transformations: Mapping[str, str] = field(default_factory=dict)
     owner: str = ""
@@ -224,7 +237,7 @@ class FeatureService(Normalized):
     def wire(self) -> features_pb2.FeatureService:
         """Converts this definition to its protobuf message."""
         request = [
-            features_pb2.RequestFeature(name=name, data_type=data_type(name, kind))
+            features_pb2.RequestFeature(name=name, **_column_type(name, kind))
             for name, kind in self.request.items()
         ]
         return features_pb2.FeatureService(

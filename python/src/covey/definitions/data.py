@@ -15,6 +15,36 @@ from ..wire import training_pb2 as training
 
 
 @dataclass(frozen=True, kw_only=True)
+class Grid(Normalized):
+    """Makes a spine a forecasting grid: every entity of the view at regular origins, times the horizons.
+
+    Horizon 1 is the `period` that starts at the origin. `every` is the time between origins, by default one
+    period. `function` aggregates the label over a period, whose rows have all arrived `delay` after its end.
+    """
+
+    period: Duration
+    horizons: Sequence[int]
+    every: Duration | None = None
+    function: Literal["sum", "count", "mean", "min", "max", "last"] = "sum"
+    delay: Duration = "0s"
+
+    def wire(self, view: str | None, since: int, until: int) -> features.Spine.GridSpine:
+        """Converts this definition to its protobuf message, for a view and a range in microseconds."""
+        if not all(isinstance(each, int) and 0 <= each < 2**32 for each in self.horizons):
+            raise InvalidError(f"horizons: {list(self.horizons)} is not valid", "pass integers from 1")
+        return features.Spine.GridSpine(
+            view=view,
+            from_micros=since,
+            until_micros=until,
+            every_micros=duration_micros("every", self.period if self.every is None else self.every),
+            period_micros=duration_micros("period", self.period),
+            horizons=self.horizons,
+            function=self.function,
+            delay_micros=duration_micros("delay", self.delay),
+        )
+
+
+@dataclass(frozen=True, kw_only=True)
 class Spine(Normalized):
     """The examples of a training set: a view's rows or a deployment's prediction log."""
 
@@ -25,6 +55,7 @@ class Spine(Normalized):
     until: Timestamp | None = None
     # Whether all rows of the view that share an entity and event time are examples, instead of only the last.
     keep_ties: bool = False
+    grid: Grid | None = None
 
     def wire(self) -> features.Spine:
         """Converts this definition to its protobuf message."""
@@ -32,6 +63,9 @@ class Spine(Normalized):
         until = None if self.until is None else timestamp_micros("until", self.until)
         if (self.view is None) == (self.deployment is None):
             raise InvalidError("a spine requires either `view` or `deployment`", "specify exactly one")
+        if self.grid and (self.deployment or self.timestamp or self.keep_ties):
+            reason = "a spine with `grid` has no `deployment`, `timestamp` or `keep_ties`"
+            raise InvalidError(reason, "omit them")
         if self.deployment is not None:
             if self.timestamp is not None:
                 reason = "a deployment spine does not accept `timestamp`: it uses features as served"
@@ -46,6 +80,8 @@ class Spine(Normalized):
             raise InvalidError(
                 "a view spine requires `since` and `until`", "specify the time range of the examples"
             )
+        if self.grid:
+            return features.Spine(grid=self.grid.wire(self.view, since, until))
         view_spine = features.Spine.ViewSpine(
             view=self.view,
             timestamp=self.timestamp or "",
@@ -188,42 +224,72 @@ class Schedule(Normalized):
         return monitoring.Pipeline.Schedule(cron=self.cron, time_zone=self.time_zone)
 
 
+@dataclass(frozen=True)
+class Predict(Normalized):
+    """A batch prediction whose result is written to the view `into`.
+
+    It scores either the newest row of each entity in the view `entities`, or the entities and horizons
+    of the dataset `grid`.
+    """
+
+    deployment: str
+    into: str = field(kw_only=True)
+    entities: str | None = field(default=None, kw_only=True)
+    grid: str | None = field(default=None, kw_only=True)
+
+    def wire(self) -> monitoring.Pipeline.Predict:
+        """Converts this definition to its protobuf message."""
+        return monitoring.Pipeline.Predict(
+            deployment=self.deployment, entities=self.entities or "", grid=self.grid or "", into=self.into
+        )
+
+
 @dataclass(frozen=True, kw_only=True)
 class Pipeline(Normalized):
-    """Retraining, gated against the champion."""
+    """Retraining that is gated against the champion or, with `predict`, a batch prediction into a view.
+
+    Retraining needs `model`, `alias`, `dataset`, `algorithm`, `holdout`, `gate` and `cooldown`.
+    """
 
     name: str
-    model: str
-    alias: str
-    dataset: str
-    algorithm: str
-    holdout: Duration
-    gate: Gate
-    cooldown: Duration
+    model: str | None = None
+    alias: str | None = None
+    dataset: str | None = None
+    algorithm: str | None = None
+    holdout: Duration | None = None
+    gate: Gate | None = None
+    cooldown: Duration | None = None
     lookback: Duration | None = None
     parameters: Mapping[str, float | str | None] = field(default_factory=dict)
     seed: int = 0
     exclude: Sequence[str] = ()
     schedule: Schedule | None = None
     label_maturity: Duration | None = None
+    predict: Predict | None = None
+    paused: bool = False
 
     def wire(self) -> monitoring.Pipeline:
         """Converts this definition to its protobuf message."""
+        for name in ("model", "alias", "dataset", "algorithm", "holdout", "gate", "cooldown"):
+            if self.predict is None and getattr(self, name) is None:
+                raise InvalidError(f"pipeline `{self.name}` has no `{name}`", "set it, or set `predict`")
         return monitoring.Pipeline(
             name=self.name,
-            model=self.model,
-            alias=self.alias,
-            dataset=self.dataset,
+            predict=self.predict.wire() if self.predict else None,
+            paused=self.paused,
+            model=self.model or "",
+            alias=self.alias or "",
+            dataset=self.dataset or "",
             lookback_micros=duration_micros("lookback", self.lookback or "0s"),
-            algorithm=self.algorithm,
+            algorithm=self.algorithm or "",
             parameters=numeric_parameters(self.parameters),
             text_parameters=string_parameters(self.parameters),
             seed=self.seed,
             exclude=self.exclude,
-            holdout_micros=duration_micros("holdout", self.holdout),
-            gate_metric=self.gate.metric,
-            gate_margin=self.gate.margin,
-            cooldown_micros=duration_micros("cooldown", self.cooldown),
+            holdout_micros=duration_micros("holdout", "0s" if self.holdout is None else self.holdout),
+            gate_metric=self.gate.metric if self.gate else "",
+            gate_margin=self.gate.margin if self.gate else 0.0,
+            cooldown_micros=duration_micros("cooldown", "0s" if self.cooldown is None else self.cooldown),
             schedule=self.schedule.wire() if self.schedule else None,
             label_maturity_micros=duration_micros("label_maturity", self.label_maturity or "0s"),
         )

@@ -12,6 +12,7 @@ from ..lengths import Duration, duration_micros
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving
 from .labels import LabelPolicy
+from .retrieval import Retrieval
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -208,6 +209,7 @@ class Deployment(Normalized):
     average: Average | None = None
     fallback: Fallback | None = None
     rollout: Rollout | None = None
+    retrieval: Retrieval | None = None
 
     def wire(self) -> serving.DeploymentSpec:
         """Converts this definition to its protobuf message."""
@@ -218,6 +220,7 @@ class Deployment(Normalized):
             replicas=self.replicas if isinstance(self.replicas, int) else 1,
             scaling=None if isinstance(self.replicas, int) else self.replicas.wire(),
             rollout=self.rollout.wire() if self.rollout else None,
+            retrieval=self.retrieval.wire() if self.retrieval else None,
             queue_limit=self.queue_limit,
             log_predictions=self.log_predictions,
             labels=self.labels.wire() if self.labels else None,

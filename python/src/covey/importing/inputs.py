@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from .. import components
 from ..errors import InvalidError
 from ..tables import cast_table, to_table
 from . import trained_inputs
@@ -34,10 +35,13 @@ class Matched:
 def match(model: Any, example: Any, requested: Sequence[str], declared: Mapping[str, pa.DataType]) -> Matched:
     """Determines the inputs. `declared` has the types of a feature service's features."""
     own, is_named = trained_inputs.names(model)
+    requested = components.expand_names(requested)
     array = _as_array(example)
     if array is not None:
         own = own or list(requested) or [f"x{index}" for index in range(array.shape[1])]
     table = None if example is None else to_table(example if array is None else array, own)
+    if table is not None:
+        table = components.expand_columns(table, requested or own)
     columns = [] if table is None else table.column_names
     if not own:
         # Functions receive the example's columns, unless MLflow has numbered them.

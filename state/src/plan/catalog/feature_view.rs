@@ -15,15 +15,19 @@ use crate::value::{DataType, Value};
 use crate::version::ClusterVersion;
 use crate::window::condition::CONDITIONS_MAX;
 use crate::window::{
-    Aggregate, DAY, Function, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN,
-    format_time_span,
+    Aggregate, DAY, Function, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX,
+    WINDOW_MICROS_MIN, format_time_span,
 };
 
 /// Maximum TTL and future tolerance: 100 years.
 const LIFETIME_MICROS_MAX: i64 = 36_500 * DAY;
 
 /// Validates the view in isolation, by the rules of a cluster version.
-pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey], version: ClusterVersion) -> Result<(), Rejection> {
+pub(super) fn check(
+    view: &FeatureView,
+    join_keys: &[JoinKey],
+    version: ClusterVersion,
+) -> Result<(), Rejection> {
     check_text("description", &view.description)?;
     ensure(!view.columns.is_empty(), "columns", || {
         "a feature view needs at least one column".to_owned()
@@ -110,7 +114,10 @@ fn check_event_key(view: &FeatureView) -> Result<(), Rejection> {
 /// Checks that retention covers every read as of now.
 fn check_retention(view: &FeatureView, retention: i64) -> Result<(), Rejection> {
     if let Some(aggregate) = view.aggregates.iter().find(|it| it.is_lifetime()) {
-        let reason = format!("`{}` needs all rows; remove the retention or shorten the window", aggregate.name());
+        let reason = format!(
+            "`{}` needs all rows; remove the retention or shorten the window",
+            aggregate.name()
+        );
         return Err(invalid("retention_micros", reason));
     }
     let Some(lookback) = view.lookback_micros() else {
@@ -340,14 +347,20 @@ fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> 
         true => WINDOW_MICROS_MAX,
         false => LONG_WINDOW_MICROS_MAX,
     };
-    ensure((shortest..=longest).contains(&window) || aggregate.is_lifetime(), &field, || {
-        let (shortest, longest) = (format_time_span(shortest), format_time_span(longest));
-        format!(
-            "{} is not a window from {shortest} to {longest}",
-            format_time_span(window)
-        )
-    })?;
-    let what = aggregate.step_micros.map_or("the width of its tiles", |_| "its step");
+    ensure(
+        (shortest..=longest).contains(&window) || aggregate.is_lifetime(),
+        &field,
+        || {
+            let (shortest, longest) = (format_time_span(shortest), format_time_span(longest));
+            format!(
+                "{} is not a window from {shortest} to {longest}",
+                format_time_span(window)
+            )
+        },
+    )?;
+    let what = aggregate
+        .step_micros
+        .map_or("the width of its tiles", |_| "its step");
     ensure(window % step == 0, &field, || {
         format!(
             "{} is not a multiple of {}, {what}",

@@ -25,6 +25,12 @@ pub fn row_validator(schema: &InstalledView, now: Timestamp) -> impl Fn(&Incomin
     move |row: &IncomingRow, is_deletion: bool| checker.check(row, is_deletion).is_ok()
 }
 
+/// A function that returns why a group would reject a row at time `now`, if it would.
+pub fn row_error(schema: &InstalledView, now: Timestamp) -> impl Fn(&IncomingRow) -> Option<String> {
+    let checker = Checker::new(schema, schema.stored(), (now, ClusterVersion::CURRENT));
+    move |row: &IncomingRow| checker.check(row, false).err()
+}
+
 /// Checks rows of one command.
 pub(super) struct Checker<'a> {
     schema: &'a InstalledView,

@@ -73,7 +73,10 @@ impl<'a> Queue<'a> {
     pub(super) fn advance(&mut self, sweep: &Sweep<'_>, index: usize, end: usize) {
         let (read_time, layout) = (sweep.read_times[index], &sweep.plan.layout);
         let span = self.window.span(read_time.at());
-        let (start, end) = (span.tail, span.end.map_or(end, |until| self.extend(sweep, read_time, until)));
+        let (start, end) = (
+            span.tail,
+            span.end.map_or(end, |until| self.extend(sweep, read_time, until)),
+        );
         let previous = self.start.replace(start);
         if previous == Some(start) {
             return;

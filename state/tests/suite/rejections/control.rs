@@ -229,8 +229,8 @@ fn invalid_views_are_rejected() {
         "aggregates[0].window_micros is invalid: 7m is not a multiple of 5m, the width of its tiles"
     );
     assert_eq!(
-        rejection(|view| view.aggregates[0].window_micros = 91 * DAY),
-        "aggregates[0].window_micros is invalid: 91d is not a window from 1m to 90d"
+        rejection(|view| view.aggregates[0].window_micros = 3_700 * DAY),
+        "aggregates[0].window_micros is invalid: 3700d is not a window from 1m to 3653d"
     );
     assert_eq!(
         rejection(|view| view.ttl_micros = Some(0)),

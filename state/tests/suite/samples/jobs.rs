@@ -39,6 +39,7 @@ pub(crate) fn batch_job() -> JobSpec {
             file: vec![artifact("payments.parquet")],
             rows: 5,
             piece_rows: 2,
+            pinned_deployment: None,
             service: None,
             raw: false,
             as_of: Some(RowTime::Column("paid_at".to_owned())),

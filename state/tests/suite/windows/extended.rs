@@ -129,7 +129,10 @@ fn rows_in_window<'a>(rows: &'a [Row], aggregate: &Aggregate, as_of: AsOf) -> Ve
             _ => None,
         };
         let is_before_end = aggregate.offset_micros == 0 || row.event_time < at.floor_to(step);
-        row.event_time >= from && is_before_end && is_visible(row, as_of) && rule(row.values[0].as_number(), n)
+        row.event_time >= from
+            && is_before_end
+            && is_visible(row, as_of)
+            && rule(row.values[0].as_number(), n)
     };
     let mut rows: Vec<&Row> = rows.iter().filter(counts).collect();
     rows.sort_by_key(|row| row.version());
@@ -165,7 +168,9 @@ fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
             number(rank.checked_sub(1).map(|index| sorted[index] + 0.0))
         }
         Function::Last => number(values.last().copied()),
-        Function::First => rows.first().map_or(Value::Null, |row| row.values[position].clone()),
+        Function::First => rows
+            .first()
+            .map_or(Value::Null, |row| row.values[position].clone()),
         Function::TimeSinceFirst => number(rows.first().map(age)),
         Function::TimeSinceLast => number(rows.last().map(age)),
         Function::TopK | Function::LastN => {
@@ -352,15 +357,18 @@ fn long_and_shifted_windows_have_limits() {
         TestGroup::at_version(version, samples::catalog()).rejection(Command::PutView(view))
     };
     assert_eq!(
-        rejection(ClusterVersion::V2, |view| view.aggregates[0].window_micros = 91 * DAY),
+        rejection(ClusterVersion::V2, |view| view.aggregates[0].window_micros =
+            91 * DAY),
         "aggregates[0].window_micros is invalid: 91d is not a window from 1m to 90d"
     );
     assert_eq!(
-        rejection(ClusterVersion::V3, |view| view.aggregates[0].window_micros = 3_654 * DAY),
+        rejection(ClusterVersion::V3, |view| view.aggregates[0].window_micros =
+            3_654 * DAY),
         "aggregates[0].window_micros is invalid: 3654d is not a window from 1m to 3653d"
     );
     assert_eq!(
-        rejection(ClusterVersion::V3, |view| view.aggregates[0].offset_micros = -HOUR),
+        rejection(ClusterVersion::V3, |view| view.aggregates[0].offset_micros =
+            -HOUR),
         "aggregates[0].offset_micros is invalid: -1h must be from 0s to 3653d, and a multiple of the window's step, 5m"
     );
     assert_eq!(

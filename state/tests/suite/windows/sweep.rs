@@ -118,9 +118,12 @@ fn sweep_matches_tiles_with_many_window_starts_and_late_rows() {
 #[test]
 fn sweep_matches_tiles_for_offsets_with_late_rows() {
     let definition = shifted_windows();
-    let moments = (0..300).rev().map(|number| ReadTime::Before(START.plus_micros(-number * 47 * SECOND)));
+    let moments = (0..300)
+        .rev()
+        .map(|number| ReadTime::Before(START.plus_micros(-number * 47 * SECOND)));
     let moments: Vec<ReadTime> = moments.collect();
-    assert_matches_tiles(&dense_history(&definition), definition, &moments, None).expect("sweep matches tiles");
+    assert_matches_tiles(&dense_history(&definition), definition, &moments, None)
+        .expect("sweep matches tiles");
 }
 
 #[test]

@@ -230,11 +230,13 @@ fn view() -> InstalledView {
             future_tolerance_micros: EVENTS_END + DAY,
             retention_micros: None,
             event_key: Vec::new(),
+            stream: None,
             aggregates: WINDOWS
                 .into_iter()
                 .flat_map(|(length, _)| window_aggregates(length))
                 .collect(),
             annotations: Default::default(),
+            indexes: Vec::new(),
         },
         changed_at: Timestamp::from_micros(1),
         kept_since: None,

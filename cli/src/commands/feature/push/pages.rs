@@ -12,6 +12,7 @@ use covey_state::{DataType, Value};
 use tokio::sync::mpsc;
 
 use super::reader::{ReadEvent, Reader, Source};
+use super::stream::StreamViews;
 use super::tally::InFlightBatch;
 
 /// The maximum number of events that wait for the sender.
@@ -22,6 +23,7 @@ const QUEUED_EVENTS_MAX: usize = 16;
 pub(super) struct BatchOrigin {
     file: Arc<Source>,
     sequence: u64,
+    view_copies: Vec<v1::ViewCopies>,
     /// Whether a row duplicates one of an earlier batch.
     repeats_earlier: bool,
 }
@@ -40,6 +42,7 @@ pub(super) enum PageEvent {
 pub(super) struct Page {
     pub(super) batch: Batch,
     pub(super) copies: Vec<u32>,
+    pub(super) view_copies: Vec<v1::ViewCopies>,
     /// The producer and its sequence number.
     pub(super) producer: Option<(String, u64)>,
     pub(super) sent: InFlightBatch,
@@ -53,6 +56,7 @@ impl Page {
                 producer: tag.file.producer.clone().map(|name| (name, tag.sequence)),
                 sent: InFlightBatch::new(&batch, vec![(batch.rows(), tag.file)], None),
                 repeats_earlier: tag.repeats_earlier,
+                view_copies: tag.view_copies,
                 batch,
                 copies,
             },
@@ -63,6 +67,7 @@ impl Page {
                     producer: None,
                     sent: InFlightBatch::new(&batch, files.collect(), Some(number)),
                     repeats_earlier: false,
+                    view_copies: Vec::new(),
                     batch,
                     copies,
                 }
@@ -86,6 +91,7 @@ pub(super) fn start(
     mut counter: Option<DuplicateCounter>,
     mut batcher: Option<EntityBatcher<BatchOrigin>>,
 ) -> mpsc::Receiver<Result<PageEvent, CliError>> {
+    let views = reader.views.clone();
     let ((sender, receiver), mut batches) = (mpsc::channel(QUEUED_EVENTS_MAX), reader.start());
     tokio::task::spawn_blocking(move || {
         let send_rows = |released: Vec<Released<BatchOrigin>>| {
@@ -96,7 +102,7 @@ pub(super) fn start(
             let rows = event
                 .as_mut()
                 .ok()
-                .and_then(|event| take_rows(event, counter.as_mut()));
+                .and_then(|event| take_rows(event, &views, counter.as_mut()));
             // The receiver is gone once the push has failed.
             if sender.blocking_send(event.map(PageEvent::Read)).is_err() {
                 return;
@@ -120,19 +126,28 @@ pub(super) fn start(
 /// Takes the rows to send, if there are any.
 fn take_rows(
     event: &mut ReadEvent,
+    views: &StreamViews,
     counter: Option<&mut DuplicateCounter>,
 ) -> Option<TaggedBatch<BatchOrigin>> {
     let ReadEvent::Batch(read) = event else {
         return None;
     };
     let batch = Some(std::mem::take(&mut read.filtered.batch)).filter(|batch| batch.rows() > 0)?;
-    let CopyNumbers {
-        copies,
-        repeats_earlier,
-    } = counter.map(|counter| counter.number(&batch)).unwrap_or_default();
+    let (copies, (view_copies, repeats_earlier)) = match counter {
+        None => (Vec::new(), (Vec::new(), false)),
+        Some(counter) if views.is_empty() => {
+            let CopyNumbers {
+                copies,
+                repeats_earlier,
+            } = counter.number(&batch);
+            (copies, (Vec::new(), repeats_earlier))
+        }
+        Some(counter) => (Vec::new(), views.number(counter, &batch)),
+    };
     let tag = BatchOrigin {
         file: Arc::clone(&read.file),
         sequence: read.sequence,
+        view_copies,
         repeats_earlier,
     };
     Some(TaggedBatch { batch, copies, tag })

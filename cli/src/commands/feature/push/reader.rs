@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::files::{Files, Opened};
+use super::stream::StreamViews;
 
 /// Files that are read at the same time.
 const READERS_MAX: usize = 4;
@@ -31,6 +32,7 @@ pub(super) struct Reader {
     pub(super) columns: ColumnSelection,
     /// The join keys of the view.
     pub(super) keys: Vec<String>,
+    pub(super) views: StreamViews,
     pub(super) view: String,
     /// The event time for files that have none.
     pub(super) event_time: Option<Timestamp>,

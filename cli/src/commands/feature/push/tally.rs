@@ -12,6 +12,7 @@ use covey_sources::SkippedFile;
 use super::BatchResult;
 use super::files::NO_DATA_HINT;
 use super::reader::{FileBatch, ReadEvent, Source};
+use super::stream::ViewTotals;
 use crate::consistency::format_positions;
 
 /// The maximum number of reasons listed. Rows rejected for other reasons are only counted.
@@ -90,6 +91,7 @@ pub(super) struct Tally {
     lane_warnings: BTreeMap<String, (u64, String)>,
     /// For each group the highest log position of an accepted row.
     positions: BTreeMap<u64, u64>,
+    views: ViewTotals,
     /// The number of files that were not read, and a message for each of the first ones.
     skipped: (u64, Vec<String>),
     /// Whether any file was read.
@@ -185,6 +187,7 @@ impl Tally {
         self.accepted += reply.accepted;
         self.present += reply.present;
         self.compared = reply.compared;
+        self.views.add(reply.views);
         for v1::LogPosition { group, index } in reply.positions {
             let last = self.positions.entry(group).or_insert(index);
             *last = index.max(*last);
@@ -247,13 +250,17 @@ impl Tally {
         if *skipped > 0 || matches!(output, Output::Json) {
             card = card.with("skipped files", *skipped);
         }
+        let views = self.views.listing();
+        if !views.is_empty() && matches!(output, Output::Json) {
+            card = card.with("views", views.json());
+        }
         match output {
             Output::Json => card.with("reasons", reasons.json()).print(output),
             Output::Table => {
                 card.print(output);
-                if !reasons.is_empty() {
+                for listing in [views, reasons].into_iter().filter(|it| !it.is_empty()) {
                     print_line("");
-                    reasons.print(output);
+                    listing.print(output);
                 }
             }
         }
@@ -293,6 +300,7 @@ impl Tally {
     pub(super) fn print(&self, view: &str, output: Output) -> Result<(), CliError> {
         self.show(output);
         if self.dead_letters > 0 {
+            let view = self.views.first_with_dead_letters().unwrap_or(view);
             print_notice(&format!(
                 "see the rejected rows with `covey feature dead-letters {view}`"
             ));

@@ -31,12 +31,14 @@ pub(super) async fn infer(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<Model>,
-    headers: HeaderMap,
+    (headers, extensions): (HeaderMap, Extensions),
     body: Body,
 ) -> Result<Response, InferenceHttpError> {
     let body = receive(&api.context, &caller, &headers, body).await?;
     let request = parse_request(&api, &caller, path, &headers, body).await?;
-    let response = api.infer(&caller, request).await?;
+    let response = api
+        .infer((&caller, &Guard::pii_policy(&extensions)), request)
+        .await?;
     let shapes = response.outputs.iter().map(|output| &output.shape);
     let elements = shapes.map(|shape| shape.iter().product::<usize>()).sum();
     let write = move || {
@@ -122,7 +124,8 @@ pub(super) async fn call(
                 .await?,
         )),
         _ => Ok(reply(&json::predict_response(
-            &api.infer(&caller, request).await?,
+            &api.infer((&caller, &Guard::pii_policy(&extensions)), request)
+                .await?,
         ))),
     }
 }

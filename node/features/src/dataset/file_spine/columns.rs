@@ -155,7 +155,8 @@ fn find(schema: &Schema, required: &[RequiredColumn]) -> Result<(Vec<Column>, Ve
     }
     let column = |((name, declared), position): (&RequiredColumn, &usize)| {
         let arrow = schema.field(*position).data_type();
-        let own = infer_type(arrow).ok_or_else(|| {
+        let sequence = declared.filter(|data_type| data_type.is_sequence());
+        let own = sequence.or_else(|| infer_type(arrow)).ok_or_else(|| {
             let reason = format!("column `{name}` is {arrow}, which is not supported");
             Failure::invalid("spine.file", reason)
         })?;
@@ -184,6 +185,7 @@ impl Column {
             let strings = cast(array, &ArrowType::Utf8View).map_err(unreadable)?;
             self.reserve_strings(&strings, memory)?;
         }
+        let appended = values.len();
         for (row, cell) in cells(array, Some(self.data_type))
             .map_err(unreadable)?
             .into_iter()
@@ -193,6 +195,10 @@ impl Column {
                 let reason = format!("row {}, column `{name}`: {}", first + row + 1, invalid.reason);
                 Failure::invalid("spine.file", reason)
             })?);
+        }
+        if self.data_type.is_sequence() {
+            let bytes: usize = values[appended..].iter().map(Value::content_bytes).sum();
+            memory.grow(READING, memory::STRING_COPIES * bytes as u64)?;
         }
         Ok(())
     }

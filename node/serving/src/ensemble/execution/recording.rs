@@ -2,7 +2,6 @@
 
 use covey_drift::{LoggedColumns, ScoredBatch};
 use covey_ml::Frame;
-use covey_registry::scorer::ModelScores;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::ensemble::EnsembleStrategy;
@@ -12,7 +11,9 @@ use covey_state::{DataType, Timestamp};
 
 use super::{EnsembleRequest, MemberResult};
 use crate::loaded::LoadedVersion;
+use crate::log_entry::LogEntry;
 use crate::logged_inputs;
+use crate::query::Prediction;
 
 impl EnsembleRequest<'_> {
     /// Counts the rows of all models that contributed to the result. If any row failed, `reasons` has an entry per row.
@@ -58,7 +59,8 @@ impl EnsembleRequest<'_> {
         &self,
         now: Timestamp,
         finals: &[MemberResult],
-        (plan, features, scores): (Option<&ServicePlan>, &TableRows, &ModelScores),
+        (plan, features): (Option<&ServicePlan>, &TableRows),
+        prediction: &mut Prediction,
     ) {
         if !self.is_logged() {
             return;
@@ -73,14 +75,8 @@ impl EnsembleRequest<'_> {
             if plan.is_some() {
                 self.add_steps(&mut logged, &features);
             }
-            let ids: Vec<String> = rows.iter().map(|row| query.ids[*row].clone()).collect();
-            let predictions: Vec<f64> = rows.iter().map(|row| scores.predictions[*row]).collect();
-            let at = self.event_times(now, rows);
-            self.tally(&ScoredBatch {
-                ids: &ids,
-                at: &at,
-                ..self.served(result, (&result.inputs, &predictions), &logged)
-            });
+            let entry = LogEntry::new(&self.loaded(result).id, rows.clone(), logged, now);
+            entry.submit((self.context, &*self.local.tally), query, prediction);
         }
     }
 

@@ -50,7 +50,7 @@ pub fn predict_response(response: &InferResponse) -> Json {
         [only] => cell(&only.data, row, rows),
         outputs => {
             let fields = outputs.iter();
-            let fields = fields.map(|output| (output.name.to_owned(), cell(&output.data, row, rows)));
+            let fields = fields.map(|output| (output.name.clone(), cell(&output.data, row, rows)));
             Json::Object(fields.collect())
         }
     };
@@ -162,8 +162,8 @@ mod tests {
 
     #[test]
     fn response_has_a_number_or_object_per_row() {
-        let output = |name, shape: &[usize], data| Output {
-            name,
+        let output = |name: &str, shape: &[usize], data| Output {
+            name: name.to_owned(),
             shape: shape.to_vec(),
             data,
             binary: None,

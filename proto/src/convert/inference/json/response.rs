@@ -59,7 +59,7 @@ pub fn infer_response(response: &InferResponse) -> serde_json::Result<(Vec<u8>, 
         id: &response.id,
         outputs: outputs
             .map(|(output, size)| Tensor {
-                name: output.name,
+                name: &output.name,
                 datatype: output.datatype().name(),
                 shape: &output.shape,
                 parameters: size.map(|binary_data_size| Binary { binary_data_size }),
@@ -82,8 +82,8 @@ mod tests {
 
     #[test]
     fn each_output_uses_the_requested_encoding() {
-        let output = |name, binary| Output {
-            name,
+        let output = |name: &str, binary| Output {
+            name: name.to_owned(),
             shape: vec![2],
             data: OutputData::Numbers(vec![0.5, f64::NAN]),
             binary,
