@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import subprocess
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
+from manual import free_address
 from sklearn.linear_model import LinearRegression
 from test_changes import wait_until
+from test_security import enable_auth
 
 import covey
 from covey.node import find_binary
@@ -43,8 +47,8 @@ SERVICE = covey.FeatureService(
 )
 
 
-def view(entity: str, **columns: str) -> list[covey.Definition]:
-    declared = [covey.Column(name, kind) for name, kind in columns.items()]
+def view(entity: str, pii: str = "", **columns: str) -> list[covey.Definition]:
+    declared = [covey.Column(name, kind, pii=name == pii) for name, kind in columns.items()]
     return [
         covey.Entity(name=entity, join_keys={f"{entity}_id": "int64"}),
         covey.FeatureView(name=f"{entity}s", entity=entity, columns=declared),
@@ -57,24 +61,29 @@ def register(client: covey.Client, sign: int) -> None:
     client.log_model(model, name="ranker", service="shop", example=rows)
 
 
+def load(client: covey.Client, pii: str = "") -> None:
+    """Creates version 1 of `ranker`, its inverse as version 2, and the deployment `home`."""
+    client.apply(
+        *view("user", pii, taste="vector(4)", budget="float64", seen="list(int64)", saved="list(int64)"),
+        *view("item", embedding="vector(4)", stock="int64", discount="float32", seller_id="int64"),
+        *view("seller", reputation="float64"),
+        SERVICE,
+    )
+    users = {"taste": TASTE.tolist(), "budget": BUDGET, "seen": SEEN.tolist(), "saved": SAVED.tolist()}
+    items = {"embedding": EMBEDDING.tolist(), "stock": STOCK, "discount": DISCOUNT, "seller_id": SELLER}
+    client.push("users", {"user_id": np.arange(USERS), **users}, event_time=LOADED, strict=True)
+    client.push("items", {"item_id": np.arange(ITEMS), **items}, event_time=LOADED, strict=True)
+    client.push("sellers", {"seller_id": np.arange(5), "reputation": REPUTATION}, event_time=LOADED)
+    register(client, 1)
+    register(client, -1)
+    client.apply(deployment("home"))
+
+
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
-    """A node with version 1 of `ranker`, its inverse as version 2, and the deployment `home`."""
-    with covey.start(tmp_path_factory.mktemp("recommendations") / "node", timeout=60) as client:
-        client.apply(
-            *view("user", taste="vector(4)", budget="float64", seen="list(int64)", saved="list(int64)"),
-            *view("item", embedding="vector(4)", stock="int64", discount="float32", seller_id="int64"),
-            *view("seller", reputation="float64"),
-            SERVICE,
-        )
-        users = {"taste": TASTE.tolist(), "budget": BUDGET, "seen": SEEN.tolist(), "saved": SAVED.tolist()}
-        items = {"embedding": EMBEDDING.tolist(), "stock": STOCK, "discount": DISCOUNT, "seller_id": SELLER}
-        client.push("users", {"user_id": np.arange(USERS), **users}, event_time=LOADED, strict=True)
-        client.push("items", {"item_id": np.arange(ITEMS), **items}, event_time=LOADED, strict=True)
-        client.push("sellers", {"seller_id": np.arange(5), "reputation": REPUTATION}, event_time=LOADED)
-        register(client, 1)
-        register(client, -1)
-        client.apply(deployment("home"))
+    directory = tmp_path_factory.mktemp("recommendations") / "node"
+    with covey.start(directory, timeout=60, python_runtime=True) as client:
+        load(client)
         yield client
 
 
@@ -102,9 +111,118 @@ def test_merged_sources_are_filtered_and_ranked(shop: covey.Client) -> None:
     for user in range(USERS):
         expected = ranked(user, retrieved(user))
         assert shop.recommend("home", {"user_id": user}).items == expected[:10]
+        # The search continues until the view is exhausted.
         everything = shop.recommend("home", {"user_id": user}, count=1_000)
+        expected = ranked(user, range(ITEMS))
         assert everything.items == expected
         assert everything["score"].to_pylist() == pytest.approx([score(user, item) for item in expected])
+
+
+def test_a_search_continues_until_enough_candidates_pass_the_filter(shop: covey.Client) -> None:
+    condition = "items__stock > 0 and items__seller_id = 0"
+    retrieval = replace(RETRIEVAL, sources=[replace(NEAREST, count=10)], filter=condition)
+    shop.apply(deployment("selective", retrieval=retrieval))
+    for user in range(USERS):
+        shown = shop.recommend("selective", {"user_id": user}).items
+        assert len(shown) == 10
+        assert shown == ranked(user, [item for item in shown if SELLER[item] == 0])
+
+
+def test_a_search_that_reaches_the_candidate_limit_fails_instead_of_returning_too_few(
+    shop: covey.Client,
+) -> None:
+    shop.apply(covey.FeatureView(name="all", entity="item", columns=[covey.Column("embedding", "vector(4)")]))
+    vectors = np.random.default_rng(2).normal(size=(5_100, 4)).astype(np.float32)
+    shop.push("all", {"item_id": np.arange(5_100), "embedding": vectors.tolist()}, event_time=LOADED)
+    source = replace(NEAREST, view="all", count=1_000)
+    shop.apply(
+        deployment("sparse", retrieval=replace(RETRIEVAL, sources=[source], filter="items__stock > 9"))
+    )
+    with pytest.raises(covey.InvalidError, match="only 0 of 5000 candidates are eligible"):
+        shop.recommend("sparse", {"user_id": 1})
+
+
+def test_the_query_vector_can_come_from_the_request_or_from_a_step(shop: covey.Client) -> None:
+    def count_letters(rows: Any) -> Any:
+        return np.column_stack([rows["text"].astype("str").str.count(each).astype(float) for each in "abcd"])
+
+    shop.log_model(count_letters, name="letters", example=pd.DataFrame({"text": ["ab", "cd"]}), vector=True)
+    shop.apply(
+        covey.FeatureService(
+            name="search",
+            views=[covey.Selection("items")],
+            request={"text": "string", "wish": "vector(4)"},
+            transformations={"relevance": "dot_product(wish, items__embedding)"},
+        )
+    )
+    rows = pd.DataFrame({"relevance": np.linspace(-5, 5, 50)})
+    shop.log_model(LinearRegression().fit(rows, rows.relevance), name="match", service="search", example=rows)
+    retrieval = covey.Retrieval(item="item_id", sources=[replace(NEAREST, query="wish", count=10)])
+    given = covey.Deployment(name="given", model="match", version=1, retrieval=retrieval)
+    steps = [covey.Step("wish", covey.Member("letters", version=1))]
+    shop.apply(given, replace(given, name="encoded", steps=steps))
+    wish = [2.0, 0.0, 1.0, 0.0]
+    relevance = EMBEDDING @ wish
+    nearest = np.argsort(-relevance / np.linalg.norm(EMBEDDING, axis=1))[:10].tolist()
+    expected = sorted(nearest, key=lambda item: -relevance[item])
+    assert shop.recommend("given", [{"wish": wish}]).items == expected
+    assert shop.recommend("encoded", {"text": "aca"}).items == expected
+    with pytest.raises(covey.InvalidError, match=r"vector\(4\)|`wish`"):
+        shop.recommend("given", [{"wish": wish[:3]}])
+
+
+def test_a_node_without_a_replica_forwards_the_request(tmp_path: Path) -> None:
+    address = free_address()
+
+    def is_serving() -> bool:
+        with suppress(covey.Error), covey.connect(address, timeout=2) as client:
+            return bool(client.recommend("home", {"user_id": 0}).items)
+        return False
+
+    with covey.start(tmp_path / "first", timeout=60) as first:
+        assert first.node
+        load(first)
+        command = [find_binary(), "start", f"--data-dir={tmp_path / 'second'}", f"--api-listen={address}"]
+        command += [
+            f"--peer-listen={free_address()}",
+            f"--join={first.node.endpoint.removeprefix('http://')}",
+        ]
+        with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
+            try:
+                wait_until(is_serving)
+                with covey.connect(address, timeout=60) as second:
+                    one, other = (
+                        client.recommend(
+                            "home", {"user_id": 1}, candidates=range(50), count=3, request_id="r"
+                        )
+                        for client in (first, second)
+                    )
+                    assert second.recommend("home", {"user_id": 1}, candidates=[]).items == []
+            finally:
+                process.kill()
+    assert other.items == ranked(1, range(50))[:3]
+    assert (other.node, other.to_pylist()) == (one.node, one.to_pylist())
+
+
+def test_selecting_items_by_personal_data_needs_permission(tmp_path: Path) -> None:
+    selectors: dict[str, dict[str, Any]] = {
+        "searched": {"sources": [NEAREST]},
+        "compared": {"filter": "affinity > 0"},
+    }
+    with covey.start(tmp_path / "node", timeout=60) as anonymous:
+        assert anonymous.node
+        load(anonymous, pii="taste")
+        for name, settings in {**selectors, "plain": {}}.items():
+            anonymous.apply(deployment(name, retrieval=covey.Retrieval(item="item_id", **settings)))
+        tokens = enable_auth(anonymous.node.endpoint, {"analyst": "scientist"}, tmp_path)
+        with covey.connect(anonymous.node.endpoint, token=tokens["root"]) as client:
+            assert len(client.recommend("searched", {"user_id": 1})) == 10
+        with covey.connect(anonymous.node.endpoint, token=tokens["analyst"]) as client:
+            for name in selectors:
+                with pytest.raises(covey.PermissionDeniedError, match="which has personal data"):
+                    client.recommend(name, {"user_id": 1}, candidates=[1])
+            [row] = client.recommend("plain", {"user_id": 1}, candidates=[1], features=True).to_pylist()
+            assert (row["users__taste"], row["affinity"], row["users__budget"]) == (None, None, BUDGET[1])
 
 
 def test_features_and_scores_are_those_of_a_prediction(shop: covey.Client) -> None:
@@ -137,10 +255,10 @@ def test_filters_see_user_features_and_compare_float32_as_declared(shop: covey.C
 
 def test_only_returned_items_are_logged_and_counted(shop: covey.Client) -> None:
     labels = covey.LabelPolicy(maturity="1h", default=0)
-    shop.apply(
-        deployment("logged", log_predictions=True, labels=labels),
-        covey.Monitor(name="logged", deployment="logged", window="1d", rows_min=1),
-    )
+    shop.apply(deployment("logged", log_predictions=True, labels=labels))
+    with pytest.warns(Warning, match="impressions are compared with the training rows"):
+        shop.apply(covey.Monitor(name="logged", deployment="logged", window="1d", rows_min=1))
+    assert shop.recommend("logged", {"user_id": 0}, candidates=[], as_of=SERVED).ids == []
     expected = []
     for user in range(4):
         shown = shop.recommend("logged", {"user_id": user}, count=3, request_id=f"r{user}", as_of=SERVED)

@@ -40,7 +40,9 @@ fn hidden_selector(catalog: &ControlState, deployment: &str, pii_policy: &PiiPol
     let retrieval = catalog.deployments.get(deployment)?.spec.retrieval.as_ref()?;
     let lists = retrieval.lists().chain(&retrieval.exclude).map(String::as_str);
     let filtered = retrieval.filter.iter().flat_map(|it| it.expression.features());
-    if let Some(feature) = lists.chain(filtered).find(|feature| pii_policy.hides(feature)) {
+    let queries = retrieval.searches().map(|search| search.query.as_str());
+    let mut features = lists.chain(filtered).chain(queries);
+    if let Some(feature) = features.find(|feature| pii_policy.hides(feature)) {
         return Some(feature.to_owned());
     }
     retrieval.searches().find_map(|search| {

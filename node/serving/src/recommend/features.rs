@@ -1,26 +1,30 @@
 //! The features of a recommendation: one value for those that all candidates share, and a column for the others.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use covey_features::consistency::ReadPoints;
 use covey_features::online;
+use covey_ml::Frame;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
+use covey_state::registry::SignatureField;
 use covey_state::retrieval::FILTER_NAME;
 
 use super::ranking::RankRequest;
+use crate::inputs;
 use crate::preparation::PREDICTING;
 
 /// Features and request columns by name.
 #[derive(Default)]
 pub(super) struct Features {
     shared: HashMap<String, Value>,
+    /// Has one row per eligible candidate.
     per_item: HashMap<String, Vec<Value>>,
-    candidates: usize,
+    eligible: usize,
     /// The oldest log position at which each group was read, and the largest staleness.
     pub(super) read_point: ReadPoints,
 }
@@ -30,9 +34,9 @@ impl Features {
     pub(super) async fn read_shared(
         request: RankRequest<'_>,
         plan: &Arc<ServicePlan>,
+        row: &TableRows,
     ) -> Result<Self, Failure> {
         let mut features = Self::default();
-        let row = &request.query.rows;
         let (names, columns) = features.read(request, plan, row).await?.into_parts();
         let given = row.names().iter().cloned().zip(row.columns().iter().cloned());
         for (name, mut column) in given.chain(names.into_iter().zip(columns)) {
@@ -41,22 +45,45 @@ impl Features {
         Ok(features)
     }
 
-    /// Reads the other features of these candidates.
-    pub(super) async fn read_per_item(
+    /// Reads the other features of these candidates, and keeps those that pass the filter. As in SQL, a null does not pass.
+    pub(super) async fn add_eligible(
         &mut self,
         request: RankRequest<'_>,
         plan: &Arc<ServicePlan>,
         items: Vec<Value>,
     ) -> Result<(), Failure> {
-        self.candidates = items.len();
-        self.per_item.insert(request.retrieval.item.clone(), items);
-        let all: Vec<usize> = (0..self.candidates).collect();
-        let rows = self.table(request, &plan.inputs(), &all)?;
-        let (names, columns) = self.read(request, plan, &rows).await?.into_parts();
+        let (item, count) = (&request.retrieval.item, items.len());
+        let (mut names, mut columns) = (vec![item.clone()], vec![items]);
+        for name in plan.inputs() {
+            if let Some(column) = self.repeated(request, name, count)? {
+                names.push(name.to_owned());
+                columns.push(column);
+            }
+        }
+        let rows = TableRows::new("features", names, columns)?;
+        let found = self.read(request, plan, &rows).await?;
+        let passes: Vec<bool> = match found.column(FILTER_NAME) {
+            Some(results) => results.iter().map(|it| *it == Value::Bool(true)).collect(),
+            None => vec![true; count],
+        };
+        let passed = passes.iter().filter(|passes| **passes).count();
+        let items = (item.clone(), rows.into_parts().1.swap_remove(0));
+        let (names, columns) = found.into_parts();
         // Request features are copies of columns that are already known.
         let is_new = |name: &String| plan.request.iter().all(|feature| feature.name != *name);
-        let read = names.into_iter().zip(columns);
-        self.per_item.extend(read.filter(|(name, _)| is_new(name)));
+        let read = names.into_iter().zip(columns).filter(|(name, _)| is_new(name));
+        for (name, mut column) in read.chain([items]) {
+            if passed < count {
+                let mut passes = passes.iter();
+                column.retain(|_| passes.next() == Some(&true));
+            }
+            let known = self.per_item.entry(name).or_default();
+            match known.is_empty() {
+                true => *known = column,
+                false => known.append(&mut column),
+            }
+        }
+        self.eligible += passed;
         Ok(())
     }
 
@@ -95,14 +122,58 @@ impl Features {
         self.shared.get(name).unwrap_or(&Value::Null)
     }
 
-    /// The numbers of the candidates that pass the filter. As in SQL, a null does not pass.
-    pub(super) fn eligible(&self) -> Vec<usize> {
-        let passes = self.per_item.get(FILTER_NAME);
-        let is_eligible = |row: &usize| passes.is_none_or(|passes| passes[*row] == Value::Bool(true));
-        (0..self.candidates).filter(is_eligible).collect()
+    /// The number of candidates that passed the filter.
+    pub(super) const fn eligible(&self) -> usize {
+        self.eligible
     }
 
-    /// The named columns for these candidates. Unknown names are left for the table's reader to report.
+    /// A shared value as a column; `None` if there is no such value.
+    fn repeated(
+        &self,
+        request: RankRequest<'_>,
+        name: &str,
+        rows: usize,
+    ) -> Result<Option<Vec<Value>>, Failure> {
+        let Some(value) = self.shared.get(name) else {
+            return Ok(None);
+        };
+        let bytes = memory::estimate_table(rows, 1) + memory::estimate_strings([value]) * rows as u64;
+        request
+            .caller
+            .reserve(&request.context.memory.requests, PREDICTING, bytes)?;
+        Ok(Some(vec![value.clone(); rows]))
+    }
+
+    /// A model's inputs for the eligible candidates. Their columns are moved into a table and back instead of being copied.
+    pub(super) fn frame(
+        &mut self,
+        request: RankRequest<'_>,
+        signature: &[SignatureField],
+    ) -> Result<Frame, Failure> {
+        let (mut known, mut names, mut columns) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let features = signature.iter().map(SignatureField::feature);
+        for name in features.filter(|name| known.insert(*name)) {
+            let column = match self.per_item.get_mut(name) {
+                Some(column) => Some(std::mem::take(column)),
+                None => self.repeated(request, name, self.eligible)?,
+            };
+            if let Some(column) = column {
+                names.push(name.to_owned());
+                columns.push(column);
+            }
+        }
+        let table = TableRows::new("features", names, columns)?;
+        let frame = inputs::frame(signature, &table);
+        let (names, columns) = table.into_parts();
+        for (name, column) in names.iter().zip(columns) {
+            if let Some(moved) = self.per_item.get_mut(name) {
+                *moved = column;
+            }
+        }
+        frame
+    }
+
+    /// The named columns for these eligible candidates. Unknown names are left for the table's reader to report.
     pub(super) fn table(
         &self,
         request: RankRequest<'_>,

@@ -1,6 +1,5 @@
 //! Serves a recommendation with one model version, on the node of its replica.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -25,13 +24,13 @@ use super::check::{service_of, step_names};
 use super::features::Features;
 use super::plan::RetrievalPlan;
 use super::{candidates, declared, impressions};
+use crate::ensemble;
 use crate::loaded::LoadedVersion;
 use crate::preparation::{INPUT_BYTES, PREDICTING};
 use crate::query::{PredictQuery, Prediction};
 use crate::queue_slot::QueueSlot;
 use crate::replica_table::ServedDeployment;
 use crate::scoring::{ScoreInput, ScoreResponse};
-use crate::{ensemble, inputs};
 
 /// A recommendation in progress.
 #[derive(Clone, Copy)]
@@ -134,22 +133,23 @@ impl RankRequest<'_> {
     async fn rank(self, slot: QueueSlot<'_>) -> Result<Ranked, Failure> {
         let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
         check_output(&loaded)?;
-        let (plan, steps) = (self.plan(&loaded.version).await?, step_names(&self.record.spec));
+        let steps = step_names(&self.record.spec);
+        let row = self.row_with_steps(&steps).await?;
+        let plan = self.plan(&loaded.version, &row).await?;
         let split = RetrievalPlan::new(&plan, self.retrieval, &steps)?;
-        let mut features = Features::read_shared(self, &split.shared).await?;
-        if !steps.is_empty() {
-            self.run_steps(&steps, &mut features).await?;
+        let mut features = Features::read_shared(self, &split.shared, &row).await?;
+        // A step's output replaces a stored feature of the same name.
+        for step in &steps {
+            let value = row.column(step).and_then(<[Value]>::first);
+            features.share((*step).to_owned(), value.cloned().unwrap_or(Value::Null));
         }
-        let items = candidates::retrieve(self, &mut features, split.item_type).await?;
-        features.read_per_item(self, &split.per_item, items).await?;
-        let eligible = features.eligible();
-        let scores = self.score((&features, &eligible), slot, started).await?;
         let count = match self.query.ranking().map_or(0, |ranking| ranking.count) {
             0 => self.retrieval.count,
             count => count,
         };
-        let best = best_first(&scores, count as usize);
-        let rows: Vec<usize> = best.iter().map(|index| eligible[*index]).collect();
+        candidates::retrieve(self, &mut features, &split, count as usize).await?;
+        let scores = self.score(&mut features, slot, started).await?;
+        let rows = best_first(&scores, count as usize);
         let mut names: Vec<&str> = plan.names.iter().map(String::as_str).collect();
         names.extend(
             steps
@@ -163,7 +163,7 @@ impl RankRequest<'_> {
         let served = features.table(self, &names, &rows)?;
         Ok(Ranked {
             items: keys.pop().unwrap_or_default(),
-            scores: best.iter().map(|index| scores[*index]).collect(),
+            scores: rows.iter().map(|row| scores[*row]).collect(),
             features: served,
             plan,
             read_point: features.read_point,
@@ -171,13 +171,10 @@ impl RankRequest<'_> {
     }
 
     /// The plan of the version's service, without the parts that the model does not read and the request has no columns for.
-    async fn plan(self, version: &ModelVersion) -> Result<Arc<ServicePlan>, Failure> {
+    async fn plan(self, version: &ModelVersion, row: &TableRows) -> Result<Arc<ServicePlan>, Failure> {
         let Self { context, query, .. } = self;
         let service = service_of(self.record, version)?;
-        let provided = query
-            .rows
-            .clone()
-            .with_column(&self.retrieval.item, vec![Value::Null])?;
+        let provided = row.clone().with_column(&self.retrieval.item, vec![Value::Null])?;
         let signature = version.spec.signature.as_slice();
         let plan = online::plan(context, self.caller, service, (Some(signature), &provided)).await?;
         // A model cannot tell incomplete history from a null.
@@ -186,8 +183,12 @@ impl RankRequest<'_> {
         Ok(plan)
     }
 
-    /// Runs the steps on the request's row, and shares their outputs among the candidates.
-    async fn run_steps(self, steps: &[&str], features: &mut Features) -> Result<(), Failure> {
+    /// The request's row with the outputs of the steps, which the service may declare as request features.
+    async fn row_with_steps(self, steps: &[&str]) -> Result<TableRows, Failure> {
+        let mut row = self.query.rows.clone();
+        if steps.is_empty() {
+            return Ok(row);
+        }
         let query = PredictQuery::from_wire(v1::PredictRequest {
             ranking: None,
             ids: Vec::new(),
@@ -195,31 +196,32 @@ impl RankRequest<'_> {
         })?;
         let outputs = ensemble::run_steps(self.context, self.caller, &query).await?;
         for step in steps {
+            if row.column(step).is_some() {
+                let reason = format!("it has the column `{step}`, which is the output of a step");
+                return Err(Failure::invalid("context", reason));
+            }
             let value = outputs.column(step).and_then(<[Value]>::first);
-            features.share((*step).to_owned(), value.cloned().unwrap_or(Value::Null));
+            row = row.with_column(step, vec![value.cloned().unwrap_or(Value::Null)])?;
         }
-        Ok(())
+        Ok(row)
     }
 
-    /// Scores these candidates in one call, without counting them as served.
+    /// Scores the eligible candidates in one call, without counting them as served.
     async fn score(
         self,
-        (features, rows): (&Features, &[usize]),
+        features: &mut Features,
         slot: QueueSlot<'_>,
         started: Instant,
     ) -> Result<Vec<f64>, Failure> {
-        if rows.is_empty() {
+        if features.eligible() == 0 {
             return Ok(Vec::new());
         }
         let loaded = Arc::clone(&slot.loaded);
         let signature = &loaded.version.spec.signature;
-        let bytes = rows.len() as u64 * signature.len() as u64 * INPUT_BYTES;
+        let bytes = features.eligible() as u64 * signature.len() as u64 * INPUT_BYTES;
         self.caller
             .reserve(&self.context.memory.requests, PREDICTING, bytes)?;
-        let mut known = BTreeSet::new();
-        let names = signature.iter().map(|field| field.feature());
-        let names: Vec<&str> = names.filter(|name| known.insert(*name)).collect();
-        let inputs = inputs::frame(signature, &features.table(self, &names, rows)?)?;
+        let inputs = features.frame(self, signature)?;
         let input = ScoreInput {
             inputs: Arc::new(inputs),
             row_by_row: false,
