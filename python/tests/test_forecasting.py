@@ -174,6 +174,15 @@ def test_holdout_trains_only_on_labels_from_before_its_first_origin(client: cove
     assert trained.holdout_metrics["rmse"] == pytest.approx(expected, rel=1e-6)
 
 
+def test_early_stopping_needs_labels_from_before_its_first_origin(client: covey.Client) -> None:
+    client.apply(dataset("fc_short", 5))
+    parameters = {"early_stopping_rounds": 2, "validation_fraction": 0.3}
+    with pytest.raises(covey.Error, match="known before the first validation row"):
+        client.train(
+            "fc_short", algorithm="gradient_boosting_regression", model="fc_short", parameters=parameters
+        )
+
+
 def leftovers(client: covey.Client) -> list[str]:
     lists = [client.list("dataset"), client.list("model"), client.list("deployment")]
     return [row["name"] for each in lists for row in each if "-backtest-" in row["name"]]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -73,3 +74,21 @@ def test_long_and_offset_windows_match_pandas(client: covey.Client) -> None:
         online = client.features("shop_windows", {"shop_id": "a"}, as_of=at)
         for name, value in expected(rows, at).items():
             assert online[name][0].as_py() == example[name] == pytest.approx(value), (name, at)
+
+
+def test_lifetime_window_after_a_retention_is_incomplete(client: covey.Client) -> None:
+    view = covey.FeatureView(
+        name="kiosk_sales", entity="kiosk", columns=[covey.Column("units", "int64")], ttl="1d", retention="9d"
+    )
+    client.apply(covey.Entity(name="kiosk", join_keys={"kiosk_id": "string"}), view)
+    yesterday = pd.Timestamp.now("UTC") - pd.Timedelta(days=1)
+    client.push("kiosk_sales", {"kiosk_id": "a", "event_time": yesterday, "units": 1})
+    client.apply(
+        replace(view, retention=None, aggregates=AGGREGATES[:1]),
+        covey.FeatureService(name="kiosk", views=[covey.Selection("kiosk_sales", ["units_sum_lifetime"])]),
+    )
+    assert client.features("kiosk", {"kiosk_id": "a"})["kiosk_sales__units_sum_lifetime"].to_pylist() == [
+        None
+    ]
+    with pytest.raises(covey.InvalidError, match="lifetime windows lack rows"):
+        client.apply(covey.Dataset(name="kiosk", service="kiosk", spine=covey.Spine(view="kiosk_sales")))

@@ -23,8 +23,8 @@ import covey
 HORIZON = 7
 FOLDS = 12
 STEP_DAYS = 28
-# The first year only provides lags.
-FIRST_DAY, FIRST_ORIGIN, END = "2012-01-09", "2013-01-07", "2016-08-15"
+# The first year only provides lags. The features were chosen on folds after `END`; do not tune on these.
+FIRST_DAY, FIRST_ORIGIN, END = "2011-01-10", "2012-01-09", "2015-08-17"
 PARAMETERS = {"objective": "regression_l1", "n_estimators": 200, "learning_rate": 0.1, "num_leaves": 63}
 # The days before the target that both systems use as seasonal lags.
 SEASONAL_LAGS = (7, 14, 21, 28, 364)
@@ -35,7 +35,7 @@ def ridership() -> pd.DataFrame:
     wide = rdatasets.data("modeldata", "Chicago")
     wide["ds"] = (pd.to_datetime(wide["date"]) - pd.Timedelta(days=14)).astype("datetime64[ns]")
     stations = list(wide.loc[:, "Austin":"California"].columns)
-    rows = wide[wide["ds"] >= FIRST_DAY].melt("ds", stations, "unique_id", "y")
+    rows = wide[wide["ds"].between(FIRST_DAY, END)].melt("ds", stations, "unique_id", "y")
     return rows.assign(y=(rows["y"] * 1000).round())
 
 
