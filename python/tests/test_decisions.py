@@ -9,12 +9,14 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
 from manual import free_address
+from sklearn.linear_model import LogisticRegression
 from test_changes import cli, wait_until
 
 import covey
@@ -206,6 +208,38 @@ def test_a_retry_returns_the_first_result_even_after_a_late_event(node: covey.Cl
     assert (counts(node, 100), counts(node, 101)) == ([3, 3], [0, 0])
     rows = logged(node, "risk", "retry-")
     assert sorted((row["id"], row["seen"]) for row in rows) == [("retry-1", 0), ("retry-2", 2)]
+
+
+def test_a_retry_is_not_counted_for_drift_and_its_id_belongs_to_one_deployment(node: covey.Client) -> None:
+    node.apply(
+        replace(LIVE, name="counted"), covey.Monitor(name="counted", deployment="counted", window="1d")
+    )
+    for _ in range(3):
+        node.predict("counted", event(130), record="paid", request_id="counted")
+    assert set(node.drift("counted", flush=True)["rows"].to_pylist()) == {1}
+    with pytest.raises(covey.InvalidError, match="`counted` was used for other events"):
+        node.predict("risk", event(131), record="paid", request_id="counted")
+    assert (counts(node, 130), counts(node, 131)) == ([1, 1], [0, 0])
+
+
+def test_the_command_records_a_file_once(node: covey.Client, tmp_path: Path) -> None:
+    file = tmp_path / "events.csv"
+    pd.DataFrame([event(140), event(140, 1)]).to_csv(file, index=False)
+    for _ in range(2):
+        rows = cli(node, "predict", "risk", "--file", str(file), "--record", "paid", "--request-id", "file")
+        assert [row["seen"] for row in rows] == [0, 1]
+    assert counts(node, 140) == [2, 2]
+
+
+def test_outputs_read_class_probabilities(node: covey.Client) -> None:
+    rows = pd.DataFrame({"x": np.arange(30.0)})
+    model = LogisticRegression().fit(rows, np.repeat(["low", "mid", "top"], 10))
+    version = node.log_model(model, name="grades", example=rows).version
+    outputs = [Output("grade", "predicted_class"), Output("upper", "probability_mid + probability_top")]
+    node.apply(covey.Deployment(name="grades", model="grades", version=version, outputs=outputs))
+    result = node.predict("grades", rows, raw=True)
+    assert result["grade"].to_pylist() == list(model.predict(rows))
+    np.testing.assert_allclose(result["upper"].to_pylist(), 1 - model.predict_proba(rows)[:, 0], atol=1e-5)
 
 
 def test_events_of_one_call_see_only_the_earlier_ones(node: covey.Client) -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import urllib.request
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,6 +14,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from google.protobuf.json_format import MessageToJson
+from manual import free_address
 from pyarrow import flight
 from test_changes import cli, enable_authentication, wait_until
 from test_dead_letters import wait_for_status, write
@@ -20,6 +23,7 @@ from topics.log import Partition, Record
 
 import covey
 from covey import Column, columns
+from covey.node import find_binary
 
 DAY = "2026-01-01T00:00:00Z"
 KINDS = ("card", "device", "shop")
@@ -71,12 +75,12 @@ def table(events: list[dict[str, Any]]) -> pa.Table:
     return rows.drop_columns("event_time").append_column("event_time", times)
 
 
-def push_json(client: covey.Client, stream: str, events: list[dict[str, Any]], sequence: int = 1) -> Any:
-    """Pushes over HTTP under a producer's sequence number."""
+def push_json(client: covey.Client, stream: str, events: list[dict[str, Any]], endpoint: str = "") -> Any:
+    """Pushes over HTTP under a fixed idempotency key, to the client's node or another one."""
     assert client.node
     rows = json.loads(MessageToJson(columns.encode(table(events))))
-    body = json.dumps({"view": stream, "rows": rows, "producer": stream, "sequence": sequence}).encode()
-    url = f"http://{client.node.endpoint}/covey.v1.Features/Push"
+    body = json.dumps({"view": stream, "rows": rows, "producer": stream, "sequence": 1}).encode()
+    url = f"http://{endpoint or client.node.endpoint}/covey.v1.Features/Push"
     request = urllib.request.Request(url, body, {"Content-Type": "application/json"})
     with urllib.request.urlopen(request, timeout=30) as response:  # noqa: S310 (our node)
         return json.load(response)
@@ -171,6 +175,46 @@ def test_topic_feeds_a_joining_view_from_its_current_position(node: covey.Client
     log.add([Record(json.dumps(event("c", "z", 3)).encode())])
     wait_for_status(node, "topic", rows=9)
     assert amounts(node, "topic") == [[3], [1, 1, 3, 200], [1, 1, 2, 3]]
+
+
+def test_erasure_removes_the_raw_event_from_other_views(node: covey.Client, broker: Broker) -> None:
+    log = Partition()
+    # The second event has the card's key only as the name of its device.
+    log.add([Record(json.dumps(it).encode()) for it in (event("gone", "x", 200), event("b", "gone", 300))])
+    broker.topics["erased"] = Topic([log])
+    source = covey.Source(name="erased", view="erased", address=f"kafka://{broker.address}/erased")
+    node.apply(*views("erased"), source)
+    wait_for_status(node, "erased", rows=4, refused=2)
+    cli(node, "feature", "erase", "--entity", "card=gone")
+    assert len(node.dead_letters("erased_shop")) == 1
+    node.apply(view("erased", "shop"))
+    node.replay_dead_letters("erased_shop")
+    assert amounts(node, "erased") == [[300], [200, 300], [300]]
+
+
+def test_retry_on_another_node_completes_a_partial_write(tmp_path: Path) -> None:
+    address, (card, device, shop) = free_address(), views("pair")
+    with covey.start(tmp_path / "first", timeout=60) as first:
+        assert first.node
+        # The shop misses the first attempt, as if its group had been unavailable.
+        first.apply(*ENTITIES, card, device, replace(shop, stream=None))
+        push_json(first, "pair", EVENTS)
+        assert amounts(first, "pair") == [*STORED[:2], []]
+        first.apply(shop)
+        options = [f"--data-dir={tmp_path / 'second'}", f"--api-listen={address}"]
+        options += [f"--peer-listen={free_address()}", f"--join={first.node.endpoint}"]
+
+        def is_retried() -> bool:
+            with suppress(OSError):
+                return len(push_json(first, "pair", EVENTS, endpoint=address)["views"]) == 3
+            return False
+
+        with subprocess.Popen([find_binary(), "start", *options], stderr=subprocess.DEVNULL) as process:
+            try:
+                wait_until(is_retried)
+                wait_until(lambda: amounts(first, "pair") == STORED)
+            finally:
+                process.kill()
 
 
 def test_source_and_retries_survive_a_restart_and_permissions_cover_all_views(tmp_path: Path) -> None:

@@ -18,13 +18,15 @@ pub const OUTPUTS_MAX: usize = 32;
 pub const RULES_MAX: usize = 100;
 /// The column with the version of the outputs.
 pub const VERSION_COLUMN: &str = "outputs_version";
+/// The input that is true if the deployment's fallback made the prediction.
+pub const IS_FALLBACK: &str = "is_fallback";
 /// The names of other columns of responses, batch results and prediction log exports.
 pub const RESERVED_NAMES: [&str; 16] = [
     "answered_by",
     "created_time",
     "event_time",
     "id",
-    "is_fallback",
+    IS_FALLBACK,
     "label",
     "label_source",
     "model",

@@ -12,6 +12,7 @@ mod show;
 mod usage;
 
 pub(crate) use push::Push;
+pub(crate) use push::stream::event_types;
 pub(crate) use rows::{AsOf, Rows};
 
 use covey_cli_core::error::CliError;

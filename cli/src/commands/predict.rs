@@ -7,6 +7,7 @@ mod importance;
 mod inputs;
 mod into_view;
 pub(crate) mod recommend;
+mod record;
 mod results;
 
 use std::path::PathBuf;
@@ -84,6 +85,12 @@ pub struct Predict {
     /// Column of prediction IDs, used to match labels later if the deployment logs predictions
     #[arg(long, value_name = "COLUMN")]
     id_column: Option<String>,
+    /// Also write the rows to this stream or view as events. Each is scored as of its `event_time`
+    #[arg(long, value_name = "STREAM", conflicts_with_all = ["batch", "raw", "as_of", "importance"])]
+    record: Option<String>,
+    /// Idempotency key for --record. Rerunning with the same key and rows writes nothing again [default: generated]
+    #[arg(long, value_name = "ID", requires = "record")]
+    request_id: Option<String>,
     /// Run batch prediction on this dataset, given as NAME or NAME@VERSION. Requires --to or --to-view
     #[arg(long, conflicts_with_all = ["row", "file"], requires = "batch")]
     dataset: Option<VersionedName>,
@@ -122,12 +129,15 @@ impl Predict {
             return Ok(());
         }
         let (ids, time) = (self.id_column.as_deref(), self.rows.time_column());
-        let inputs = Inputs::for_deployment(&client, &self.deployment, self.raw, ids, time).await?;
+        let mut inputs = Inputs::for_deployment(&client, &self.deployment, self.raw, ids, time).await?;
+        if let Some(destination) = &self.record {
+            inputs.add_event_columns(record::column_types(&client, destination).await?);
+        }
         let mut results = PredictionResults::new(self.id_column.clone(), self.features);
         results.importance = self.importance.then(Importance::default);
         let Some(path) = &self.rows.file else {
             let batch = self.rows.parse_inline(inputs.types.clone())?;
-            self.predict_batch((&client, access.output), &inputs, batch, &mut results)
+            self.predict_batch((&client, access.output), &inputs, (0, batch), &mut results)
                 .await?;
             return results.print(access.output);
         };
@@ -137,9 +147,11 @@ impl Predict {
         };
         let columns = ColumnSelection::with_undeclared(inputs.types.clone());
         let mut file = self.rows.format.read(path, columns, ReadOptions::new(rows))?;
+        let mut number = 0;
         while let Some(batch) = file.next_batch()? {
-            self.predict_batch((&client, access.output), &inputs, batch, &mut results)
+            self.predict_batch((&client, access.output), &inputs, (number, batch), &mut results)
                 .await?;
+            number += 1;
         }
         file.notes().iter().for_each(|text| print_notice(text));
         results.print(access.output)
@@ -173,12 +185,15 @@ impl Predict {
         &self,
         (client, output): (&Client, Output),
         inputs: &Inputs,
-        mut batch: Batch,
+        (number, mut batch): (u64, Batch),
         results: &mut PredictionResults,
     ) -> Result<(), CliError> {
         let has_fixed_time = matches!(self.rows.as_of, Some(AsOf::Fixed(_)));
         inputs.finish(&mut batch, !has_fixed_time);
-        results.skip_keyless(&mut batch, &inputs.keys);
+        match self.record {
+            Some(_) => record::reject_invalid_rows(&batch)?,
+            None => results.skip_keyless(&mut batch, &inputs.keys),
+        }
         let is_valid: Vec<bool> = (0..batch.rows())
             .map(|row| batch.row_error(row).is_none())
             .collect();
@@ -186,7 +201,7 @@ impl Predict {
         valid.retain(|row| is_valid[row]);
         let reply = match valid.rows() {
             0 => v1::PredictReply::default(),
-            _ => self.predict(client, inputs, valid).await?,
+            _ => self.predict(client, inputs, (number, valid)).await?,
         };
         if !reply.node.is_empty() && results.is_first() {
             let point = reply.read_point.clone().unwrap_or_default();
@@ -220,10 +235,11 @@ impl Predict {
         &self,
         client: &Client,
         inputs: &Inputs,
-        mut rows: Batch,
+        (number, mut rows): (u64, Batch),
     ) -> Result<v1::PredictReply, CliError> {
         let ids = self.ids(inputs, &mut rows)?;
         let times = match &inputs.time {
+            Some(_) if self.record.is_some() => None,
             Some(time) if inputs.time_is_input => rows.column(time).map(<[Value]>::to_vec),
             Some(time) => rows.take(time),
             None => None,
@@ -249,10 +265,19 @@ impl Predict {
             consistency: self.rows.consistency.clone(),
             return_features: self.features,
             explain: self.explain || self.importance,
-            row_by_row: true,
+            row_by_row: self.record.is_none(),
+            record: self.record.clone().unwrap_or_default(),
+            request_id: record::request_id(self.request_id.as_deref(), number),
             ..v1::PredictRequest::default()
         };
-        Ok(client.serving().predict(request).await?.into_inner())
+        let reply = client.serving().predict(request).await?.into_inner();
+        if self.record.is_some() && reply.ids.is_empty() {
+            return Err(CliError::rejected(
+                "the node scored the events but cannot record them",
+                "upgrade it to 0.3 or later",
+            ));
+        }
+        Ok(reply)
     }
 
     /// The ids of the rows. The column is removed from the rows unless the model has an input of the same name.

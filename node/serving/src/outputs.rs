@@ -20,7 +20,7 @@ use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::deployment::Deployment;
-use covey_state::outputs::{OutputColumn, Program, Scope};
+use covey_state::outputs::{IS_FALLBACK, OutputColumn, Program, Scope};
 use covey_state::registry::{FeatureKind, ModelVersion, SignatureField};
 use covey_state::value::embedding;
 use covey_state::{DataType, Timestamp, Value};
@@ -99,7 +99,7 @@ impl ModelResults {
         let fixed = [
             ("prediction", (DataType::Float64, Origin::Prediction)),
             (
-                "is_fallback",
+                IS_FALLBACK,
                 (DataType::Bool, Origin::IsFallback(self.is_fallback)),
             ),
         ];
@@ -239,7 +239,7 @@ pub(super) fn with_inputs(
     version
 }
 
-/// Adds the outputs to the reply of a constant fallback. It reads no stored data, so only the request's columns are not null.
+/// Adds the outputs to the reply of a constant fallback. It reads no stored data, so only the request's columns are available.
 pub(super) fn for_constant(
     context: &Context,
     query: &PredictQuery,

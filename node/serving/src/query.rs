@@ -173,7 +173,18 @@ impl PredictQuery {
         let mut query = self.clone();
         query.rest.as_of_micros = as_of.iter().map(|at| at.micros()).collect();
         (query.as_of, query.ids) = (as_of, ids);
+        query.rest.counted = false;
         query
+    }
+
+    /// Marks a request that records events as the retry of one that was scored.
+    pub(super) const fn mark_counted(&mut self) {
+        self.rest.counted = true;
+    }
+
+    /// Whether an earlier attempt has counted the rows for metrics and drift monitoring.
+    pub(super) fn is_counted(&self) -> bool {
+        self.rest.counted && self.record().is_some()
     }
 
     /// Whether the request specifies a consistency level.

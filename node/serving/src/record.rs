@@ -20,7 +20,7 @@ use covey_state::deployment::DeploymentRecord;
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::ServedRows;
 use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest};
-use covey_state::{ClusterVersion, Command, RequestId, Value};
+use covey_state::{ClusterVersion, Command, GroupId, RequestId, StateReader as _, Value};
 use futures::future::join;
 
 use super::query::PredictQuery;
@@ -39,9 +39,11 @@ struct Attempt {
     caller: Caller,
     deployment: String,
     request_id: String,
+    /// The group of the receipt. It does not depend on the deployment, because the ID of the events does not.
+    group: GroupId,
     /// The ID under which the receipt is committed.
     receipt_id: RequestId,
-    /// The digest of the events and their prediction IDs.
+    /// The digest of the events, their prediction IDs and the deployment's name.
     events: u128,
 }
 
@@ -60,9 +62,9 @@ pub(super) async fn predict(
         "" => format!("{:032x}", caller.request_id),
         given => given.to_owned(),
     };
-    let (query, is_simultaneous) = scoring_query(query, &request_id)?;
-    let id = PushId::Unique(digest(&(destination, &request_id)));
-    let events = Push::new(destination.to_owned(), query.rows.clone(), id);
+    let (mut query, is_simultaneous) = scoring_query(query, &request_id)?;
+    let id = digest(&(destination, &request_id));
+    let events = Push::new(destination.to_owned(), query.rows.clone(), PushId::Unique(id));
     let prepared = push::prepare(context, caller, &events).await?;
     prepared.reject_invalid_rows(context.clock.now())?;
     let columns: BTreeMap<&String, &Vec<Value>> =
@@ -72,14 +74,18 @@ pub(super) async fn predict(
         replica_table: replica_table.clone(),
         caller: caller.clone(),
         deployment: query.deployment.clone(),
-        receipt_id: RequestId::Unique(digest(&(destination, &request_id, &query.deployment)), 0),
+        group: context.groups.group_of_name(destination),
+        receipt_id: RequestId::Unique(digest(&(destination, &request_id, "receipt")), 0),
         request_id,
-        events: digest(&(columns, &query.ids)),
+        events: digest(&(columns, &query.ids, &query.deployment)),
     };
-    attempt.reject_reused_id().await?;
-    let (reply, written) = match is_simultaneous {
-        true => attempt.score_first(&query, prepared).await?,
-        false => {
+    let (reply, written) = match attempt.earlier_receipt().await? {
+        Some(first) => {
+            query.mark_counted();
+            attempt.replay(&query, prepared, &first).await?
+        }
+        None if is_simultaneous => attempt.score_first(&query, prepared).await?,
+        None => {
             check_readable(context, caller, (record, &query)).await?;
             attempt.write_first(&query, prepared).await?
         }
@@ -213,16 +219,41 @@ impl Attempt {
         push::run_to_completion(commit).await
     }
 
-    /// Rejects the request if the nearest replica has a receipt for other events under its ID.
-    async fn reject_reused_id(&self) -> Result<(), Failure> {
+    /// Completes the write of an earlier attempt, and returns its result. The events are scored again only for their features,
+    /// explanations and log rows, so a failure to score them is ignored.
+    async fn replay(
+        self,
+        query: &PredictQuery,
+        events: Prepared,
+        first: &Receipt,
+    ) -> Result<(v1::PredictReply, PushSummary), Failure> {
+        let written = self.write(events).await?;
+        let scored = ensemble::predict(&self.context, &self.replica_table, &self.caller, query).await;
+        let mut reply = scored.unwrap_or_default();
+        let result = reply.encode_result();
+        reply.replayed = true;
+        Ok((self.conclude(first, &result, reply)?, written))
+    }
+
+    /// The receipt of an earlier attempt, if the nearest replica has one. Fails if it is for other events.
+    async fn earlier_receipt(&self) -> Result<Option<Receipt>, Failure> {
         let groups = &self.context.groups;
         let keys = Receipt::keys(&self.receipt_id, self.context.clock.now());
-        let group = groups.group_of_name(&self.deployment);
-        let records = groups
-            .get_many(&self.caller, group, keys, Consistency::Local)
-            .await?;
+        let (caller, group, local) = (&self.caller, self.group, Consistency::Local);
+        // A thread handoff would take longer than these few point reads. On an error, `get_many` tries other replicas.
+        let inline = match groups.serves(group, local) {
+            true => {
+                let view = groups.view(group, local, caller.deadline).await;
+                view.ok().and_then(|(view, _)| view.get_many(&keys).ok())
+            }
+            false => None,
+        };
+        let records = match inline {
+            Some(records) => records,
+            None => groups.get_many(caller, group, keys, local).await?,
+        };
         let receipt = records.into_iter().flatten().find_map(Receipt::from_record);
-        receipt.map_or(Ok(()), |receipt| self.check_events(&receipt))
+        receipt.map(|it| self.check_events(&it).map(|()| it)).transpose()
     }
 
     fn check_events(&self, receipt: &Receipt) -> Result<(), Failure> {
@@ -230,7 +261,7 @@ impl Attempt {
             return Ok(());
         }
         let reason = format!(
-            "`{}` was used for other events or prediction IDs; a retry must repeat them exactly, including `{EVENT_TIME}`",
+            "`{}` was used for other events, prediction IDs or another deployment; a retry must repeat them exactly, including `{EVENT_TIME}`",
             self.request_id
         );
         Err(Failure::invalid("request_id", reason))
@@ -281,27 +312,34 @@ impl Attempt {
     }
 
     /// Commits this attempt's result, and returns that of the first attempt.
-    async fn settle(&self, own: Receipt, mut reply: v1::PredictReply) -> Result<v1::PredictReply, Failure> {
+    async fn settle(&self, own: Receipt, reply: v1::PredictReply) -> Result<v1::PredictReply, Failure> {
         let groups = &self.context.groups;
-        let (group, command) = (
-            groups.group_of_name(&self.deployment),
-            Command::KeepReceipt(own.clone()),
-        );
+        let command = Command::KeepReceipt(own.clone());
         // The audit log counts the events, and not their receipt.
         let caller = Caller::new(self.caller.request_id, "serving", self.caller.deadline);
         let applied = groups
-            .propose(&caller, group, self.receipt_id.clone(), command)
+            .propose(&caller, self.group, self.receipt_id.clone(), command)
             .await?;
         let CommandOutput::Receipt(first) = applied.response else {
             return Err(Failure::internal("committing a receipt", "unexpected response"));
         };
         self.check_events(&first)?;
         let replayed = first.attempt != own.attempt;
-        if first.result != own.result {
+        self.conclude(&first, &own.result, v1::PredictReply { replayed, ..reply })
+    }
+
+    /// Returns the result of the `first` receipt, and logs this attempt's predictions if its `result` is the same.
+    fn conclude(
+        &self,
+        first: &Receipt,
+        result: &[u8],
+        mut reply: v1::PredictReply,
+    ) -> Result<v1::PredictReply, Failure> {
+        if first.result != result {
             // A late event or a new version has changed the result, so this attempt's features do not explain the first one.
             return Ok(v1::PredictReply {
                 node: reply.node,
-                replayed,
+                replayed: reply.replayed,
                 ..v1::PredictReply::decode_result(&first.result)?
             });
         }
@@ -312,6 +350,6 @@ impl Attempt {
             let tally = self.replica_table.tally(&self.deployment);
             log_entry::write(&self.context, (&self.deployment, &tally), rows);
         }
-        Ok(v1::PredictReply { replayed, ..reply })
+        Ok(reply)
     }
 }

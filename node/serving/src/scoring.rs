@@ -31,7 +31,7 @@ pub(super) struct ScoreInput {
     pub(super) row_by_row: bool,
     /// The time spent preparing the inputs.
     pub(super) input_time: Duration,
-    /// Metadata for counting the rows; `None` if they are part of a larger result that the sender counts.
+    /// Metadata for counting the rows; `None` if they are part of a larger result that the sender counts, or of a retry.
     pub(super) metadata: Option<ServingMetadata>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Output;
+use super::{IS_FALLBACK, Output};
 use crate::id::Timestamp;
 use crate::transformation::{Expression, Float32Features, Formula, Transformation};
 use crate::value::list::{Element, List};
@@ -20,7 +20,8 @@ pub struct Scope {
     pub scores: BTreeMap<String, DataType>,
     /// Features and step outputs.
     pub features: BTreeMap<String, DataType>,
-    /// Whether other names are null instead of an error, because a fallback does not have all features.
+    /// Whether other names are allowed, because a fallback does not have all features. An output that reads one is null, unless it
+    /// also reads [`IS_FALLBACK`]; then only that name is null.
     pub is_partial: bool,
 }
 
@@ -53,6 +54,8 @@ enum Computation {
     Codes(Vec<Formula>),
     /// An expression that has no type in a partial scope.
     Null,
+    /// An output that has a type, but needs a name that a partial scope lacks.
+    Unavailable,
 }
 
 impl Program {
@@ -98,7 +101,7 @@ impl Program {
             let column = match computation {
                 Computation::Value(formula) => compute(formula),
                 Computation::Codes(rules) => codes(rules.iter().map(|it| (&it.name, compute(it))), rows),
-                Computation::Null => vec![Value::Null; rows],
+                Computation::Null | Computation::Unavailable => vec![Value::Null; rows],
             };
             results.push(column);
         }
@@ -107,6 +110,17 @@ impl Program {
 
     fn position(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)
+    }
+
+    /// Whether the name has no value in this scope.
+    fn lacks(&self, scope: &Scope, name: &str) -> bool {
+        match self.position(name) {
+            Some(at) => matches!(
+                self.computations[at],
+                Computation::Null | Computation::Unavailable
+            ),
+            None => scope.type_of(name).is_none(),
+        }
     }
 
     fn add(&mut self, output: &Output, scope: &Scope, float32: &mut Float32Features) -> Result<(), String> {
@@ -141,6 +155,13 @@ impl Program {
                 Some(formula) => (formula.data_type, Computation::Value(formula)),
                 None => (DataType::Float64, Computation::Null),
             },
+        };
+        // Otherwise `case when frozen then 'decline' else 'approve' end` would approve everything.
+        let is_guess = output.inputs().any(|name| self.lacks(scope, name))
+            && output.inputs().all(|name| name != IS_FALLBACK);
+        let computation = match computation {
+            Computation::Value(_) | Computation::Codes(_) if is_guess => Computation::Unavailable,
+            other => other,
         };
         self.columns.push(OutputColumn {
             name: name.to_owned(),

@@ -67,7 +67,22 @@ fn unknown_name_is_an_error_unless_the_scope_is_partial() {
     };
     let program = Program::new(&outputs(1.0), &partial).unwrap();
     let columns = program.evaluate(&[&[Value::Float64(0.9)]], &[Timestamp::default()], 1);
-    assert_eq!(columns[1], [Value::Int64(1)]);
+    assert_eq!(columns, [[Value::Null], [Value::Null]]);
+}
+
+#[test]
+fn output_that_handles_the_fallback_reads_missing_features_as_null() {
+    let mut partial = scope(&[]);
+    partial.is_partial = true;
+    partial.scores.insert(IS_FALLBACK.to_owned(), DataType::Bool);
+    let mut declared = outputs(1.0);
+    if let Output::Rules { rules, .. } = &mut declared[0] {
+        rules.push(named("FALLBACK", feature(IS_FALLBACK)));
+    }
+    let program = Program::new(&declared, &partial).unwrap();
+    let inputs: [&[Value]; 2] = [&[Value::Float64(0.9)], &[Value::Bool(true)]];
+    let columns = program.evaluate(&inputs, &[Timestamp::default()], 1);
+    assert_eq!(columns[1], [Value::Int64(2)]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ mod files;
 mod load;
 mod pages;
 mod reader;
-mod stream;
+pub(crate) mod stream;
 mod tally;
 
 use std::collections::BTreeSet;

@@ -108,6 +108,12 @@ impl Inputs {
         Ok(inputs)
     }
 
+    /// Adds the columns of the stream or view that the rows are recorded in. Their types take precedence.
+    pub(super) fn add_event_columns(&mut self, types: ColumnTypes) {
+        self.id_is_input |= self.id_column.as_ref().is_some_and(|it| types.contains_key(it));
+        self.types.extend(types);
+    }
+
     /// Converts booleans and timestamps to numbers for numeric inputs, and marks rows with an empty event time as invalid if
     /// `is_timed`.
     pub(super) fn finish(&self, batch: &mut Batch, is_timed: bool) {

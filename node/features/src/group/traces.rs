@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
 use covey_state::prediction_log::ServedRows;
+use covey_state::record::DeadLetter;
 use covey_state::row::{Columns, RowVersion};
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,15 @@ pub enum Search {
         /// The ids of the predictions.
         ids: BTreeSet<String>,
     },
+    /// The dead letters of another entity's view whose raw event has the keys. Needs cluster version 3.
+    RawEvents {
+        /// The view.
+        view: ViewId,
+        /// The names of the join keys.
+        names: Vec<String>,
+        /// The entities.
+        keys: KeyStrings,
+    },
 }
 
 /// A search result. The variant matches the search.
@@ -86,7 +96,13 @@ pub fn key_to_string(value: &Value) -> String {
 pub(super) fn find(group: &dyn StateReader, search: &Search) -> Result<TraceMatches, Fault> {
     match search {
         Search::Rows { view, entity } => count_rows(group, *view, entity).map(TraceMatches::Rows),
-        Search::DeadLetters { view, keys } => dead_letters(group, *view, keys).map(TraceMatches::DeadLetters),
+        Search::DeadLetters { view, keys } => dead_letters(group, *view, |letter| {
+            let strings: Vec<String> = letter.row.key.iter().map(key_to_string).collect();
+            keys.contains(&strings) || raw_keys::mentions(letter, keys)
+        }),
+        Search::RawEvents { view, names, keys } => {
+            dead_letters(group, *view, |letter| raw_keys::event_has(letter, names, keys))
+        }
         Search::Predictions { names, keys, after } => predictions(group, (names, keys), after),
         Search::Outcomes { deployment, ids } => outcomes(group, deployment, ids).map(TraceMatches::Outcomes),
     }
@@ -115,8 +131,8 @@ fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Resu
 fn dead_letters(
     group: &dyn StateReader,
     view: ViewId,
-    keys: &KeyStrings,
-) -> Result<BTreeSet<(u64, u32)>, Fault> {
+    is_match: impl Fn(&DeadLetter) -> bool,
+) -> Result<TraceMatches, Fault> {
     let mut found = BTreeSet::new();
     group.glance(
         &Key::DeadLetter(view, 0, 0),
@@ -124,8 +140,7 @@ fn dead_letters(
             (Key::DeadLetter(owner, index, ordinal), Record::DeadLetter(letter))
                 if *owner == view && found.len() < ERASURE_BATCH_MAX =>
             {
-                let strings: Vec<String> = letter.row.key.iter().map(key_to_string).collect();
-                if keys.contains(&strings) || raw_keys::mentions(letter, keys) {
+                if is_match(letter) {
                     found.insert((*index, *ordinal));
                 }
                 ControlFlow::Continue(())
@@ -133,7 +148,7 @@ fn dead_letters(
             _ => ControlFlow::Break(()),
         },
     )?;
-    Ok(found)
+    Ok(TraceMatches::DeadLetters(found))
 }
 
 fn predictions(

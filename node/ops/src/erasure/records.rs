@@ -8,6 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
+use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
 use covey_state::{GroupId, Rejection, ViewId};
@@ -49,40 +50,75 @@ pub(super) async fn erase_rows(
             }
             report.record("rows", name, rows);
         }
-        let letters = view
-            .span
-            .iter()
-            .map(|group| find_dead_letters(ctx, caller, (group, id), keys));
-        for (group, mut letters) in try_join_all(letters).await? {
-            while !letters.is_empty() {
-                let is_last_page = letters.len() < ERASURE_BATCH_MAX;
-                let erasure = Erasure::DeadLetters { view: id, letters };
-                let object = (ObjectKind::View, name.as_str());
-                let count = report.propose(ctx, caller, (group, object), erasure).await?;
-                report.record("dead letters", name, count);
-                letters = match is_last_page {
-                    true => BTreeSet::new(),
-                    false => find_dead_letters(ctx, caller, (group, id), keys).await?.1,
-                };
-            }
+        let key_strings = |key: &EntityKey| key.0.iter().map(ToString::to_string).collect();
+        let keys = keys.iter().map(key_strings).collect();
+        let search = Search::DeadLetters { view: id, keys };
+        erase_dead_letters(ctx, caller, (view, id, &search), report).await?;
+    }
+    erase_raw_events(ctx, caller, target, report).await
+}
+
+/// Erases the dead letters that hold the entities' events in the other views of their streams.
+async fn erase_raw_events(
+    ctx: &Context,
+    caller: &Caller,
+    target: &Target,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let catalog = ctx.control.current();
+    for view in catalog.views.values() {
+        let stream = &view.definition.stream;
+        let is_sibling = stream.is_some()
+            && target.views.iter().any(|(it, _)| it.definition.stream == *stream)
+            && target.views.iter().all(|(it, _)| it.id != view.id);
+        if is_sibling {
+            let search = Search::RawEvents {
+                view: view.id,
+                names: target.names.clone(),
+                keys: target.keys.clone(),
+            };
+            erase_dead_letters(ctx, caller, (view, view.id, &search), report).await?;
         }
     }
     Ok(())
 }
 
-/// The dead letters of the entities in one group. A row without a usable key may be in any group.
+/// Erases the dead letters that a search finds under one of a view's ids. A row without a usable key may be in any group.
+async fn erase_dead_letters(
+    ctx: &Context,
+    caller: &Caller,
+    (view, id, search): (&InstalledView, ViewId, &Search),
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let name = &view.definition.name;
+    let letters = view
+        .span
+        .iter()
+        .map(|group| find_dead_letters(ctx, caller, group, search));
+    for (group, mut letters) in try_join_all(letters).await? {
+        while !letters.is_empty() {
+            let is_last_page = letters.len() < ERASURE_BATCH_MAX;
+            let erasure = Erasure::DeadLetters { view: id, letters };
+            let object = (ObjectKind::View, name.as_str());
+            let count = report.propose(ctx, caller, (group, object), erasure).await?;
+            report.record("dead letters", name, count);
+            letters = match is_last_page {
+                true => BTreeSet::new(),
+                false => find_dead_letters(ctx, caller, group, search).await?.1,
+            };
+        }
+    }
+    Ok(())
+}
+
+/// One page of the dead letters that a search finds in a group.
 async fn find_dead_letters(
     ctx: &Context,
     caller: &Caller,
-    (group, view): (GroupId, ViewId),
-    keys: &BTreeSet<EntityKey>,
+    group: GroupId,
+    search: &Search,
 ) -> Result<(GroupId, BTreeSet<(u64, u32)>), Failure> {
-    let key_strings = |key: &EntityKey| key.0.iter().map(ToString::to_string).collect();
-    let search = Search::DeadLetters {
-        view,
-        keys: keys.iter().map(key_strings).collect(),
-    };
-    match find(ctx, caller, group, search).await? {
+    match find(ctx, caller, group, search.clone()).await? {
         TraceMatches::DeadLetters(letters) => Ok((group, letters)),
         _ => Err(unexpected_response()),
     }

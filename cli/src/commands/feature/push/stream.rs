@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::Listing;
-use covey_files::{Batch, DuplicateCounter};
+use covey_files::{Batch, ColumnSelection, ColumnTypes, DuplicateCounter};
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, JoinKey};
 use covey_state::stream;
@@ -40,6 +40,12 @@ pub(super) fn destination(catalog: &v1::Catalog, name: &str) -> Result<(Declarat
         (view.name.clone(), names.collect())
     };
     Ok((combined, StreamViews(members.iter().map(columns).collect())))
+}
+
+/// The types of the columns that a stream or view takes.
+pub(crate) fn event_types(catalog: &v1::Catalog, name: &str) -> Result<ColumnTypes, CliError> {
+    let ((keys, view), _) = destination(catalog, name)?;
+    Ok(ColumnSelection::for_view((&keys, &view), Vec::new()).types)
 }
 
 fn declaration(catalog: &v1::Catalog, view: &v1::FeatureView) -> Result<Declaration, CliError> {

@@ -1,4 +1,4 @@
-//! Finds join keys in the raw content of dead letters whose key could not be read.
+//! Finds join keys in the raw content of dead letters whose key could not be read, or is that of another entity.
 //!
 //! Invariant: in JSON and text, only a whole value matches, never a field name or a part of a number, date or identifier.
 
@@ -29,20 +29,53 @@ pub(super) fn mentions(letter: &DeadLetter, keys: &KeyStrings) -> bool {
     let Some(raw) = raw.filter(|_| letter.row.key.iter().any(Value::is_null)) else {
         return false;
     };
-    let fields: Vec<Field<'_>> = match &raw.content {
-        RawContent::Row(text) => vec![Field::decode(text.as_bytes())],
-        RawContent::Message(message) => {
-            let headers = message.headers.iter().map(|(_, value)| value);
-            let fields = [&message.key, &message.value].into_iter().chain(headers);
-            fields.filter_map(Option::as_deref).map(Field::decode).collect()
-        }
-    };
+    let fields: Vec<Field<'_>> = contents(&raw.content).into_iter().map(Field::decode).collect();
     let has_part = |(part, read): (&String, &Value)| match read.is_null() {
         true => fields.iter().any(|field| field.contains(part)),
         false => key_to_string(read) == *part,
     };
     keys.iter()
         .any(|key| key.iter().zip(&letter.row.key).all(has_part))
+}
+
+/// Whether the raw event of a dead letter may have one of the `keys` in the fields `names`.
+pub(super) fn event_has(letter: &DeadLetter, names: &[String], keys: &KeyStrings) -> bool {
+    let Some(raw) = letter.origin().and_then(|origin| origin.raw.as_ref()) else {
+        return false;
+    };
+    let contents = contents(&raw.content);
+    let by_name: Vec<Vec<Field<'_>>> = names.iter().map(|name| fields_named(&contents, name)).collect();
+    keys.iter().any(|key| {
+        let mut parts = key.iter().zip(&by_name);
+        parts.all(|(part, fields)| fields.iter().any(|field| field.contains(part)))
+    })
+}
+
+/// The value of a JSON object's field. If there is none, a source may rename it, so all content counts.
+fn fields_named<'a>(contents: &[&'a [u8]], name: &str) -> Vec<Field<'a>> {
+    let named = |content: &&[u8]| {
+        let mut json: Json = serde_json::from_slice(content).ok()?;
+        let mut values = BTreeSet::new();
+        add_scalars(json.get_mut(name)?.take(), &mut values);
+        Some(Field::Json(values))
+    };
+    let found: Vec<Field<'a>> = contents.iter().filter_map(named).collect();
+    match found.is_empty() {
+        true => contents.iter().copied().map(Field::decode).collect(),
+        false => found,
+    }
+}
+
+/// The row, or the key, value and headers of a message.
+fn contents(raw: &RawContent) -> Vec<&[u8]> {
+    match raw {
+        RawContent::Row(text) => vec![text.as_bytes()],
+        RawContent::Message(message) => {
+            let headers = message.headers.iter().map(|(_, value)| value);
+            let fields = [&message.key, &message.value].into_iter().chain(headers);
+            fields.filter_map(Option::as_deref).collect()
+        }
+    }
 }
 
 impl<'a> Field<'a> {
