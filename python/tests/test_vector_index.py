@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -13,6 +14,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pytest
+from manual import free_address
+from test_changes import wait_until
 from test_security import enable_auth
 
 import covey
@@ -157,6 +160,36 @@ def test_an_erased_vector_is_gone_before_and_after_a_restart(tmp_path: Path) -> 
         assert result.approximate
         assert len(result) == 10
         assert 9 not in result["vi_id"].to_pylist()
+
+
+def has_ready_index(address: str, name: str) -> bool:
+    with suppress(covey.Error), covey.connect(address, timeout=2) as client:
+        return len(client.wait_for_index(name, timeout="2s")) == 1
+    return False
+
+
+def test_a_node_that_joins_sees_earlier_rows_updates_and_erasures(tmp_path: Path) -> None:
+    name, address = "vi_joined", free_address()
+    with covey.start(tmp_path / "first", timeout=60) as first:
+        assert first.node
+        fill(first, view(name, covey.VectorIndex("embedding")), 300)
+        options = [f"--data-dir={tmp_path / 'second'}", f"--api-listen={address}"]
+        options += [f"--peer-listen={free_address()}"]
+        options += [f"--join={first.node.endpoint.removeprefix('http://')}"]
+        with subprocess.Popen([find_binary(), "start", *options], stderr=subprocess.DEVNULL) as process:
+            try:
+                wait_until(lambda: has_ready_index(address, name))
+                with covey.connect(address, timeout=60) as second:
+                    fresh = {"consistency": "linearizable"}
+                    found = search(second, name, QUERIES[0], filter="bucket < 100", **fresh)
+                    assert found == expected(QUERIES[0], IDS[:100])
+                    first.push(name, rows([5], QUERIES[1:2]), event_time=NOW)
+                    assert search(second, name, QUERIES[1], **fresh)[0] == 5
+                    command(first, "erase", "--entity=vi_id=5")
+                    found = search(second, name, QUERIES[1], exact=True, **fresh)
+                    assert found == expected(QUERIES[1], np.delete(IDS[:300], 5))
+            finally:
+                process.kill()
 
 
 def test_an_index_that_does_not_fit_leaves_the_search_exact(tmp_path: Path) -> None:

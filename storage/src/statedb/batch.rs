@@ -203,15 +203,18 @@ impl GroupBatch {
         if feeds.is_empty() {
             return;
         }
-        let staged = self.staged_from((Table::Latest, Vec::new()));
-        let keys: Result<Vec<Key>, Error> = staged
-            .map(|(key, _)| layout::parse_key(self.group, Table::Latest, key))
-            .collect();
         let has_range = self.cleared.iter().any(|range| range.start.0 == Table::Latest);
         for feed in feeds {
             let is_retired = self
                 .staged
                 .contains_key(&self.table_key(&Key::Retired(feed.view())));
+            // A row's key ends with its view, so the keys of other views are not decoded.
+            let suffix = feed.view().get().to_be_bytes();
+            let keys: Result<Vec<Key>, Error> = self
+                .staged_from((Table::Latest, Vec::new()))
+                .filter(|(key, _)| key.ends_with(&suffix))
+                .map(|(key, _)| layout::parse_key(self.group, Table::Latest, key))
+                .collect();
             match &keys {
                 Ok(keys) if !has_range && !is_retired => feed.record(self.group, keys),
                 _ => feed.reset(self.group),

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use covey_state::GroupId;
+use covey_state::{GroupId, ViewId};
 use covey_storage::{Error, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
@@ -212,4 +212,21 @@ fn large_install_succeeds_while_old_view_is_open() {
         contents(&target.read()).unwrap(),
         contents(&source.read()).unwrap()
     );
+}
+
+#[test]
+fn row_feeds_list_commits_and_end_at_an_install_or_a_clear() {
+    let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let db = open(&directory);
+    let [feed, other] = [1, 2].map(|view| db.row_feed(ViewId::new(view), Box::new(|| ())));
+    feed.track(ID);
+    other.track(ID);
+    apply(&db.group(ID), puts(1, 3), "at 3");
+    assert_eq!((feed.backlog(), other.backlog()), (3, 0));
+    let manifest = db.group(ID).export(files.path()).unwrap();
+    db.group(ID).install(&manifest, files.path()).unwrap();
+    assert!(!feed.is_tracked(ID));
+    feed.track(ID);
+    db.group(ID).clear().unwrap();
+    assert!(!feed.is_tracked(ID));
 }

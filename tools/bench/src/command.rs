@@ -56,6 +56,9 @@ pub struct Bench {
     /// Size of the data in the `use-cases` benchmark, relative to the full size
     #[arg(long, default_value_t = 1.0, value_name = "FACTOR")]
     scale: f64,
+    /// Spread within a cluster of vectors in the `ann` phase, relative to that of the cluster centers
+    #[arg(long, default_value_t = 0.7, value_name = "FACTOR")]
+    spread: f64,
     #[command(flatten)]
     history: HistoryOptions,
 }
@@ -75,6 +78,7 @@ impl Bench {
             seed: self.seed,
             peer_rows: self.peer_rows,
             scale: self.scale,
+            spread: self.spread,
             history: self.history,
         };
         run(options)

@@ -60,6 +60,8 @@ pub struct BenchOptions {
     pub peer_rows: usize,
     /// For `use-cases`: the size of the data relative to the full benchmark.
     pub scale: f64,
+    /// For `use-cases`: the spread within a cluster of vectors, relative to that of the cluster centers.
+    pub spread: f64,
     /// The options of `history` and `use-cases`.
     pub history: HistoryOptions,
 }
@@ -116,6 +118,11 @@ async fn run_one(name: &str, options: &BenchOptions) -> Result<()> {
     std::fs::create_dir_all(&options.output_dir)
         .with_context(|| format!("cannot create {}", options.output_dir.display()))?;
     let results = measure(name, options).await?;
+    report(name, results, options)
+}
+
+/// Shows results and writes them to the benchmark's file.
+fn report(name: &str, results: Vec<(String, f64)>, options: &BenchOptions) -> Result<()> {
     print_table(name, &results);
     let file = options.output_dir.join(format!("{name}.json"));
     let json: serde_json::Map<String, serde_json::Value> = results
@@ -134,7 +141,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "scaling" => scaling::measure().await?,
         "features" => features::measure().await?,
         "history" => history::measure(options.binary.clone(), &options.history).await?,
-        "use-cases" => use_cases::measure(options.binary.clone(), &options.history, options.scale).await?,
+        "use-cases" => use_cases::measure(options).await?,
         "trees" => trees::measure().await?,
         "training" => training::measure().await?,
         "training-job" => training::job::measure(options.training_rows).await?,

@@ -3,14 +3,14 @@
 //! Every phase is a Python module that `use_cases/driver.py` runs in a process of its own.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
-use crate::history::{HistoryOptions, Phase};
+use crate::history::Phase;
 use crate::serving::baselines::find_bin_dir;
+use crate::{BenchOptions, report};
 
 /// The Python driver and its modules, by file name.
 const SCRIPTS: &[(&str, &str)] = &[
@@ -35,45 +35,59 @@ pub(crate) fn has_phase(phase: Phase) -> bool {
     PHASES.iter().any(|(own, _)| *own == phase)
 }
 
-/// Measures `binary`, or the current executable, and returns the results by name.
-pub(crate) async fn measure(
-    binary: Option<PathBuf>,
-    options: &HistoryOptions,
-    scale: f64,
-) -> Result<Vec<(String, f64)>> {
+/// Runs the selected phases and returns the results by name. A failed phase does not stop the others, and the results file is
+/// written after each phase.
+pub(crate) async fn measure(options: &BenchOptions) -> Result<Vec<(String, f64)>> {
+    let shared = &options.history;
+    for (option, value) in [("--scale", options.scale), ("--spread", options.spread)] {
+        ensure!(
+            value.is_finite() && value > 0.0,
+            "{option} must be positive, but is {value}"
+        );
+    }
     ensure!(
-        scale.is_finite() && scale > 0.0,
-        "--scale must be positive, but is {scale}"
-    );
-    ensure!(
-        options.phases.iter().copied().all(has_phase),
+        shared.phases.iter().copied().all(has_phase),
         "--phase must be score, ann, recommend or forecast in the `use-cases` benchmark"
     );
-    let binary = options.resolve_binary(binary)?;
+    let binary = shared.resolve_binary(options.binary.clone())?;
     let bin_dir = find_bin_dir("use-cases").context("the benchmark needs its Python environment")?;
     let (scripts, temporary) = (tempfile::tempdir()?, tempfile::tempdir()?);
     for (name, script) in SCRIPTS {
         std::fs::write(scripts.path().join(name), script)?;
     }
-    let root = options.work_dir.as_deref().unwrap_or(temporary.path());
-    let mut results = Vec::new();
-    for (_, phase) in PHASES.into_iter().filter(|(phase, _)| options.includes(*phase)) {
+    let root = shared.work_dir.as_deref().unwrap_or(temporary.path());
+    let (mut results, mut failed): (Vec<(String, f64)>, Vec<&str>) = (Vec::new(), Vec::new());
+    for (_, phase) in PHASES.into_iter().filter(|(phase, _)| shared.includes(*phase)) {
+        if !results.is_empty() {
+            report("use-cases", results.clone(), options)?;
+        }
+        eprintln!("running phase `{phase}`");
         let mut python = Command::new(bin_dir.join("python"));
         python.arg(scripts.path().join("driver.py")).arg(phase);
         python.arg("--binary").arg(&binary).arg("--work-dir").arg(root);
-        python.args(["--scale", &scale.to_string()]);
-        if let Some(baseline) = &options.baseline {
+        python.args(["--scale", &options.scale.to_string()]);
+        python.args(["--spread", &options.spread.to_string()]);
+        if let Some(baseline) = &shared.baseline {
             python.arg("--baseline").arg(baseline);
         }
-        // `output` would capture the progress on stderr too.
-        let output = python.stdout(Stdio::piped()).spawn()?.wait_with_output().await?;
-        ensure!(
-            output.status.success(),
-            "phase `{phase}` ended with {}",
-            output.status
-        );
-        let measured: BTreeMap<String, f64> = serde_json::from_slice(&output.stdout)?;
-        results.extend(measured);
+        match run_phase(python).await {
+            Ok(measured) => results.extend(measured),
+            Err(error) => {
+                eprintln!("phase `{phase}` failed: {error:#}");
+                failed.push(phase);
+            }
+        }
     }
+    if !failed.is_empty() && !results.is_empty() {
+        report("use-cases", results.clone(), options)?;
+    }
+    ensure!(failed.is_empty(), "failed phases: {}", failed.join(", "));
     Ok(results)
+}
+
+async fn run_phase(mut python: Command) -> Result<BTreeMap<String, f64>> {
+    // `output` would capture the progress on stderr too.
+    let output = python.stdout(Stdio::piped()).spawn()?.wait_with_output().await?;
+    ensure!(output.status.success(), "the driver ended with {}", output.status);
+    Ok(serde_json::from_slice(&output.stdout)?)
 }

@@ -1,6 +1,7 @@
 //! The HNSW graph of an index, from USearch. Its keys are the slots of the index's table.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use covey_runtime::error::Failure;
 use covey_state::value::vector::{Similarity, Vector};
@@ -18,6 +19,12 @@ const NODE_BYTES: usize = 112;
 pub(super) struct Graph {
     index: usearch::Index,
     similarity: Similarity,
+    /// The number of nodes that were removed. Each keeps its vector until it is reused, and the oldest is reused first.
+    removed: AtomicUsize,
+    /// The number of removed nodes that were reused.
+    reused: AtomicUsize,
+    /// The value of `removed` at the last [`Self::inspect`].
+    inspected: AtomicUsize,
 }
 
 impl Graph {
@@ -42,6 +49,9 @@ impl Graph {
         Ok(Self {
             index: usearch::Index::new(&options).map_err(failure)?,
             similarity: spec.similarity,
+            removed: AtomicUsize::new(0),
+            reused: AtomicUsize::new(0),
+            inspected: AtomicUsize::new(0),
         })
     }
 
@@ -62,11 +72,29 @@ impl Graph {
     pub(super) fn add(&self, slot: usize, vector: &Vector) -> Result<(), Failure> {
         self.index
             .add(slot as u64, &self.numbers(vector))
-            .map_err(failure)
+            .map_err(failure)?;
+        let removed = self.removed.load(Ordering::Relaxed);
+        let reuse = |reused: usize| (reused < removed).then_some(reused + 1);
+        // An error means that there was no node to reuse.
+        let _ = self
+            .reused
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, reuse);
+        Ok(())
     }
 
+    /// Removes a slot, if the graph has it.
     pub(super) fn remove(&self, slot: usize) -> Result<(), Failure> {
-        self.index.remove(slot as u64).map(drop).map_err(failure)
+        let count = self.index.remove(slot as u64).map_err(failure)?;
+        self.removed.fetch_add(count, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns whether the graph must be rebuilt: it still holds a vector that was removed before the previous inspection, or
+    /// reuse has left many outdated links, which lower recall.
+    pub(super) fn inspect(&self) -> bool {
+        let removed = self.removed.load(Ordering::Relaxed);
+        let reused = self.reused.load(Ordering::Relaxed);
+        reused < self.inspected.swap(removed, Ordering::Relaxed) || reused > self.index.size() / 2
     }
 
     /// Up to `count` slots near the vector, nearest first; `None` if the search cannot run.

@@ -13,16 +13,16 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::memory::{LeaseOwner, Purpose};
 use covey_state::entity::EntityKey;
 use covey_state::load::RetiredState;
-use covey_state::value::vector::Vector;
 use covey_state::{GroupId, Key, Record, StateReader, ViewId};
 use covey_storage::StateDb;
 use futures::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::table::{Table, Update};
+use super::table::{Generation, Table, Update};
 use super::{Index, IndexState, Indexes, Progress, Spec};
 
 /// All indexes of a node reserve request memory as one request, so together they get at most one caller's share.
@@ -46,6 +46,8 @@ const SPARE_THREADS: usize = 4;
 /// The delay after a failed step. It doubles while the index has to be discarded.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(600);
+/// The time between inspections of a graph. A rebuild begins at the second one after a vector was removed.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// Maintains the indexes that the catalog declares.
 pub async fn run(ctx: Context) {
@@ -124,10 +126,21 @@ async fn maintain_until(ctx: Context, index: Arc<Index>, changed: Arc<Notify>, s
 
 async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
     let (mut load, mut backoff): (Option<Load>, Duration) = (None, RETRY_MIN);
+    let mut inspection = Instant::now() + INSPECTION_INTERVAL;
     loop {
+        let is_due = inspection <= Instant::now();
+        if is_due {
+            inspection = Instant::now() + INSPECTION_INTERVAL;
+        }
         let (updated, statedb) = (Arc::clone(index), ctx.groups.statedb().clone());
         let previous = load.take();
-        let step = match ctx.compute.run(move || updated.step(&statedb, previous)).await {
+        let work = move || {
+            if is_due {
+                updated.inspect().map_err(Interruption::Discard)?;
+            }
+            updated.step(&statedb, previous)
+        };
+        let step = match ctx.compute.run(work).await {
             Ok(Next::Link) => link(ctx, index).await.map(|()| Next::Update(None)),
             step => step,
         };
@@ -138,7 +151,8 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
             }
             Ok(Next::Link | Next::Wait) => {
                 backoff = RETRY_MIN;
-                changed.notified().await;
+                // A timeout leads to the inspection.
+                let _ = timeout_at(inspection, changed.notified()).await;
                 continue;
             }
             Err(Interruption::Retry(failure)) => {
@@ -170,23 +184,30 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
     }
 }
 
-/// Links a batch of rows on every CPU.
+/// Links a batch of rows into the graph and into its successor, and promotes a successor that has caught up.
 async fn link(ctx: &Context, index: &Arc<Index>) -> Result<(), Interruption> {
-    let (mut slots, mut jobs) = (Vec::new(), Vec::new());
+    for generation in [Generation::Current, Generation::Successor] {
+        let linked = link_batch(ctx, index, generation).await;
+        linked.map_err(Interruption::Discard)?;
+    }
+    let is_ready = index.read().is_successor_ready();
+    if is_ready {
+        let index = Arc::clone(index);
+        ctx.compute.run(move || index.promote_successor()).await;
+    }
+    Ok(())
+}
+
+/// Links a batch of rows on every CPU.
+async fn link_batch(ctx: &Context, index: &Arc<Index>, generation: Generation) -> Result<(), Failure> {
     // Only this task locks the table for writing, so reading it does not wait.
-    let (graph, rows) = {
-        let table = index.read();
-        let unlinked = table
-            .unlinked()
-            .iter()
-            .take(ctx.compute.slots() * LINKED_ROWS_MAX);
-        let row = |slot: &usize| Some((*slot, table.entries()[*slot].as_ref()?.vector.clone()));
-        let rows: Vec<(usize, Vector)> = unlinked.filter_map(row).collect();
-        (
-            Arc::clone(table.graph().expect("a table with rows has a graph")),
-            rows,
-        )
+    let work = index
+        .read()
+        .to_link(generation, ctx.compute.slots() * LINKED_ROWS_MAX);
+    let Some((graph, rows)) = work.filter(|(_, rows)| !rows.is_empty()) else {
+        return Ok(());
     };
+    let (mut slots, mut jobs) = (Vec::new(), Vec::new());
     for batch in rows.chunks(LINKED_ROWS_MAX) {
         slots.extend(batch.iter().map(|row| row.0));
         let (graph, batch) = (Arc::clone(&graph), batch.to_vec());
@@ -196,10 +217,12 @@ async fn link(ctx: &Context, index: &Arc<Index>) -> Result<(), Interruption> {
                 .try_for_each(|(slot, vector)| graph.add(*slot, vector))
         }));
     }
-    let results: Result<(), Failure> = join_all(jobs).await.into_iter().collect();
-    results.map_err(Interruption::Discard)?;
+    for result in join_all(jobs).await {
+        result?;
+    }
     let linked = Arc::clone(index);
-    ctx.compute.run(move || linked.write().mark_linked(&slots)).await;
+    let mark = move || linked.write().mark_linked(generation, &slots);
+    ctx.compute.run(mark).await;
     Ok(())
 }
 
@@ -240,11 +263,30 @@ impl Index {
         self.publish(&table);
         Ok(if has_more {
             Next::Update(None)
-        } else if table.unlinked().is_empty() {
+        } else if table.unlinked().is_empty() && !table.is_rebuilding() {
             Next::Wait
         } else {
             Next::Link
         })
+    }
+
+    /// Begins a rebuild if the graph needs one. If two graphs do not fit, the old one is dropped first.
+    fn inspect(&self) -> Result<(), Failure> {
+        self.write().inspect()?;
+        let bytes = self.read().bytes_with(&[]);
+        if self.lease.resize(INDEXING, bytes).is_err() {
+            self.promote_successor();
+        }
+        Ok(())
+    }
+
+    /// Replaces the graph, and frees the old one without holding the lock.
+    fn promote_successor(&self) {
+        let old = self.write().promote_successor();
+        drop(old);
+        let table = self.read();
+        self.publish(&table);
+        self.lease.shrink_to(table.bytes_with(&[]));
     }
 
     /// Returns whether the batch was full.

@@ -24,6 +24,9 @@ const BASE_BYTES: usize = 4 << 20;
 /// The current row of an entity; `None` if it was deleted.
 pub(super) type Update = (GroupId, EntityKey, Option<Row>);
 
+/// A slot and its vector.
+pub(super) type Link = (usize, Vector);
+
 /// An occupied slot.
 pub(super) struct Entry {
     pub(super) vector: Vector,
@@ -31,6 +34,19 @@ pub(super) struct Entry {
     pub(super) event_time: Timestamp,
     /// The table's version when the row was last written.
     version: u64,
+}
+
+/// A graph that is built alongside the searched one, to replace it.
+struct Successor {
+    graph: Arc<Graph>,
+    unlinked: BTreeSet<usize>,
+}
+
+/// The graph that rows are linked into.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Generation {
+    Current,
+    Successor,
 }
 
 pub(super) struct Table {
@@ -48,6 +64,7 @@ pub(super) struct Table {
     unlinked: BTreeSet<usize>,
     /// `None` until there are rows.
     graph: Option<Arc<Graph>>,
+    successor: Option<Successor>,
     /// The groups whose rows are complete, apart from the changes in the feed.
     loaded: BTreeSet<GroupId>,
     group_rows: BTreeMap<GroupId, usize>,
@@ -67,6 +84,7 @@ impl Table {
             value_bytes: 0,
             unlinked: BTreeSet::new(),
             graph: None,
+            successor: None,
             loaded: BTreeSet::new(),
             group_rows: BTreeMap::new(),
             selections: Selections::default(),
@@ -166,7 +184,8 @@ impl Table {
         }
         // Vectors and graph nodes are allocated on use, and graph nodes outlive their rows.
         let used = slots.max(self.entries.len());
-        let used_bytes = self.spec.dimension * size_of::<f32>() + Graph::node_bytes(&self.spec);
+        let graphs = 1 + usize::from(self.is_rebuilding());
+        let used_bytes = self.spec.dimension * size_of::<f32>() + graphs * Graph::node_bytes(&self.spec);
         let slot_bytes =
             size_of::<Option<Entry>>() + self.columns.len() * size_of::<Value>() + BOOKKEEPING_BYTES;
         let base_bytes = if used == 0 { 0 } else { BASE_BYTES };
@@ -187,11 +206,65 @@ impl Table {
         Ok(())
     }
 
-    /// Records that the graph has these slots.
-    pub(super) fn mark_linked(&mut self, slots: &[usize]) {
+    /// A graph and up to `limit` rows that it lacks; `None` if there is no such graph.
+    pub(super) fn to_link(&self, generation: Generation, limit: usize) -> Option<(Arc<Graph>, Vec<Link>)> {
+        let (graph, unlinked) = match generation {
+            Generation::Current => (self.graph.as_ref()?, &self.unlinked),
+            Generation::Successor => self
+                .successor
+                .as_ref()
+                .map(|next| (&next.graph, &next.unlinked))?,
+        };
+        let row = |slot: &usize| Some((*slot, self.entries[*slot].as_ref()?.vector.clone()));
+        Some((
+            Arc::clone(graph),
+            unlinked.iter().take(limit).filter_map(row).collect(),
+        ))
+    }
+
+    /// Records that a graph has these slots.
+    pub(super) fn mark_linked(&mut self, generation: Generation, slots: &[usize]) {
+        let unlinked = match (generation, &mut self.successor) {
+            (Generation::Current, _) => &mut self.unlinked,
+            (Generation::Successor, Some(successor)) => &mut successor.unlinked,
+            (Generation::Successor, None) => return,
+        };
         for slot in slots {
-            self.unlinked.remove(slot);
+            unlinked.remove(slot);
         }
+    }
+
+    pub(super) const fn is_rebuilding(&self) -> bool {
+        self.successor.is_some()
+    }
+
+    /// Starts a successor if [`Graph::inspect`] asks for one. USearch cannot overwrite a removed vector in any other way that
+    /// preserves recall.
+    pub(super) fn inspect(&mut self) -> Result<(), Failure> {
+        if self.is_rebuilding() || !self.graph.as_ref().is_some_and(|graph| graph.inspect()) {
+            return Ok(());
+        }
+        let graph = Arc::new(Graph::new(&self.spec)?);
+        graph.reserve(self.capacity, self.threads)?;
+        let unlinked = self.slots.values().copied().collect();
+        self.successor = Some(Successor { graph, unlinked });
+        Ok(())
+    }
+
+    /// Whether there is a successor that has caught up with the graph.
+    pub(super) fn is_successor_ready(&self) -> bool {
+        self.successor
+            .as_ref()
+            .is_some_and(|successor| successor.unlinked.len() <= self.unlinked.len())
+    }
+
+    /// Replaces the graph with its successor, however incomplete, and returns the old graph.
+    pub(super) fn promote_successor(&mut self) -> Option<Arc<Graph>> {
+        let Successor { graph, unlinked } = self.successor.take()?;
+        // The next inspection must find the vectors that were removed during the build.
+        graph.inspect();
+        self.unlinked = unlinked;
+        self.graph.replace(graph)
     }
 
     fn put(&mut self, group: GroupId, entity: EntityKey, row: &Row, vector: &Vector) -> Result<(), Failure> {
@@ -209,7 +282,6 @@ impl Table {
             self.value_bytes += key_bytes(&entity);
             self.slots.insert(entity, slot);
             *self.group_rows.entry(group).or_default() += 1;
-            self.unlinked.insert(slot);
         }
         let previous = self.entries[slot].replace(Entry {
             vector: vector.clone(),
@@ -218,8 +290,13 @@ impl Table {
             version: self.selections.record_change(slot),
         });
         // A row whose other columns change keeps its links.
-        if previous.is_some_and(|previous| previous.vector != *vector) && self.unlinked.insert(slot) {
-            self.unlink(slot)?;
+        if previous.is_none_or(|previous| previous.vector != *vector) {
+            self.for_each_graph(|graph, unlinked| {
+                if unlinked.insert(slot) && known.is_some() {
+                    graph.remove(slot)?;
+                }
+                Ok(())
+            })?;
         }
         Ok(())
     }
@@ -237,14 +314,24 @@ impl Table {
         }
         self.free.push(slot);
         self.selections.record_change(slot);
-        match self.unlinked.remove(&slot) {
+        self.for_each_graph(|graph, unlinked| match unlinked.remove(&slot) {
             true => Ok(()),
-            false => self.unlink(slot),
-        }
+            false => graph.remove(slot),
+        })
     }
 
-    fn unlink(&self, slot: usize) -> Result<(), Failure> {
-        self.graph.as_ref().map_or(Ok(()), |graph| graph.remove(slot))
+    /// Changes the graph and its successor, each with the slots that it lacks.
+    fn for_each_graph(
+        &mut self,
+        change: impl Fn(&Graph, &mut BTreeSet<usize>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        if let Some(graph) = self.graph.as_deref() {
+            change(graph, &mut self.unlinked)?;
+        }
+        match &mut self.successor {
+            Some(successor) => change(successor.graph.as_ref(), &mut successor.unlinked),
+            None => Ok(()),
+        }
     }
 
     /// A free slot.
@@ -273,11 +360,11 @@ impl Table {
     }
 
     fn grow(&mut self, capacity: usize) -> Result<(), Failure> {
-        let graph = match self.graph.take() {
-            Some(graph) => graph,
-            None => Arc::new(Graph::new(&self.spec)?),
-        };
-        self.graph.insert(graph).reserve(capacity, self.threads)?;
+        if self.graph.is_none() {
+            self.graph = Some(Arc::new(Graph::new(&self.spec)?));
+        }
+        let threads = self.threads;
+        self.for_each_graph(|graph, _| graph.reserve(capacity, threads))?;
         let additional = capacity - self.entries.len();
         self.entries.reserve_exact(additional);
         for column in &mut self.columns {

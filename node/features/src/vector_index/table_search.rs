@@ -105,8 +105,11 @@ impl<'t, 'q> TableSearch<'t, 'q> {
     /// Searches the graph and the unlinked rows; `None` if the graph yields too few rows.
     fn walk(&self, kept: usize, scored: usize, tests_max: usize) -> Option<TopK<'q>> {
         let (graph, nearest) = (self.table.graph()?, &self.query.nearest);
+        // USearch does not write the key of a reused node atomically, and a panic in its callback would abort the process.
+        let exists = |slot: usize| slot < self.table.entries().len();
+        let passes = |slot: usize| exists(slot) && self.passes(slot);
         let found = match self.is_restricted() {
-            true => graph.search_filtered(&nearest.vector, (kept, tests_max), |slot| self.passes(slot))?,
+            true => graph.search_filtered(&nearest.vector, (kept, tests_max), passes)?,
             false => graph.search(&nearest.vector, kept)?,
         };
         if found.len() < nearest.count {
@@ -116,7 +119,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let unlinked = self.table.unlinked();
         let linked = found
             .into_iter()
-            .filter(|slot| !unlinked.contains(slot))
+            .filter(|slot| exists(*slot) && !unlinked.contains(slot))
             .take(scored);
         Some(self.score(linked.chain(unlinked.iter().copied().filter(|slot| self.passes(*slot)))))
     }
@@ -219,7 +222,7 @@ mod tests {
     use crate::group::Nearest;
     use crate::nearest::filter::Source;
     use crate::vector_index::Spec;
-    use crate::vector_index::table::Update;
+    use crate::vector_index::table::{Generation, Update};
 
     /// An entity at a position on a line. Even and odd entities are in different groups.
     fn update(entity: i16, position: Option<f32>) -> Update {
@@ -233,12 +236,22 @@ mod tests {
     }
 
     fn link(table: &mut Table) {
-        let slots: Vec<usize> = table.unlinked().iter().copied().collect();
-        for slot in &slots {
-            let vector = &table.entries()[*slot].as_ref().unwrap().vector;
-            table.graph().unwrap().add(*slot, vector).unwrap();
+        link_into(table, Generation::Current, usize::MAX);
+    }
+
+    fn link_into(table: &mut Table, generation: Generation, limit: usize) {
+        let (graph, rows) = table.to_link(generation, limit).unwrap();
+        for (slot, vector) in &rows {
+            graph.add(*slot, vector).unwrap();
+            table.mark_linked(generation, &[*slot]);
         }
-        table.mark_linked(&slots);
+    }
+
+    /// Whether the graph is being rebuilt after two inspections.
+    fn is_rebuilt(table: &mut Table) -> bool {
+        table.inspect().unwrap();
+        table.inspect().unwrap();
+        table.is_rebuilding()
     }
 
     fn line() -> Table {
@@ -307,6 +320,32 @@ mod tests {
         assert_eq!(nearest(&table, &[1, 2], None, &[]), ["2", "700", "3"]);
         link(&mut table);
         assert_eq!(nearest(&table, &[1, 2], None, &[]), ["2", "700", "3"]);
+    }
+
+    #[test]
+    fn a_deleted_vector_is_overwritten_or_its_graph_is_dropped() {
+        let mut table = line();
+        table
+            .apply(vec![update(900, None), update(1_000, Some(900.0))])
+            .unwrap();
+        link(&mut table);
+        assert!(!is_rebuilt(&mut table), "the new vector has overwritten it");
+        table.apply(vec![update(0, None)]).unwrap();
+        let old = std::sync::Arc::downgrade(table.graph().unwrap());
+        assert!(is_rebuilt(&mut table));
+        link_into(&mut table, Generation::Successor, 500);
+        assert!(!table.is_successor_ready());
+        table
+            .apply(vec![update(1, None), update(700, Some(2.5))])
+            .unwrap();
+        assert_eq!(nearest(&table, &[1, 2], None, &[]), ["2", "700", "3"]);
+        link_into(&mut table, Generation::Successor, usize::MAX);
+        table.apply(vec![update(3, None)]).unwrap();
+        assert!(table.is_successor_ready());
+        drop(table.promote_successor());
+        assert!(old.upgrade().is_none());
+        assert_eq!(nearest(&table, &[1, 2], None, &[]), ["2", "700", "4"]);
+        assert!(is_rebuilt(&mut table), "a vector was deleted during the rebuild");
     }
 
     #[test]

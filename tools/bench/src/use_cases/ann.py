@@ -25,7 +25,7 @@ Integers = npt.NDArray[np.int64]
 VECTORS, DIMENSION, COUNT = 1_000_000, 128, 10
 QUERIES, FILTERED_QUERIES, ROUNDS = 1_000, 200, 5
 # Embeddings have clusters, and fewer degrees of freedom than dimensions.
-CLUSTER_ROWS, LATENT_DIMENSION, SPREAD, NOISE = 1_000, 24, 0.7, 0.5
+CLUSTER_ROWS, LATENT_DIMENSION, NOISE = 1_000, 24, 0.5
 # Covey's defaults, which FAISS uses too.
 CONNECTIVITY, BUILD_EFFORT = 16, 100
 FAISS_EFFORTS = range(COUNT, 513, 2)
@@ -54,14 +54,16 @@ columns: [{{name: embedding, type: vector({DIMENSION})}}]
 {INDEX}"""
 
 
-def measure(binary: Path, work: Path, scale: float) -> dict[str, float]:
+def measure(binary: Path, work: Path, scale: float, spread: float) -> dict[str, float]:
     """Builds both indexes over the same vectors, and searches them one query at a time."""
     rows = max(int(VECTORS * scale), 20_000)
-    vectors, queries = _generate(rows, rows, seed=1), _generate(QUERIES, rows, seed=2)
+    log(f"generating {rows} vectors with a spread of {spread}")
+    vectors, queries = _generate(rows, rows, spread, seed=1), _generate(QUERIES, rows, spread, seed=2)
     buckets = np.random.default_rng(3).integers(BUCKETS, size=rows)
     truth = _exact(vectors, queries, np.arange(rows))
-    peer, peer_build_s = _faiss_index(vectors, work / f"faiss-{rows}-{CONNECTIVITY}-{BUILD_EFFORT}.index")
-    results = {"ann_vectors": float(rows), "ann_faiss_build_s": peer_build_s}
+    file = work / f"faiss-{rows}-{spread}-{CONNECTIVITY}-{BUILD_EFFORT}.index"
+    peer, peer_build_s = _faiss_index(vectors, file)
+    results = {"ann_vectors": float(rows), "ann_spread": spread, "ann_faiss_build_s": peer_build_s}
     with (
         Node(binary, work / "node", f"--memory={MEMORY}") as node,
         grpc.insecure_channel(node.api) as channel,
@@ -69,6 +71,7 @@ def measure(binary: Path, work: Path, scale: float) -> dict[str, float]:
         results |= _load(node, vectors, buckets)
         call = channel.unary_unary("/covey.v1.Features/FindNearest")
         for name, passing in FILTERS.items():
+            log(f"searching with the filter {name}")
             selected = queries[:FILTERED_QUERIES]
             requests = _requests("items", selected, f"bucket < {passing}")
             expected = _exact(vectors, selected, np.flatnonzero(buckets < passing))
@@ -78,18 +81,19 @@ def measure(binary: Path, work: Path, scale: float) -> dict[str, float]:
         recall = _recall(_found(call, _requests("items", queries), vectors), truth)
         results["ann_recall"] = min(recall, *(results[f"ann_recall_{name}"] for name in FILTERS))
         results["ann_recall_unfiltered"] = recall
+        log(f"recall is {recall:.3f}; tuning FAISS and comparing latencies")
         results |= _tune(peer, queries, truth, recall)
         results |= _latencies(call, peer, queries)
     return results
 
 
-def _generate(count: int, rows: int, *, seed: int) -> Floats:
+def _generate(count: int, rows: int, spread: float, *, seed: int) -> Floats:
     """Unit vectors from a Gaussian mixture in a latent space, with noise in all dimensions."""
     shape, random = np.random.default_rng(0), np.random.default_rng(seed)
     centers = shape.standard_normal((rows // CLUSTER_ROWS, LATENT_DIMENSION), dtype=np.float32)
     projection = shape.standard_normal((LATENT_DIMENSION, DIMENSION), dtype=np.float32)
     latent = centers[random.integers(len(centers), size=count)]
-    latent += SPREAD * random.standard_normal(latent.shape, dtype=np.float32)
+    latent += spread * random.standard_normal(latent.shape, dtype=np.float32)
     vectors: Floats = latent @ projection + NOISE * random.standard_normal(
         (count, DIMENSION), dtype=np.float32
     )
@@ -129,6 +133,7 @@ def _load(node: Node, vectors: Floats, buckets: Integers) -> dict[str, float]:
     embeddings = pa.FixedSizeListArray.from_arrays(pa.array(vectors.ravel()), DIMENSION)
     table = pa.table({"item_id": np.arange(len(vectors)), "embedding": embeddings, "bucket": buckets})
     with covey.connect(node.url, timeout=600) as client:
+        log("pushing the vectors")
         client.push("items", table, event_time="2026-01-01", strict=True)
         node.wait_until_idle()
         log("building Covey's index")

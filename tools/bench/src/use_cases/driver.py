@@ -22,6 +22,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("--work-dir", type=Path, required=True)
     parser.add_argument("--scale", type=float, default=1.0)
+    parser.add_argument("--spread", type=float, default=0.7)
     parser.add_argument("--baseline", type=Path)
     options = parser.parse_args()
     if importlib.util.find_spec("covey") is None:
@@ -34,8 +35,9 @@ def main() -> None:
     # Libraries and child processes print to stdout, which is reserved for the results.
     with os.fdopen(os.dup(sys.stdout.fileno()), "w") as output:
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+        extra = {"spread": options.spread} if options.phase == "ann" else {}
         measured = importlib.import_module(options.phase).measure(
-            options.binary.absolute(), work, options.scale
+            options.binary.absolute(), work, options.scale, **extra
         )
         results = {name: float(value) for name, value in measured.items()}
         log(options.phase, *(f"{name}={value:.4g}" for name, value in results.items()))
