@@ -8,11 +8,16 @@ from pathlib import Path
 
 import numpy as np
 import pandas as pd
+import pyarrow as pa
 import pytest
+from card_payments import read
 from sklearn.linear_model import LinearRegression
 from test_changes import cli, enable_authentication
+from test_flight import exchanged
 
 import covey
+from covey.spark.cluster import Cluster
+from covey.spark.exchange import Exchange
 
 START = pd.Timestamp.now("UTC").floor("D") - pd.Timedelta("20D")
 ACCOUNT, LIMIT, SPENT = "lk_cards__account_id", "lk_accounts__credit", "lk_accounts__spent_sum_7d"
@@ -80,7 +85,13 @@ def fill(client: covey.Client, *, pii: bool) -> None:
             version=1,
             steps=[covey.Step("triple", covey.Member("lk_triple", version=1))],
             outputs=[covey.Output("total", "prediction + triple")],
-        )
+        ),
+        covey.Deployment(
+            name="lk_routed",
+            model="lk_double",
+            version=1,
+            outputs=[covey.Output("is_b", f"{ACCOUNT} = 'b'")],
+        ),
     )
 
 
@@ -112,6 +123,24 @@ def test_chained_features_match_pandas_online_and_in_training_sets(store: covey.
         np.testing.assert_array_equal(found[LIMIT], expected.credit)
         np.testing.assert_array_equal(found[SPENT], sums)
     assert online.statuses[LIMIT].to_pylist()[:4] == ["present", "present", "not_found", "not_found"]
+
+
+def test_flight_joins_chains_and_scores_ensembles_with_their_outputs(store: covey.Client) -> None:
+    rows = pa.table({"card_id": ["c1", "c1", "c2"], "event_time": days([3, 19, 19])})
+    cluster, empty = Cluster.of(store), rows.slice(0, 0)
+    joined = exchanged(Exchange.join(cluster, "lk_risk", empty, "event_time"), rows)
+    assert (joined[ACCOUNT].to_pylist(), joined[LIMIT].to_pylist()) == (["a", "b", "b"], [4.0, 35.0, 35.0])
+    scored = exchanged(Exchange.score(cluster, "lk_live", empty), rows)
+    np.testing.assert_allclose(scored["total"], [20.0, 175.0, 175.0])
+    batch = pa.table(store.predict_all("lk_live", rows, progress=False))
+    assert scored.to_pydict() == batch.to_pydict()
+
+    changed = covey.Deployment(name="lk_changed", model="lk_double", version=1)
+    store.apply(changed)
+    exchange = Exchange.score(cluster, "lk_changed", empty)
+    store.apply(dataclasses.replace(changed, outputs=[covey.Output("half", "prediction / 2")]))
+    with pytest.raises(covey.StateError, match="was replaced"):
+        exchanged(exchange, rows)
 
 
 def test_request_cannot_replace_a_looked_up_key(store: covey.Client) -> None:
@@ -147,7 +176,7 @@ def test_invalid_lookups_are_rejected(
 
 def test_window_that_ends_in_the_future_is_rejected(store: covey.Client) -> None:
     now = pd.Timestamp.now("UTC")
-    skewed, later = now + pd.Timedelta("1min"), now + pd.Timedelta("2D")
+    skewed, later = now + pd.Timedelta("30min"), now + pd.Timedelta("2D")
     card, message = {"card_id": "c1"}, f"window of `{SPENT}` ends in the future"
     assert store.features("lk_risk", card, as_of=skewed)[LIMIT].to_pylist() == [35.0]
     with pytest.raises(covey.InvalidError, match=message):
@@ -155,8 +184,11 @@ def test_window_that_ends_in_the_future_is_rejected(store: covey.Client) -> None
     with pytest.raises(covey.InvalidError, match=message):
         store.predict("lk_live", card, as_of=later)
     rows = pd.DataFrame({"card_id": "c1", "event_time": [now, later]})
-    with pytest.raises(covey.InvalidError, match=message):
-        store.build_dataset("lk_future", rows, service="lk_risk")
+    with pytest.warns(UserWarning, match=f"windows of `{SPENT}` end in the future, they are null"):
+        built = store.build_dataset("lk_future", rows, service="lk_risk").to_pandas()
+    built = built.sort_values("event_time")
+    assert (list(built[SPENT].isna()), list(built[LIMIT])) == ([False, True], [35.0, 35.0])
+    cli(store, "dataset", "verify", "lk_future")
     present, future = store.predict_all("lk_live", rows)["reason"].to_pylist()
     assert present is None
     assert message in future
@@ -184,6 +216,18 @@ def test_pipeline_writes_each_prediction_once(store: covey.Client) -> None:
     np.testing.assert_array_equal(stored["lk_scores__prediction"], online["prediction"])
     assert list(stored["lk_scores__prediction_count_30d"]) == [1, 1]
     assert ("pipeline/lk_nightly", "view/lk_scores") in store.lineage("pipeline/lk_nightly")
+
+
+def test_run_resumes_after_a_restart(tmp_path: Path) -> None:
+    predict = covey.Predict("lk_live", entities="lk_cards", into="lk_scores")
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        fill(client, pii=False)
+        client.apply(covey.Pipeline(name="lk_resumed", predict=predict))
+        client.start_pipeline("lk_resumed")
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        assert client.wait_for_pipeline("lk_resumed")["stage"] == "written"
+        stored = client.features("lk_scored", {"card_id": "c1"}, consistency="linearizable")
+        assert stored["lk_scores__prediction_count_30d"].to_pylist() == [1]
 
 
 def test_run_fails_if_the_view_takes_no_result_column(store: covey.Client) -> None:
@@ -223,3 +267,19 @@ def test_masked_key_still_joins_and_runs_have_the_permissions_of_their_declarer(
             admin.start_pipeline("lk_private")
             with pytest.raises(covey.StateError, match="`account_id` has personal data"):
                 admin.wait_for_pipeline("lk_private")
+
+            rows = pa.table({"card_id": ["c1"]})
+            for client, expected in ((admin, True), (engineer, None)):
+                exchange = Exchange.score(Cluster.of(client), "lk_routed", rows.slice(0, 0))
+                assert exchanged(exchange, rows)["is_b"].to_pylist() == [expected]
+
+            # One job has a PII input column, and the other an output that derives from it.
+            admin.apply(covey.Pipeline(name="lk_allowed", predict=predict))
+            admin.start_pipeline("lk_allowed")
+            with pytest.raises(covey.StateError, match="none of the result columns"):
+                admin.wait_for_pipeline("lk_allowed")
+            admin.predict_all("lk_routed", rows, job="lk_derived", progress=False)
+            for job, column in (("lk_allowed-1", "account_id"), ("lk_derived", "is_b")):
+                assert read(admin, job=job)[column].drop_null()
+                with pytest.raises(covey.Error, match=f"personal data from `{ACCOUNT}`"):
+                    read(engineer, job=job)

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Method, Principal};
+use crate::access::{Method, Object, ObjectKind, Principal};
 use crate::comparison::Comparison;
 use crate::custom_job::Program;
 use crate::id::Timestamp;
@@ -126,6 +126,16 @@ pub enum PredictInput {
     /// The entities and horizons of this dataset's grid spine, at the run's forecast origin.
     #[n(1)]
     Grid(#[n(0)] String),
+}
+
+impl PredictInput {
+    /// The object that a reader of these rows needs permission for.
+    pub fn object(&self) -> Object {
+        match self {
+            Self::Entities(view) => Object::named(ObjectKind::View, view),
+            Self::Grid(dataset) => Object::named(ObjectKind::Dataset, dataset),
+        }
+    }
 }
 
 /// A stored [`Principal`].

@@ -241,6 +241,8 @@ mod tests {
             piece_rows: 0,
             service: None,
             pinned_deployment: None,
+            sources: Vec::new(),
+            input: None,
             raw,
             as_of,
         }

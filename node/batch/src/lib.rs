@@ -20,6 +20,8 @@ mod task;
 pub mod throttle;
 mod worker;
 
+use std::collections::BTreeSet;
+
 use covey_auth::PiiPolicy;
 use covey_features::consistency::Freshness;
 use covey_files::ColumnTypes;
@@ -92,7 +94,10 @@ pub async fn submit(
     };
     check(context, caller, (&effective, &file), &pinned).await?;
     spec.model = selection.primary.model;
+    let outputs = pinned.output_columns().iter().flat_map(|output| &output.sources);
+    let sources: BTreeSet<String> = outputs.chain(&batch.sources).cloned().collect();
     spec.batch = Some(BatchPrediction {
+        sources: sources.into_iter().collect(),
         version: selection.primary.number,
         rows: file.rows(),
         piece_rows: file.partition_rows(),
@@ -259,6 +264,7 @@ fn check_same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
         (normalized.version, normalized.rows, normalized.piece_rows) =
             (requested.version, requested.rows, requested.piece_rows);
         (normalized.service, normalized.pinned_deployment) = (None, None);
+        normalized.sources.clone_from(&requested.sources);
         if requested.file.is_empty() {
             normalized.file.clear();
         }

@@ -17,7 +17,7 @@ use covey_serving::PinnedDeployment;
 use covey_state::Rejection;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::job::{BatchPrediction, Job, JobState, RowTime};
-use covey_state::pipeline::{PipelineRun, Predict, PredictInput, Stage};
+use covey_state::pipeline::{PipelineRun, Predict, Stage};
 use covey_training::pipelines::PredictStep;
 use futures::FutureExt as _;
 
@@ -112,12 +112,8 @@ impl Run<'_> {
             return Ok(PiiPolicy::unrestricted());
         };
         let requester = self.authorizer.stored_requester(declarer.principal())?;
-        let input = match &self.predict.input {
-            PredictInput::Entities(view) => Object::named(ObjectKind::View, view),
-            PredictInput::Grid(dataset) => Object::named(ObjectKind::Dataset, dataset),
-        };
         let permissions = [
-            (Action::Read, input),
+            (Action::Read, self.predict.input.object()),
             (
                 Action::Predict,
                 Object::named(ObjectKind::Deployment, &self.predict.deployment),
@@ -149,16 +145,19 @@ impl Run<'_> {
         let raw = models.version().spec.pinned_service().is_none();
         let inputs = super::input_types(context, models.version(), raw)?;
         let is_wanted = |name: &str| inputs.contains_key(name) || output::column_type(&into, name).is_some();
+        let (file, sources) = input::build(self, &policy, &is_wanted).await?;
         let batch = BatchPrediction {
             deployment: deployment.clone(),
             version: 0,
-            file: vec![input::build(self, &policy, &is_wanted).await?],
+            file: vec![file],
             rows: 0,
             piece_rows: 0,
             raw,
             as_of: Some(RowTime::Column(EVENT_TIME.to_owned())),
             service: None,
             pinned_deployment: None,
+            sources,
+            input: Some(self.predict.input.clone()),
         };
         let (caller, spec) = (Caller::internal(&self.author()), super::batch_job(Some(batch)));
         super::submit(context, &caller, &self.job_id(), spec, &policy)

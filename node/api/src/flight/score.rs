@@ -1,4 +1,4 @@
-//! Scores a client's rows with one model version, like a batch prediction.
+//! Scores a client's rows with fixed versions of a deployment's models, like a batch prediction.
 //!
 //! Invariants: the rows bypass the model replicas, the drift counters and the prediction log; online requests have priority.
 
@@ -12,23 +12,24 @@ use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
-use covey_serving::{PinnedVersion, PredictQuery, Prediction, ReplicaTable};
+use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, Prediction, ReplicaTable};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::registry::{FeatureKind, VersionId};
-use covey_state::{DataType, Timestamp, Value};
+use covey_state::registry::{FeatureKind, VersionId, component};
+use covey_state::value::embedding;
+use covey_state::{DataType, Digest, Timestamp, Value, outputs};
 use tokio::time::Instant;
 
 use super::command::{Command, Metadata, Plan};
 use super::messages::{self, Columns};
 use super::{Session, exchange, join, ticket};
 
-/// The columns of every response, named as in a batch prediction. A model's additional outputs follow the first.
+/// The columns of every response, named as in a batch prediction. Additional outputs follow the first.
 const FIXED_COLUMNS: [&str; 3] = ["prediction", "model_version", "reason"];
 
-/// A loaded model version, with the ticket that pins it.
+/// Loaded models, with the ticket that pins them.
 pub(super) struct Scoring {
     ticket: TicketRows,
-    model: PinnedVersion,
+    model: PinnedDeployment,
     freshness: Freshness,
     /// The time for rows without their own.
     at: Timestamp,
@@ -46,8 +47,8 @@ pub(super) async fn plan(
         Action::Predict,
         Object::named(ObjectKind::Deployment, &rows.score),
     )?;
-    let (id, default_service) = covey_serving::version_of(ctx, caller, &rows.score).await?;
-    let model = PinnedVersion::load(ctx, caller, &id, default_service.as_ref()).await?;
+    let selection = covey_serving::select_models(ctx, caller, &rows.score).await?;
+    let model = PinnedDeployment::load(ctx, caller, &selection).await?;
     let service = model.version().spec.pinned_service();
     rows.raw = command.raw.unwrap_or(service.is_none());
     let (metadata, groups): (Metadata, BTreeSet<_>) = match service {
@@ -65,16 +66,29 @@ pub(super) async fn plan(
     };
     let pinned = ticket::pin(session, groups).await?;
     rows.snapshot = Some(TicketSnapshot {
-        version: id.number,
-        identity: id.model,
+        definition: definition_hash(&selection),
+        version: selection.primary.number,
+        identity: selection.primary.model,
         at_micros: command.as_of_micros.unwrap_or(pinned.at_micros),
         ..pinned
     });
     Ok(Plan {
-        schema: messages::table_schema(&columns(model.outputs()))?,
+        schema: messages::table_schema(&columns(&model))?,
         tickets: vec![(rows, None)],
         metadata,
     })
+}
+
+/// Identifies a deployment's outputs and the models of its ensemble; empty if it has neither. A client can edit its ticket, so the
+/// ticket cannot carry the definitions themselves.
+fn definition_hash(selection: &ModelSelection) -> String {
+    let Some(spec) = &selection.deployment else {
+        return String::new();
+    };
+    let ensemble = spec.ensemble.as_ref().filter(|it| !it.members().is_empty());
+    let models = ensemble.map(|ensemble| (ensemble, &selection.primary, &selection.service));
+    let text = format!("{models:?} {}", outputs::version(&spec.outputs));
+    Digest::of(text.as_bytes()).to_string()
 }
 
 impl Scoring {
@@ -89,11 +103,15 @@ impl Scoring {
             model: snapshot.identity.clone(),
             number: snapshot.version,
         };
-        let (deployed, default_service) = covey_serving::version_of(ctx, caller, &rows.score).await?;
+        let mut selection = covey_serving::select_models(ctx, caller, &rows.score).await?;
+        if definition_hash(&selection) != snapshot.definition {
+            return Err(ticket::replaced("deployment", &rows.score));
+        }
+        let deployed = std::mem::replace(&mut selection.primary, id.clone());
         if id != deployed {
             access.check(Action::Read, Object::named(ObjectKind::Model, &id.model))?;
         }
-        let model = PinnedVersion::load(ctx, caller, &id, default_service.as_ref()).await?;
+        let model = PinnedDeployment::load(ctx, caller, &selection).await?;
         if let Some(service) = model.version().spec.pinned_service().filter(|_| id != deployed) {
             access.check_read_service(service.name)?;
         }
@@ -108,7 +126,7 @@ impl Scoring {
 
     /// The columns of a response.
     pub(super) fn columns(&self) -> Columns {
-        columns(self.model.outputs())
+        columns(&self.model)
     }
 
     /// The prediction for each row, or the reason why it has none.
@@ -119,8 +137,11 @@ impl Scoring {
         rows: TableRows,
     ) -> Result<Vec<Vec<Value>>, Failure> {
         let (ctx, ticket) = (&session.ctx, &self.ticket);
-        let mut table = vec![Vec::new(); self.model.outputs().len() + FIXED_COLUMNS.len()];
-        let bytes = memory::estimate_table(rows.len(), rows.names().len() + table.len());
+        let mut table = vec![Vec::new(); self.columns().len()];
+        let bytes = memory::estimate_table(
+            rows.len(),
+            rows.names().len() + table.len() + self.model.outputs().len(),
+        );
         step.reserve(&ctx.memory.requests, READING, bytes)?;
         let times = match ticket.time_column.as_str() {
             "" => vec![self.at; rows.len()],
@@ -135,40 +156,56 @@ impl Scoring {
                 PredictQuery::from_rows(&ticket.score, (inputs, ticket.raw), at, self.freshness.clone());
             let attempt = step.attempt();
             let prediction = self.model.predict(ctx, &attempt, &query, &|| true).await?;
-            self.append(&mut table, &prediction, slice.len());
+            let columns = self.to_columns(session, &prediction, slice.len());
+            for (column, values) in table.iter_mut().zip(columns) {
+                column.extend(values);
+            }
             throttle::pause_while_busy(started.elapsed(), || self.replica_table.waiting() > 0).await;
         }
         Ok(table)
     }
 
-    fn append(&self, table: &mut [Vec<Value>], prediction: &Prediction, rows: usize) {
+    /// The values of [`Self::columns`]. Outputs that derive from PII which the caller may not read are null.
+    fn to_columns(&self, session: &Session, prediction: &Prediction, rows: usize) -> Vec<Vec<Value>> {
         let (width, scores) = (self.model.outputs().len(), &prediction.scores);
-        let version = self
-            .ticket
-            .snapshot
-            .as_ref()
-            .map_or(0, |snapshot| snapshot.version);
-        for row in 0..rows {
-            let reason = prediction.reasons.get(row).filter(|reason| !reason.is_empty());
-            let outputs = (0..width).map(|output| scores.outputs.get(row * width + output));
-            let numbers = [scores.predictions.get(row)].into_iter().chain(outputs);
-            let numbers = numbers.map(|number| match number {
-                Some(number) if reason.is_none() && !number.is_nan() => Value::Float64(*number),
-                _ => Value::Null,
-            });
-            let last = [
-                Value::Int64(version.cast_signed()),
-                reason.cloned().map_or(Value::Null, Value::String),
-            ];
-            for (column, value) in table.iter_mut().zip(numbers.chain(last)) {
-                column.push(value);
+        let numbers = |values: &[f64], first: usize, step: usize| -> Vec<Value> {
+            let value = |number: &f64| match number.is_nan() {
+                true => Value::Null,
+                false => Value::Float64(*number),
+            };
+            values.iter().skip(first).step_by(step).map(value).collect()
+        };
+        let mut columns = vec![numbers(&scores.predictions, 0, 1)];
+        match embedding::dimension(self.model.outputs()) {
+            Some(dimension) => columns.push(embedding::values(&scores.outputs, dimension)),
+            None => columns.extend((0..width).map(|output| numbers(&scores.outputs, output, width))),
+        }
+        for (index, output) in self.model.output_columns().iter().enumerate() {
+            let is_hidden = output.sources.iter().any(|it| session.pii_policy.hides(it));
+            let visible = prediction.output_values.as_ref().filter(|_| !is_hidden);
+            let values = visible.and_then(|outputs| outputs.values.get(index));
+            columns.push(values.cloned().unwrap_or_default());
+        }
+        let reason = |row: usize| prediction.reasons.get(row).filter(|reason| !reason.is_empty());
+        for column in &mut columns {
+            column.resize(rows, Value::Null);
+            for row in (0..rows).filter(|row| reason(*row).is_some()) {
+                column[row] = Value::Null;
             }
         }
+        let version = self.ticket.snapshot.as_ref().map_or(0, |it| it.version);
+        columns.push(vec![Value::Int64(version.cast_signed()); rows]);
+        let reasons = (0..rows).map(|row| reason(row).cloned().map_or(Value::Null, Value::String));
+        columns.push(reasons.collect());
+        columns
     }
 }
 
-fn raw_metadata(model: &PinnedVersion, rows: &TicketRows) -> Metadata {
-    let inputs = model.version().spec.signature.iter().map(|field| {
+fn raw_metadata(model: &PinnedDeployment, rows: &TicketRows) -> Metadata {
+    let signature = &model.version().spec.signature;
+    let vectors = component::vectors_of(signature).into_iter();
+    let vectors = vectors.map(|(name, dimension)| (name, DataType::Vector(dimension).to_string()));
+    let inputs = signature.iter().map(|field| {
         let data_type = match field.kind {
             FeatureKind::Numeric => DataType::Float64,
             FeatureKind::Categorical => DataType::String,
@@ -177,22 +214,28 @@ fn raw_metadata(model: &PinnedVersion, rows: &TicketRows) -> Metadata {
     });
     Metadata {
         time_column: rows.time_column.clone(),
-        inputs: inputs.collect(),
+        inputs: inputs.chain(vectors).collect(),
         ..Metadata::default()
     }
 }
 
-fn columns(outputs: &[String]) -> Columns {
+fn columns(model: &PinnedDeployment) -> Columns {
     let [prediction, version, reason] = FIXED_COLUMNS.map(str::to_owned);
-    let additional = outputs
-        .iter()
-        .map(|name| match FIXED_COLUMNS.contains(&name.as_str()) {
-            true => format!("output_{name}"),
-            false => name.clone(),
-        });
-    let numbers = [prediction].into_iter().chain(additional);
-    let numbers = numbers.map(|name| (name, DataType::Float64));
-    numbers
-        .chain([(version, DataType::Int64), (reason, DataType::String)])
-        .collect()
+    let names = model.outputs();
+    let scores: Columns = match embedding::dimension(names) {
+        Some(dimension) => vec![(embedding::NAME.to_owned(), DataType::Vector(dimension))],
+        None => names.iter().map(|it| (it.clone(), DataType::Float64)).collect(),
+    };
+    let expressions = model.output_columns().iter();
+    let expressions = expressions.map(|it| (it.name.clone(), it.data_type));
+    let mut taken = BTreeSet::from(FIXED_COLUMNS.map(str::to_owned));
+    let mut columns = vec![(prediction, DataType::Float64)];
+    for (mut name, data_type) in scores.into_iter().chain(expressions) {
+        while !taken.insert(name.clone()) {
+            name = format!("output_{name}");
+        }
+        columns.push((name, data_type));
+    }
+    columns.extend([(version, DataType::Int64), (reason, DataType::String)]);
+    columns
 }

@@ -32,16 +32,17 @@ const COLLECTING: Purpose = Purpose {
 /// Decides whether a column of the entities' view is needed.
 type ColumnFilter<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
-/// Stores the rows that a run scores as a Parquet file.
+/// Stores the rows that a run scores as a Parquet file. Also returns the features that it holds.
 pub(super) async fn build(
     run: &Run<'_>,
     policy: &PiiPolicy,
     is_wanted: ColumnFilter<'_>,
-) -> Result<Artifact, Failure> {
+) -> Result<(Artifact, Vec<String>), Failure> {
     let context = run.context;
     let caller = Caller::internal(&run.author()).with_deadline(Instant::now() + READ_TIMEOUT);
     let mut file = InputFile {
         writer: None,
+        sources: Vec::new(),
         memory: context.memory.requests.reserve(caller.holder(), COLLECTING, 0)?,
     };
     match &run.predict.input {
@@ -65,7 +66,8 @@ pub(super) async fn build(
     let writer = writer.ok_or_else(|| Failure::invalid("predict", "there are no entities to score yet"))?;
     let bytes = context.compute.run(move || writer.finish()).await?;
     let group = context.groups.group_of_name(&run.job_id());
-    context.artifacts.store_in(group, "rows.parquet", bytes).await
+    let stored = context.artifacts.store_in(group, "rows.parquet", bytes).await?;
+    Ok((stored, file.sources))
 }
 
 /// Adds the join keys and the wanted columns of each entity's newest row.
@@ -80,10 +82,11 @@ async fn add_entities(
     let columns = scan.columns();
     // The join keys precede the event time.
     let keys = columns.iter().take_while(|(name, _)| name != EVENT_TIME).count();
-    for (name, _) in columns.iter().skip(keys + 1) {
-        if is_wanted(name) && policy.hides_in_view(view, name) {
+    for (name, _) in columns.iter().skip(keys + 1).filter(|(name, _)| is_wanted(name)) {
+        if policy.hides_in_view(view, name) {
             return Err(hidden_error(name));
         }
+        file.sources.push(format!("{view}__{name}"));
     }
     let mut tables = pin!(scan.tables());
     while let Some(table) = tables.next().await {
@@ -115,6 +118,8 @@ fn to_batch(
 struct InputFile {
     /// `None` until there is a row.
     writer: Option<ParquetChunkWriter>,
+    /// The features whose values it holds.
+    sources: Vec<String>,
     memory: Lease,
 }
 

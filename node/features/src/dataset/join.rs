@@ -8,13 +8,13 @@ mod grouping;
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow_array::{Array, ArrayRef, RecordBatch, UInt32Array, new_null_array};
+use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
 use arrow_select::concat::concat;
+use arrow_select::nullif::nullif;
 use arrow_select::take::take;
 use covey_files::arrow_type;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{ServicePlan, ViewPlan};
-use covey_state::dataset::Spine;
 use covey_state::{DataType, GroupId, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -47,7 +47,6 @@ pub(super) async fn stored_features(
         cutoff: build.inputs.pinned.cutoff,
     };
     retention::check(plan, &earliest, 0..1, build.ctx.clock.now())?;
-    check_future(build, examples)?;
     // The columns of each view, in the order of the plan.
     let mut columns: Vec<Vec<ArrayRef>> = vec![Vec::new(); plan.views.len()];
     for stage in 0..plan.stages() {
@@ -64,24 +63,31 @@ pub(super) async fn stored_features(
             .try_collect()
             .await?;
         for (position, found) in positions.into_iter().zip(found) {
-            columns[position] = found;
+            columns[position] = clear_future(build, &plan.views[position], examples, found)?;
         }
     }
     Ok(columns.concat())
 }
 
-/// Rejects examples whose windows end in the future.
-fn check_future(build: Build<'_>, examples: &RecordBatch) -> Result<(), Failure> {
-    let Some(latest) = arrays::micros(examples.column(0)).iter().copied().max() else {
-        return Ok(());
+/// Sets the windows that ended in the future at the start of the build to null.
+fn clear_future(
+    build: Build<'_>,
+    view: &ViewPlan,
+    examples: &RecordBatch,
+    mut columns: Vec<ArrayRef>,
+) -> Result<Vec<ArrayRef>, Failure> {
+    let times = arrays::micros(examples.column(0));
+    let (Some(now), Some(last)) = (build.inputs.pinned.pinned_at, times.iter().copied().max()) else {
+        return Ok(columns);
     };
-    // The examples of a view are events that the cluster has accepted from producers whose clocks may be ahead.
-    let skew_micros = match matches!(build.spec.spine, Spine::View { .. }) {
-        true => future::DEFAULT_TOLERANCE_MICROS,
-        false => future::CLOCK_SKEW_MICROS_MAX,
-    };
-    let (at, now) = (Timestamp::from_micros(latest), build.ctx.clock.now());
-    future::check_time(&build.inputs.plan, at, (now, skew_micros))
+    for (column, source) in columns.iter_mut().zip(view.sources.iter()) {
+        let latest = future::latest_read(view, *source, now).map(Timestamp::micros);
+        if let Some(latest) = latest.filter(|latest| last > *latest) {
+            let is_future: Vec<bool> = times.iter().map(|at| *at > latest).collect();
+            *column = nullif(column.as_ref(), &BooleanArray::from(is_future)).map_err(arrays::failed)?;
+        }
+    }
+    Ok(columns)
 }
 
 /// The join keys of a view with their types: columns of the examples, or unmasked features of earlier stages.
