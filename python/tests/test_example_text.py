@@ -19,8 +19,14 @@ TEXTS = ["This is an example sentence", "", "word " * 300, "word " * 400]
 @pytest.fixture(scope="module")
 def example(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Example]:
     script = runpy.run_path(str(ROOT / "examples" / "text" / "run.py"))
+    try:
+        encoder = script["onnx_encoder"]()
+    except covey.InvalidError as error:
+        if "LocalEntryNotFoundError" in str(error):
+            pytest.skip("the model is not cached, and Hugging Face is unreachable")
+        raise
     with covey.start(tmp_path_factory.mktemp("text") / "node", timeout=120, python_runtime=True) as client:
-        yield client, script["run"](client, script["onnx_encoder"](), small=True)
+        yield client, script["run"](client, encoder, small=True)
 
 
 def test_messages_are_classified_searched_and_monitored(example: Example) -> None:
@@ -51,3 +57,18 @@ def test_missing_and_oversized_texts_fail_only_their_rows(example: Example) -> N
     missing, oversized, _ = result["reason"].to_pylist()
     assert "without `text`" in missing
     assert "65536" in oversized
+
+
+def test_an_earlier_encoder_is_rejected_for_vectors_of_a_later_one(example: Example) -> None:
+    client, _ = example
+
+    def lengths(rows: Any) -> Any:
+        return np.outer(rows["text"].astype("str").str.len(), np.ones(384))
+
+    client.log_model(lengths, name="lengths", example=[{"text": each} for each in TEXTS], vector=True)
+    retrained = client.train(
+        "router", algorithm="logistic_regression", parameters={"iterations_max": 1}, model="late"
+    )
+    steps = [covey.Step("embedding", covey.Member("lengths", version=1))]
+    with pytest.raises(covey.InvalidError, match="trained on the vectors of minilm/1, not lengths/1"):
+        client.apply(covey.Deployment(name="late", model="late", version=retrained.version, steps=steps))

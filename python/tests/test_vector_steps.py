@@ -83,3 +83,39 @@ def test_a_step_with_other_vectors_is_rejected(client: covey.Client) -> None:
     client.set_alias("letters", "live", 1)
     with pytest.raises(covey.InvalidError, match="use `version: 1`"):
         client.apply(router(covey.Member("letters", alias="live")))
+
+
+def test_an_encoder_without_a_classifier_is_monitored(client: covey.Client) -> None:
+    client.apply(
+        covey.Deployment(name="alone", model="letters", version=1),
+        covey.Monitor(name="alone", deployment="alone", window="1d", rows_min=50),
+    )
+    client.predict("alone", TEXTS, as_of="2026-02-01")
+    client.predict("alone", {"text": ["a" * 30] * 100}, as_of="2026-02-02")
+    drift = client.drift("alone", flush=True).to_pandas().sort_values("window")
+    assert list(drift[drift["feature"] == "embedding"]["drifted"]) == [False, True]
+
+
+def test_the_vector_of_a_pii_text_is_neither_returned_nor_logged(client: covey.Client) -> None:
+    client.apply(
+        covey.Entity(name="note", join_keys={"note_id": "int64"}),
+        covey.FeatureView(name="notes", entity="note", columns=[covey.Column("text", "string", pii=True)]),
+        covey.FeatureService(name="notes", views=[covey.Selection("notes")]),
+    )
+    client.push("notes", {"note_id": [1, 2], "text": ["aaa", "bbb"]}, event_time="2026-01-01")
+
+    def count(rows: Any) -> Any:
+        texts = rows["notes__text"].astype("str")
+        return np.column_stack([texts.str.count(each).astype(float) for each in "ab"])
+
+    example = TEXTS.rename(columns={"text": "notes__text"})
+    client.log_model(count, name="notes", service="notes", example=example, vector=True)
+    client.train("router", algorithm="logistic_regression", model="private")
+    steps = [covey.Step("embedding", covey.Member("notes", version=1))]
+    client.apply(
+        covey.Deployment(name="private", model="private", version=1, steps=steps, log_predictions=True)
+    )
+    result = client.predict("private", {"note_id": [1, 2]}, ids=[1, 2], features=True)
+    assert [score > 0.5 for score in result["prediction"].to_pylist()] == [True, False]
+    assert result["embedding"].to_pylist() == [None, None]
+    assert client.prediction_log("private", flush=True)["embedding"].to_pylist() == [None, None]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import warnings
 from typing import Any
 
@@ -13,6 +14,7 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import roc_auc_score
 from sklearn.preprocessing import StandardScaler
 from test_changes import cli
+from test_decisions import post
 
 import covey
 
@@ -67,6 +69,23 @@ def test_the_cli_reads_vectors_from_a_file(client: covey.Client, tmp_path: Any) 
     predicted = cli(client, "predict", "tastes", "--file", str(tmp_path / "rows.jsonl"))
     expected = scores(client.predict("tastes", REQUESTS.head(3)))
     assert_allclose([row["prediction"] for row in predicted], expected, rtol=1e-6)
+
+
+def test_open_inference_requests_have_vectors_as_columns_or_text(client: covey.Client) -> None:
+    rows, expected = MATRIX[:2].tolist(), scores(client.predict("tastes", REQUESTS.head(2)))
+    for tensor in [
+        {"shape": [2, DIMENSION], "datatype": "FP32", "data": [*rows[0], *rows[1]]},
+        {"shape": [2, 1], "datatype": "BYTES", "data": [json.dumps(row) for row in rows]},
+    ]:
+        reply = post(client, "v2/models/tastes/infer", {"inputs": [{"name": "taste", **tensor}]})
+        assert_allclose(reply["outputs"][0]["data"], expected, rtol=1e-9)
+
+
+def test_the_json_gateway_reads_vectors(client: covey.Client) -> None:
+    values = [{"vector": {"values": row}} for row in MATRIX[:2].tolist()]
+    request = {"deployment": "tastes", "rows": {"columns": [{"name": "taste", "values": values}]}}
+    reply = post(client, "covey.v1.Serving/Predict", request)
+    assert_allclose(reply["predictions"], scores(client.predict("tastes", REQUESTS.head(2))), rtol=1e-9)
 
 
 def test_the_prediction_log_has_the_vectors_and_lists_of_requests(client: covey.Client) -> None:

@@ -19,6 +19,7 @@ use covey_state::plan::check_name;
 use covey_state::registry::{
     Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec, component,
 };
+use covey_state::value::embedding;
 use covey_state::{ClusterVersion, Digest};
 
 use crate::python;
@@ -352,10 +353,19 @@ async fn profile(
     let file = open_reference(context, caller, reference, signature).await?;
     let specs: Vec<FeatureSpec> = signature.iter().map(spec).collect();
     let vectors = component::vectors_of(signature).into_keys();
-    let vectors: BTreeSet<String> = vectors.filter(|_| has_vectors).collect();
+    let mut vectors: BTreeSet<String> = vectors.filter(|_| has_vectors).collect();
     let build = move || {
         let frame = select(&file.read_all()?, &specs)?;
-        let predictions = scorer.predict(&frame)?.predictions;
+        let scores = scorer.predict(&frame)?;
+        let (specs, frame) = match scorer.text_embeddings(&scores.outputs) {
+            Some(components) => {
+                vectors.insert(embedding::NAME.to_owned());
+                let names = scorer.outputs().iter();
+                (names.map(FeatureSpec::numeric).collect(), components)
+            }
+            None => (specs, frame),
+        };
+        let predictions = scores.predictions;
         let bytes = ReferenceProfile::build(&specs, &frame, &predictions).and_then(|mut profile| {
             // The rows are not kept, and may be those that the model was fitted to.
             profile.store_segments(&frame, &predictions)?;
@@ -380,6 +390,10 @@ pub async fn has_reference(
     let Some(stored) = crate::registry::profile(context, version).await? else {
         return Ok(false);
     };
+    if stored.vectors.contains(embedding::NAME) && component::vectors_of(&version.spec.signature).is_empty() {
+        // The profile of a text encoder describes its outputs, so it cannot be compared with these inputs.
+        return Ok(true);
+    }
     let name = format!("counting the reference rows {}", reference.digest);
     let file = open_reference(context, caller, reference, &version.spec.signature).await?;
     let specs: Vec<FeatureSpec> = version.spec.signature.iter().map(spec).collect();

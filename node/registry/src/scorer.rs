@@ -114,6 +114,25 @@ impl ModelScores {
 }
 
 impl Scorer {
+    /// If the model maps strings to a vector, the components in these row-major outputs. Drift is measured on them, because texts
+    /// are not categories.
+    pub fn text_embeddings(&self, outputs: &[f64]) -> Option<Frame> {
+        let names = self.outputs();
+        covey_state::value::embedding::dimension(names)?;
+        if self
+            .inputs()
+            .iter()
+            .any(|(_, kind)| *kind == FeatureKind::Numeric)
+        {
+            return None;
+        }
+        let column = |(index, name): (usize, &String)| {
+            let values = outputs.iter().skip(index).step_by(names.len());
+            covey_ml::frame::Column::float(name, values.copied().collect())
+        };
+        Frame::new(names.iter().enumerate().map(column).collect()).ok()
+    }
+
     /// Reads the model file of a version. `algorithm` is the version's algorithm; for an imported model, the name of its format.
     pub fn read(algorithm: &str, bytes: &[u8]) -> Result<Self, Failure> {
         let scorer = Self::read_as(algorithm, bytes)?;

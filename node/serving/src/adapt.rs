@@ -14,6 +14,7 @@ use covey_state::{DataType, Timestamp, Value};
 
 use super::preparation::PREDICTING;
 use super::query::PredictQuery;
+use super::vector_tensors;
 
 /// Rejects a request for a version other than the one being served.
 pub(super) fn check_version(query: &PredictQuery, version: &ModelVersion) -> Result<(), Failure> {
@@ -44,10 +45,10 @@ pub(super) async fn adapt_query<'a>(
         return Ok(Cow::Borrowed(query));
     }
     let inputs = inputs(context, caller, version).await?;
-    let has_timestamps = inputs
+    let needs_conversion = inputs
         .iter()
-        .any(|(_, data_type)| *data_type == DataType::Timestamp);
-    if !tensors.in_order && !has_timestamps {
+        .any(|(_, data_type)| matches!(data_type, DataType::Timestamp | DataType::Vector(_)));
+    if !tensors.in_order && !needs_conversion {
         return Ok(Cow::Borrowed(query));
     }
     reserve_copy(context, caller, query)?;
@@ -55,6 +56,10 @@ pub(super) async fn adapt_query<'a>(
         true => name_columns(query, &inputs)?,
         false => query.rows.clone(),
     };
+    let vectors = inputs.iter().filter(|(_, it)| matches!(it, DataType::Vector(_)));
+    let rows = vectors.fold(rows, |rows, (name, _)| {
+        rows.map_column(name, vector_tensors::parse)
+    });
     Ok(Cow::Owned(query.with_rows(with_timestamps(rows, &inputs))))
 }
 
@@ -114,7 +119,11 @@ pub(super) fn model_inputs(version: &ModelVersion) -> Vec<(String, DataType)> {
 
 /// The columns under the names of the inputs.
 fn name_columns(query: &PredictQuery, inputs: &[(String, DataType)]) -> Result<TableRows, Failure> {
-    check_count(query, inputs.len())?;
+    if query.rows.columns().len() != inputs.len() {
+        let widths = inputs.iter().map(|(_, it)| vector_tensors::width(*it));
+        check_count(query, widths.sum())?;
+        return vector_tensors::join(&query.rows, inputs);
+    }
     let names = inputs.iter().map(|(name, _)| name.clone());
     TableRows::new("inputs", names.collect(), query.rows.columns().to_vec())
 }

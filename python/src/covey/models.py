@@ -108,8 +108,8 @@ def log_model(
     recorded = original.record(model, options)
     request = _request(name, (service, service_revision), recorded.names, alias)
     yield from _upload_expected(recorded, request)
-    if recorded.example is not None:
-        data = to_parquet(to_arrow(recorded.example, recorded.names))
+    if (reference := recorded.example or recorded.texts) is not None:
+        data = to_parquet(to_arrow(reference, recorded.names))
         request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", data)))
     result = yield from _import_best(recorded, request, runtime, worker)
     if result.runtime == "native" and worker.given():

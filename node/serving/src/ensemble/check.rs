@@ -39,6 +39,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
     }
     check_output_schemas(ensemble, &schemas)?;
     super::vector_steps::check(ensemble, &versions.iter().collect::<Vec<_>>(), &schemas)?;
+    super::vector_origin::check(context, caller, ensemble, &versions).await?;
     if let Some(service) = check_default_service(context, caller, spec, &versions[0]).await? {
         let bound = default_service::bind(
             &context.control.current(),
@@ -99,7 +100,7 @@ async fn check_default_service(
 }
 
 /// A member's version and output schema. This loads its model; members are loaded one at a time.
-async fn inspect_member(
+pub(super) async fn inspect_member(
     context: &Context,
     caller: &Caller,
     (field, member): (&str, &Member),

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::active::{LoadedEnsemble, LoadedMember};
 use super::combine::{assign_rows, gather_scores, mean};
+use super::embeddings::{withheld, withhold};
 use crate::adapt::{adapt_query_by_name, check_version};
 use crate::preparation::{self, INPUT_BYTES, PREDICTING};
 use crate::query::{PredictQuery, Prediction};
@@ -161,6 +162,10 @@ impl EnsembleRequest<'_> {
                 &mut prediction,
             )?;
         }
+        let features = match request.is_logged() || request.query.return_features {
+            true => withhold(features, &withheld(context, request.models)),
+            false => features,
+        };
         if Instant::now() < caller.deadline {
             let rows = failed_rows::count_succeeded(request.query.rows.len(), &prediction.reasons);
             slot.predictions.fetch_add(rows, Ordering::Relaxed);

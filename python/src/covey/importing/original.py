@@ -62,6 +62,8 @@ class Original:
     expected: Matrix
     relative_tolerance: float
     absolute_tolerance: float
+    # For a text encoder, the texts whose embeddings are the drift reference.
+    texts: Columns | None = None
 
     def conversions(self) -> Iterator[native.Conversion]:
         """Yields model files for the native kernels. `native.UnsupportedError` says why there are no more."""
@@ -196,12 +198,13 @@ def _record(model: Any, options: Options) -> Original:
 
 
 def _record_encoder(model: text.Encoder, options: Options) -> Original:
-    """Embeds probes and a few example texts. Texts are not categories, so they are no drift reference."""
+    """Embeds probes and a few example texts. The example's embeddings are the drift reference."""
     if options.method:
         raise InvalidError(f"method: `{options.method}` does not apply to a text encoder", "omit `method`")
     names, texts = list(options.inputs or [text.INPUT]), [*text.PROBES, ""]
     if len(names) != 1:
         raise InvalidError(f"inputs: {len(names)} names for a text encoder", "name its one string input")
+    found: list[str] = []
     if options.example is not None:
         matched = inputs.match(model, options.example, names, {})
         if not matched.signature.inputs[0].is_text:
@@ -214,7 +217,10 @@ def _record_encoder(model: text.Encoder, options: Options) -> Original:
     # Each text is embedded alone, so that verification shows that batching and padding do not change it.
     expected = np.vstack([predictor.predict(take(rows, [row])) for row in range(len(texts))])
     scale = max(1.0, float(np.abs(expected).max()))
-    return Original(predictor, names, None, rows, expected, options.tolerance, options.tolerance * scale)
+    sample = found[:: max(1, -(-len(found) // text.REFERENCE_ROWS_MAX))]
+    reference = [np.array(sample, dtype=object)] if sample else None
+    tolerances = (options.tolerance, options.tolerance * scale)
+    return Original(predictor, names, None, rows, expected, *tolerances, texts=reference)
 
 
 def _synthetic_rows(predictor: Predictor, notable: probes.Notable) -> Columns:

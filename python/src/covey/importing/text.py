@@ -19,6 +19,8 @@ from .predictor import Matrix, is_from
 INPUT = "text"
 # The limit of a stored string, so that every text that is served can also be in a training set.
 TEXT_BYTES_MAX = 64 << 10
+# The number of example texts that are embedded for the drift reference.
+REFERENCE_ROWS_MAX = 500
 # Texts on which tokenizers and truncation are likely to differ.
 PROBES = (
     "Where is my order?",

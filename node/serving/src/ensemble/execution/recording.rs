@@ -38,7 +38,13 @@ impl EnsembleRequest<'_> {
                 .inc_by(result.cached.into());
         }
         let empty = LoggedColumns::default();
-        for result in steps.iter().chain(finals) {
+        for (position, result) in steps.iter().chain(finals).enumerate() {
+            let components = self.loaded(result).monitored_outputs(&result.scores.outputs);
+            if components.is_some() && position < steps.len() {
+                // The vector is counted as an input of the model that reads it.
+                continue;
+            }
+            let inputs = components.as_ref().unwrap_or(&*result.inputs);
             let predictions = result.rows.iter().zip(&result.scores.predictions);
             let predictions = predictions.map(|(row, prediction)| match succeeded(row) {
                 true => *prediction,
@@ -47,7 +53,7 @@ impl EnsembleRequest<'_> {
             let predictions: Vec<f64> = predictions.collect();
             let served = ScoredBatch {
                 profile: self.loaded(result).profile.as_ref(),
-                ..self.served(result, (&result.inputs, &predictions), &empty)
+                ..self.served(result, (inputs, &predictions), &empty)
             };
             let at = self.event_times(now, &result.rows);
             self.tally(&ScoredBatch { at: &at, ..served });
