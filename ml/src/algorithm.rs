@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::boosting::settings::{Ensemble, Settings, check_range};
 use crate::sampling::Sampling;
 use crate::training::fold::Fold;
-use crate::training::holdout::{HoldoutBoundary, TestSplit};
+use crate::training::holdout::{HoldoutBoundary, TestSplit, ValidationGap};
 pub use catalog::{ALGORITHMS, AlgorithmInfo, StringParameter};
 pub use constraints::NamedConstraints;
 
@@ -156,6 +156,13 @@ pub enum Algorithm {
         /// How the training set was sampled.
         sampling: Sampling,
     },
+    /// An algorithm with a holdout, on rows whose labels are from after their timestamps. Requires cluster version 3.
+    Gapped {
+        /// The algorithm.
+        algorithm: Box<Algorithm>,
+        /// The held-out rows, and the unused ones before them.
+        gap: ValidationGap,
+    },
 }
 
 impl Algorithm {
@@ -173,6 +180,7 @@ impl Algorithm {
         match self {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
@@ -200,6 +208,7 @@ impl Algorithm {
             },
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
@@ -245,6 +254,7 @@ impl Algorithm {
             | Algorithm::KMeans { .. } => false,
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
@@ -332,6 +342,7 @@ impl Algorithm {
                 queries: _,
             } => check_grown(settings, *validation_share),
             Algorithm::Tried { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.check(),

@@ -124,6 +124,7 @@ fn fit(
         | Algorithm::GrownTrees { .. }
         | Algorithm::Tried { .. }
         | Algorithm::Named { .. }
+        | Algorithm::Gapped { .. }
         | Algorithm::Dated { .. }
         | Algorithm::Sampled { .. }
         | Algorithm::Tested { .. }

@@ -69,6 +69,7 @@ impl Algorithm {
         match self {
             Algorithm::Sampled { sampling, .. } => Some(*sampling),
             Algorithm::Tried { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Tested { algorithm, .. } => algorithm.sampling(),
             _ => None,

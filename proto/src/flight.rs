@@ -78,6 +78,9 @@ pub struct TicketSnapshot {
     /// The input columns of a prediction log, each as `TYPE NAME`.
     #[prost(string, repeated, tag = "9")]
     pub inputs: Vec<String>,
+    /// The hash of a deployment's outputs and ensemble, if it has either.
+    #[prost(string, tag = "10")]
+    pub definition: String,
 }
 
 #[cfg(test)]

@@ -105,6 +105,14 @@ def test_sealed_rows_survive_late_rows_edits_and_erasure(cluster: Cluster) -> No
     assert run.steps == steps
 
 
+def test_offset_and_lifetime_windows_survive_bursts_and_corrections(cluster: Cluster) -> None:
+    windows = [Step("backfill_offset_or_lifetime_window", choice) for choice in (0, 4)]
+    steps = [*PUSHED, *windows, Step("burst", 1), Step("correct", 50), Step("build"), Step("delete_all")]
+    run = replay(cluster, steps)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
 def test_random_sequences_match_the_reference(cluster: Cluster) -> None:
     for batch in explore(cluster, range(SEED, SEED + SEQUENCES)):
         if failed := {seed: run for seed, run in batch.items() if run.violation}:

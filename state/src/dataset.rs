@@ -161,6 +161,10 @@ pub struct DatasetManifest {
     #[n(15)]
     #[serde(skip)]
     pub part_rows: Option<u64>,
+    /// When its build started. Windows that ended in the future at that time are null. `None` before cluster version 3.
+    #[n(16)]
+    #[serde(skip)]
+    pub pinned_at: Option<Timestamp>,
     /// The part files within its output, and where they were exported.
     #[n(20)]
     #[cbor(skip_if = "crate::output_files::OutputFiles::is_empty")]

@@ -55,6 +55,12 @@ pub struct BatchPrediction {
     /// The deployment at submission, with a version number for each model, if it has several models or outputs.
     #[n(8)]
     pub pinned_deployment: Option<Box<crate::deployment::Deployment>>,
+    /// The features that its files hold, or that its outputs derive from. Their PII restrictions apply to the files.
+    #[cbor(n(9), skip_if = "Vec::is_empty")]
+    pub sources: Vec<String>,
+    /// Where a pipeline took the rows from.
+    #[n(10)]
+    pub input: Option<crate::pipeline::PredictInput>,
 }
 
 impl BatchPrediction {

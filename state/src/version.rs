@@ -166,16 +166,15 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutDeployment(spec) if spec.retrieval.is_some() => true,
         Command::PutMonitor(monitor) if monitor.quality.is_some() => true,
         Command::PutDataset(manifest) if manifest.spec.sampling.is_some() => true,
-        Command::PutDataset(manifest) if manifest.labels.is_some() => true,
+        Command::PutDataset(manifest) if manifest.labels.is_some() || manifest.pinned_at.is_some() => true,
         Command::Lifecycle(_) | Command::Rollout(_, RolloutChange::Revert { .. }) => true,
         Command::PutView(view) => view.has_renames(),
         Command::Alert(command) => command.needs_v3(),
         Command::PutDeployment(spec) => spec.ensemble.as_ref().is_some_and(|it| it.is_service_only()),
         Command::SubmitJob { spec, .. }
-            if spec
-                .batch
-                .as_ref()
-                .is_some_and(|it| it.service.is_some() || it.pinned_deployment.is_some()) =>
+            if spec.batch.as_ref().is_some_and(|it| {
+                it.service.is_some() || it.pinned_deployment.is_some() || it.input.is_some()
+            }) =>
         {
             true
         }

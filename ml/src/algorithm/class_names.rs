@@ -12,6 +12,7 @@ impl Algorithm {
         match self {
             Algorithm::Named { classes, .. } => classes,
             Algorithm::Tried { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. } => algorithm.classes(),
@@ -23,6 +24,7 @@ impl Algorithm {
     pub(crate) fn without_holdout(&self) -> &Algorithm {
         match self {
             Algorithm::Tried { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. } => algorithm.without_holdout(),
@@ -39,6 +41,10 @@ impl Algorithm {
             Algorithm::Tried { algorithm, fold } => {
                 let algorithm = Box::new(algorithm.with_class_names(classes)?);
                 return Ok(Algorithm::Tried { algorithm, fold });
+            }
+            Algorithm::Gapped { algorithm, gap } => {
+                let algorithm = Box::new(algorithm.with_class_names(classes)?);
+                return Ok(Algorithm::Gapped { algorithm, gap });
             }
             Algorithm::Dated { algorithm, latest } => {
                 let algorithm = Box::new(algorithm.with_class_names(classes)?);

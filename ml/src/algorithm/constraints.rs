@@ -163,6 +163,7 @@ impl Algorithm {
         match self {
             Algorithm::Wishing { wishes, .. } => wishes.directions(features).map(drop),
             Algorithm::Tried { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. } => algorithm.check_constraints(features),
@@ -183,6 +184,10 @@ impl Algorithm {
             Algorithm::Tried { algorithm, fold } => Ok(Algorithm::Tried {
                 algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
                 fold,
+            }),
+            Algorithm::Gapped { algorithm, gap } => Ok(Algorithm::Gapped {
+                algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
+                gap,
             }),
             Algorithm::Dated { algorithm, latest } => Ok(Algorithm::Dated {
                 algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
@@ -234,6 +239,7 @@ impl Algorithm {
             Algorithm::GrownTrees { settings, .. } => Some(settings),
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }

@@ -104,6 +104,7 @@ impl Fit {
             | Algorithm::NaiveBayes { .. }
             | Algorithm::KMeans { .. } => Fit::Local,
             Algorithm::Tried { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Sampled { algorithm, .. }
             | Algorithm::Tested { algorithm, .. }

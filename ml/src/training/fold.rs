@@ -40,6 +40,17 @@ pub enum Split {
         /// The validation fold.
         part: u32,
     },
+    /// Like [`Split::Time`], but the last rows before `from` are unused too. Requires cluster version 3.
+    Gapped {
+        /// The timestamp column.
+        column: String,
+        /// The latest timestamp of a training row.
+        training_last: f64,
+        /// The inclusive start of the validation period.
+        from: f64,
+        /// The exclusive end of the validation period.
+        until: f64,
+    },
 }
 
 /// Maximum number of folds.
@@ -73,6 +84,31 @@ impl Split {
             until,
         };
         Ok(starts.iter().skip(1).zip(ends).map(split).collect())
+    }
+
+    /// Like [`Split::by_time`], but trains only on rows that are at least `gap` earlier than the validation rows.
+    ///
+    /// # Errors
+    /// Also if a fold has no such row.
+    pub fn by_time_with_gap(column: &str, times: Vec<f64>, folds: u32, gap: f64) -> Result<Vec<Split>> {
+        let earliest = times.iter().copied().fold(f64::MAX, f64::min);
+        let gapped = |split: Split| match split {
+            Split::Time { column, from, until } if earliest <= from - gap => Ok(Split::Gapped {
+                column,
+                training_last: from - gap,
+                from,
+                until,
+            }),
+            _ => Err(Error::Setting {
+                name: "folds",
+                value: folds.to_string(),
+                expected: "must leave a training row whose label is known before the first validation row",
+            }),
+        };
+        Split::by_time(column, times, folds)?
+            .into_iter()
+            .map(gapped)
+            .collect()
     }
 
     /// Group k-fold splits on a column.
@@ -128,6 +164,19 @@ impl Fold {
                 let role = |time: &f64| match time {
                     time if time < from => RowRole::Train,
                     time if time < until => RowRole::Validation,
+                    _ => RowRole::Unused,
+                };
+                partition.floats(column)?.iter().map(role).collect()
+            }
+            Split::Gapped {
+                column,
+                training_last,
+                from,
+                until,
+            } => {
+                let role = |time: &f64| match time {
+                    time if time <= training_last => RowRole::Train,
+                    time if from <= time && time < until => RowRole::Validation,
                     _ => RowRole::Unused,
                 };
                 partition.floats(column)?.iter().map(role).collect()
@@ -194,6 +243,24 @@ mod tests {
     }
 
     #[test]
+    fn rows_in_the_gap_before_a_fold_are_unused() {
+        let folds = |gap| Split::by_time_with_gap("time", (0..900).map(f64::from).collect(), 2, gap);
+        assert!(folds(301.0).is_err());
+        let fold = Fold {
+            split: folds(100.0).unwrap().remove(0),
+            share: 1.0,
+            seed: 1,
+        };
+        let expected = [
+            vec![RowRole::Train; 201],
+            vec![RowRole::Unused; 99],
+            vec![RowRole::Validation; 300],
+            vec![RowRole::Unused; 300],
+        ];
+        assert_eq!(fold.row_roles(&rows()).unwrap(), expected.concat());
+    }
+
+    #[test]
     fn time_folds_are_consecutive_and_need_distinct_timestamps() {
         let times = (0..100).rev().map(f64::from).collect();
         let folds = Split::by_time("time", times, 3).unwrap();
@@ -201,7 +268,7 @@ mod tests {
             .iter()
             .map(|fold| match fold {
                 Split::Time { from, until, .. } => (*from, *until),
-                Split::Group { .. } => unreachable!("expected a time split"),
+                Split::Group { .. } | Split::Gapped { .. } => unreachable!("expected a time split"),
             })
             .collect();
         assert_eq!(ends, [(25.0, 50.0), (50.0, 75.0), (75.0, f64::MAX)]);

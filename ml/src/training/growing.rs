@@ -121,8 +121,9 @@ pub(super) fn with_rows<T>(
     (partition, span): (&Frame, &PartitionSpan),
     work: impl FnOnce(&Partition<'_>) -> Result<T>,
 ) -> Result<T> {
-    let held_out = held_out(spec, partition, span)?;
-    let rows = spec.rows_with_role(partition, |role| role != RowRole::Unused)?;
+    let used = holdout::without_gap(&spec.algorithm, partition)?;
+    let held_out = held_out(spec, &used, span)?;
+    let rows = spec.rows_with_role(&used, |role| role != RowRole::Unused)?;
     work(&Partition {
         number: span.number as u32,
         frame: &rows.frame,

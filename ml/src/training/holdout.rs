@@ -64,6 +64,15 @@ impl HoldoutBoundary {
     }
 }
 
+/// The validation rows of a forecast, and the rows before them whose labels were not yet known at their start.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ValidationGap {
+    /// The start of the validation rows. They include all rows with its timestamp, so row indexes do not matter.
+    latest: HoldoutBoundary,
+    /// The latest timestamp of a training row.
+    training_last: f64,
+}
+
 /// Divides a dataset into training rows and the test rows of `holdout_fraction`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TestSplit {
@@ -169,7 +178,9 @@ impl Algorithm {
     pub fn test_split(&self) -> Option<&TestSplit> {
         match self {
             Algorithm::Tested { split, .. } => Some(split),
-            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => algorithm.test_split(),
+            Algorithm::Tried { algorithm, .. }
+            | Algorithm::Gapped { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. } => algorithm.test_split(),
             _ => None,
         }
     }
@@ -182,6 +193,33 @@ impl Algorithm {
         let rows = times.into_iter().enumerate();
         let training = rows.filter(|(row, time)| !split.training_end.holds_out(*row, *time));
         training.map(|(_, time)| time).collect()
+    }
+
+    /// Like [`Algorithm::with_timestamps`], but trees train only on rows that are at least `gap` earlier than the validation rows.
+    ///
+    /// # Errors
+    /// [`Error::Setting`] if there is no such row.
+    pub fn with_validation_gap(self, gap: f64, column: &str, times: &[f64]) -> Result<Algorithm> {
+        let Some(train_rows) = count_training_rows(&self, times.len()) else {
+            return Ok(self);
+        };
+        let mut latest = HoldoutBoundary::after(train_rows, column, times);
+        latest.row = 0;
+        let training_last = latest.time - gap;
+        if !times.iter().any(|time| *time <= training_last) {
+            return Err(Error::Setting {
+                name: "validation_fraction",
+                value: format!("{} of {} rows", times.len() - train_rows, times.len()),
+                expected: "must leave a training row whose label is known before the first validation row",
+            });
+        }
+        Ok(Algorithm::Gapped {
+            algorithm: Box::new(self),
+            gap: ValidationGap {
+                latest,
+                training_last,
+            },
+        })
     }
 
     /// Sets the start of the validation rows from `times`, the values of `column` in order, without the test rows.
@@ -218,12 +256,29 @@ pub(super) fn without_test_rows<'a>(
     Ok((training, span))
 }
 
+/// A partition without the rows between the training and the validation rows.
+pub(super) fn without_gap<'a>(algorithm: &Algorithm, partition: &'a Frame) -> Result<Cow<'a, Frame>> {
+    let Algorithm::Gapped { gap, .. } = algorithm else {
+        return Ok(Cow::Borrowed(partition));
+    };
+    let is_used = |time: &f64| *time <= gap.training_last || *time >= gap.latest.time;
+    let used: Vec<bool> = partition
+        .floats(&gap.latest.column)?
+        .iter()
+        .map(is_used)
+        .collect();
+    partition.filter(&used)
+}
+
 /// Whether each row of a partition is a validation row, or `None` if the dataset has none.
 pub(super) fn mask(
     algorithm: &Algorithm,
     partition: &Frame,
     span: &PartitionSpan,
 ) -> Result<Option<Vec<bool>>> {
+    if let Algorithm::Gapped { gap, .. } = algorithm {
+        return gap.latest.mask(partition, span.first).map(Some);
+    }
     let rows = span.first..span.first + partition.rows();
     let Algorithm::Dated { latest, .. } = algorithm else {
         let train_rows = count_training_rows(algorithm, span.total_rows);
@@ -266,6 +321,21 @@ mod tests {
         let split = split.with_gap(2.0, &times, &[4, 4]).unwrap();
         let test_rows = [0, 1].map(|partition| split.test_rows_in(partition, 4));
         assert_eq!((split.training_rows(), test_rows), (3, [0, 3]));
+    }
+
+    #[test]
+    fn rows_in_the_gap_are_neither_training_nor_validation_rows() {
+        let times = [1.0, 2.0, 3.0, 4.0, 5.0, 5.0, 6.0, 7.0];
+        let parameters = [("early_stopping_rounds", 5.0), ("validation_fraction", 0.4)];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value));
+        let plain = Algorithm::from_name("gradient_boosting", &parameters.into(), 0).unwrap();
+        assert!(plain.clone().with_validation_gap(4.5, "time", &times).is_err());
+        let algorithm = plain.with_validation_gap(3.0, "time", &times).unwrap();
+        let all = Frame::new(vec![Column::float("time", times.to_vec())]).unwrap();
+        let used = without_gap(&algorithm, &all).unwrap();
+        assert_eq!(used.floats("time").unwrap(), [1.0, 2.0, 5.0, 5.0, 6.0, 7.0]);
+        let is_validation = mask(&algorithm, &used, &PartitionSpan::from_sizes([8])[0]).unwrap();
+        assert_eq!(is_validation, Some(vec![false, false, true, true, true, true]));
     }
 
     #[test]

@@ -11,11 +11,13 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan, ViewPlan};
 use covey_state::Timestamp;
 use covey_state::dataset::Spine;
-use covey_state::window::MINUTE;
+use covey_state::window::{LIFETIME_MICROS, MINUTE};
 use tokio_util::sync::CancellationToken;
 
 use crate::lookup::ReadTimes;
 
+/// Only a lifetime window puts the earliest complete read after this time: it never has all its rows again.
+const NEVER: Timestamp = Timestamp::from_micros(LIFETIME_MICROS / 2);
 /// How often the compaction filters are updated with the expired times.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -85,6 +87,7 @@ pub(crate) fn set_default_start(
         && let Some(since) = declared
             .chain(earliest_example((plan, schemas), now).map(|(since, _)| since))
             .max()
+        && since < NEVER
     {
         *from = since;
     }
@@ -133,6 +136,12 @@ fn lookback_micros(read: &ViewPlan) -> i64 {
 }
 
 fn expired_error(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {
+    if since >= NEVER {
+        let reason = format!(
+            "view `{view}` has had limited retention, so its lifetime windows lack rows; shorten them or load a new view"
+        );
+        return Failure::invalid(field, reason);
+    }
     let reason = format!(
         "view `{view}` has limited retention: its features can be read as of {} or later, not as of {}",
         format_timestamp(since.micros()),

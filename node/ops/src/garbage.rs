@@ -206,6 +206,8 @@ mod tests {
             rows: 1,
             piece_rows: 1,
             pinned_deployment: None,
+            sources: Vec::new(),
+            input: None,
             service: None,
             raw: false,
             as_of: None,
@@ -290,6 +292,20 @@ mod tests {
             ["piece"],
             "it predates the running job"
         );
+    }
+
+    #[test]
+    fn a_scan_sees_the_chunks_of_a_build_whenever_it_finishes() {
+        let starts = jobs_first();
+        assert_eq!(starts.len(), files::scan_start_keys().len());
+        // The job holds the chunks until the build finishes, and the dataset version from then on.
+        for finished_at in 0..=starts.len() {
+            let (before, after) = starts.split_at(finished_at);
+            assert!(
+                before.contains(&Key::Job(String::new())) || after.contains(&Key::Dataset(String::new(), 0)),
+                "the build finished after {before:?}"
+            );
+        }
     }
 
     #[test]

@@ -50,6 +50,7 @@ mod takeover;
 mod timeout;
 mod traffic;
 mod validation;
+mod vector_tensors;
 mod warm_up;
 
 use std::collections::BTreeMap;
@@ -75,7 +76,7 @@ pub use description::describe;
 pub use ensemble::{ModelSelection, PinnedDeployment, select_models};
 pub use health::findings;
 pub use outputs::{OutputPlan, OutputValues};
-pub use pinned::{PinnedVersion, version_of};
+pub use pinned::PinnedVersion;
 pub use query::{PredictQuery, Prediction};
 pub use recommend::recommend;
 pub use replica_table::ReplicaTable;

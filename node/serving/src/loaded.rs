@@ -47,6 +47,13 @@ pub(super) struct LoadedVersion {
 }
 
 impl LoadedVersion {
+    /// The components in these row-major outputs, if the profile describes them instead of the inputs.
+    pub(super) fn monitored_outputs(&self, outputs: &[f64]) -> Option<covey_ml::Frame> {
+        let vectors = &self.profile.as_ref()?.vectors;
+        let is_profiled = vectors.contains(covey_state::value::embedding::NAME);
+        is_profiled.then(|| self.model.text_embeddings(outputs)).flatten()
+    }
+
     /// A version that was read but not warmed up yet.
     pub(super) fn new(
         version: ModelVersion,

@@ -31,7 +31,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub struct PinnedVersion(Arc<LoadedVersion>, Option<OutputPlan>);
 
 /// The version that a deployment serves, or is about to serve, with the default service. Rejects an ensemble.
-pub async fn version_of(
+pub(super) async fn version_of(
     context: &Context,
     caller: &Caller,
     deployment: &str,

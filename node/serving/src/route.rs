@@ -219,7 +219,7 @@ async fn score(
         inputs: Arc::new(inputs),
         row_by_row: query.row_by_row,
         input_time: started.elapsed(),
-        metadata: Some(ServingMetadata { at }),
+        metadata: (!query.is_counted()).then_some(ServingMetadata { at }),
     };
     let scored = slot.score(&attempt, input).await?;
     let mut prediction = Prediction {

@@ -150,10 +150,11 @@ impl ReplicaContext<'_> {
         counters.record_predictions(metrics, (name, request.loaded.version.number), rows);
         counters.cache_hits(metrics, name).inc_by(scored.cached.into());
         let catalog = context.control.current();
+        let components = request.loaded.monitored_outputs(&scored.scores.outputs);
         let served = ScoredBatch {
             version: &request.loaded.id,
             profile: request.loaded.profile.as_ref(),
-            inputs: &request.input.inputs,
+            inputs: components.as_ref().unwrap_or(&*request.input.inputs),
             predictions,
             at,
             ids: &[],

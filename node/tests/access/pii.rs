@@ -71,6 +71,8 @@ async fn recommendations_expose_pii(caller: &Client) -> bool {
     let request = v1::RecommendRequest {
         deployment: "live".to_owned(),
         candidates: Some(v1::Value { kind: Some(list) }),
+        // In the window of the other predictions, which the monitoring checks read.
+        as_of_micros: prediction().as_of_micros.get(7).copied(),
         return_features: true,
         ..v1::RecommendRequest::default()
     };

@@ -176,3 +176,44 @@ async fn fallback_rows_count_in_the_monitors_windows() {
         .map(|report| (report.window_start_micros - START, report.rows));
     assert_eq!(windows.collect::<Vec<_>>(), [(5 * HOUR, 3)]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_output_that_a_constant_fallback_cannot_compute_is_null_unless_it_handles_the_fallback() {
+    let cluster = Cluster::start_with_faults(1, (0, "serving::score=1*panic->off")).await;
+    train_and_deploy(&cluster, 1).await;
+    let ensemble = v1::Ensemble {
+        fallback: Some(Fallback {
+            answer: Some(Answer::Value(0.25)),
+        }),
+        ..v1::Ensemble::default()
+    };
+    let output = |name: &str, condition: &str| v1::DeploymentOutput {
+        name: name.to_owned(),
+        expression: format!("case when {condition} then 'stop' else 'go' end"),
+        rules: Vec::new(),
+    };
+    let careful = v1::DeploymentSpec {
+        replicas: 1,
+        outputs: vec![
+            output("by_wind", "trips__wind > 10"),
+            output("by_output", "by_wind = 'stop'"),
+            output("handled", "is_fallback or trips__wind > 10"),
+            output("by_score", "prediction > 0.5"),
+        ],
+        ..spec("careful", ensemble)
+    };
+    deploy(&cluster, careful).await;
+    let request = v1::PredictRequest {
+        deployment: "careful".to_owned(),
+        ..request(keys(&trips(0..1, 0.0)[..1]), false)
+    };
+    let reply = cluster.serving(0).predict(request).await.unwrap().into_inner();
+    assert!(reply.fallback);
+    let columns = reply.output_values.unwrap().table.unwrap().columns;
+    let text = |kind: Option<v1::value::Kind>| match kind {
+        Some(v1::value::Kind::StringValue(text)) => text,
+        _ => "null".to_owned(),
+    };
+    let found: Vec<String> = columns.iter().map(|it| text(it.values[0].kind.clone())).collect();
+    assert_eq!(found, ["null", "null", "stop", "go"]);
+}

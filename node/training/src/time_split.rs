@@ -12,27 +12,29 @@ use covey_state::job::JobSpec;
 use super::evaluate;
 use super::options::Options;
 
+/// How long after its timestamp a row's label can become known, in microseconds. Only a grid declares this.
+pub(super) fn label_gap(dataset: &DatasetManifest) -> Option<f64> {
+    match &dataset.spec.spine {
+        Spine::Grid(grid) => Some(grid.reach_micros() as f64),
+        Spine::View { .. } | Spine::File { .. } | Spine::Served { .. } => None,
+    }
+}
+
 /// Configures a new trainer with the timestamps of its rows.
 pub(super) async fn with_time_split(
     context: &Context,
     (job, dataset): (&JobSpec, &DatasetManifest),
     trainer: Trainer,
 ) -> Result<Trainer, Failure> {
-    let is_sorted = match dataset.spec.spine {
-        Spine::View { .. } | Spine::Grid(_) => true,
-        Spine::File { .. } | Spine::Served { .. } => false,
-    };
+    // A view spine is sorted by time and has no gap.
+    let is_in_order = matches!(dataset.spec.spine, Spine::View { .. });
     let fraction = Options::of(job)?.holdout_fraction;
-    if fraction.is_none() && (is_sorted || trainer.spec().algorithm.held_out_share().is_none()) {
+    if fraction.is_none() && (is_in_order || trainer.spec().algorithm.held_out_share().is_none()) {
         return Ok(trainer);
     }
     let column = evaluate::time_column(&dataset.spec).to_owned();
     let times = evaluate::column(context, dataset, &column).await?;
-    // The labels of a grid are from after its origins.
-    let gap = match &dataset.spec.spine {
-        Spine::Grid(grid) => Some(grid.reach_micros() as f64),
-        Spine::View { .. } | Spine::File { .. } | Spine::Served { .. } => None,
-    };
+    let gap = label_gap(dataset);
     let sizes = dataset.partitions.clone();
     let configured = move || -> covey_ml::Result<Trainer> {
         let spec = trainer.spec().clone();
@@ -44,7 +46,10 @@ pub(super) async fn with_time_split(
         };
         let algorithm = spec.algorithm.with_test_split(split);
         let times = algorithm.training_times(times);
-        let algorithm = algorithm.with_timestamps(&column, &times);
+        let algorithm = match gap {
+            Some(gap) => algorithm.with_validation_gap(gap, &column, &times)?,
+            None => algorithm.with_timestamps(&column, &times),
+        };
         Trainer::new(TrainingSpec { algorithm, ..spec }, trainer.partitions())
     };
     let configured = context.compute.run(configured).await;

@@ -118,11 +118,11 @@ pub(super) async fn begin(
         None => {
             let column = evaluate::time_column(&dataset.spec);
             let times = evaluate::column(context, dataset, column).await?;
-            Split::by_time(
-                column,
-                trainer.spec().algorithm.training_times(times),
-                search_spec.folds,
-            )
+            let times = trainer.spec().algorithm.training_times(times);
+            match super::time_split::label_gap(dataset) {
+                Some(gap) => Split::by_time_with_gap(column, times, search_spec.folds, gap),
+                None => Split::by_time(column, times, search_spec.folds),
+            }
         }
     };
     let folds = folds.map_err(|error| Failure::invalid("search.folds", error.to_string()))?;

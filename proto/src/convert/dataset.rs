@@ -180,6 +180,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
             erased_at: manifest.erased_at_micros.map(Timestamp::from_micros),
             files: super::output::files(manifest.parts, manifest.exports)?,
             part_rows: Some(manifest.part_rows).filter(|rows| *rows > 0),
+            pinned_at: None,
             labels: manifest.label_policy.map(|policy| LabelRule {
                 policy: Some(policy.into()),
                 cutoff: Timestamp::from_micros(manifest.label_cutoff_micros),
@@ -252,6 +253,7 @@ mod tests {
         };
         DatasetManifest {
             part_rows: Some(2),
+            pinned_at: None,
             spec,
             version: 3,
             log_indexes: [(GroupId::new(2), 9)].into(),

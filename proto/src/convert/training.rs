@@ -22,6 +22,8 @@ impl TryFrom<v1::BatchPrediction> for BatchPrediction {
             piece_rows: batch.piece_rows,
             service: None,
             pinned_deployment: None,
+            sources: Vec::new(),
+            input: None,
             raw: batch.raw,
             as_of: batch.as_of.map(|as_of| match as_of {
                 AsOf::AsOfColumn(column) => RowTime::Column(column),
@@ -229,6 +231,8 @@ mod tests {
                 rows: 9,
                 piece_rows: 4,
                 pinned_deployment: None,
+                sources: Vec::new(),
+                input: None,
                 service: None,
                 raw: true,
                 as_of,

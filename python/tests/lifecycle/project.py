@@ -13,7 +13,7 @@ import covey
 from covey.definitions.catalog import Function
 
 from .cluster import Cluster
-from .reference import DAY, HOUR, TICK, Definitions, Deployment, Event, State, Vector
+from .reference import DAY, HOUR, LIFETIME, TICK, Definitions, Deployment, Event, State, Vector
 
 KEYS = (1, 2, 3)
 ALIAS = "champion"
@@ -69,11 +69,17 @@ class Project:
             ],
             aggregates=[
                 covey.Aggregate(
-                    names[each.slot], cast(Function, each.function), f"{each.length}m", name=each.name
+                    names[each.slot],
+                    cast(Function, each.function),
+                    "lifetime" if each.length == LIFETIME else f"{each.length}m",
+                    name=each.name,
+                    offset=f"{each.offset}m",
                 )
                 for each in definitions.windows
             ],
             ttl=f"{definitions.ttl}m",
+            # Windows are read as of tomorrow.
+            future_tolerance="2d",
             retention=None if retention == math.inf else f"{retention}m",
         )
         return view, covey.FeatureService(

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from statistics import fmean
 
 HOUR, DAY = 60, 24 * 60
+LIFETIME = 36_500_000 * DAY
 # About a quarter of a second. Its multiples are exact both as floats and in microseconds.
 TICK = 1 / 256
 Vector = dict[str, float | None]
@@ -27,10 +28,16 @@ class Window:
     slot: int
     function: str
     length: int
+    offset: int = 0
 
     @property
     def tile(self) -> int:
         return 5 if self.length < 12 * HOUR else HOUR if self.length < 12 * DAY else DAY
+
+    def span(self, at: float) -> tuple[float, float]:
+        """The inclusive start and the exclusive end of its event times."""
+        end = (at - self.offset) // self.tile * self.tile
+        return end - self.length, end if self.offset else at
 
 
 @dataclass(frozen=True)
@@ -51,7 +58,7 @@ class Definitions:
         return [each.name for each in self.columns] + [each.name for each in self.windows]
 
     def longer_than(self, history: float) -> set[str]:
-        return {each.name for each in self.windows if each.length + each.tile > history}
+        return {each.name for each in self.windows if each.offset + each.length + each.tile > history}
 
     def can_read(self, current: Definitions, retention: float) -> bool:
         """Whether a view with the current definitions keeps the data that these need."""
@@ -136,8 +143,8 @@ class State:
             column.name: known[-1].value(column.slot) if is_fresh else None for column in definitions.columns
         }
         for window in definitions.windows:
-            start = (at - window.length) // window.tile * window.tile
-            values = [each.value(window.slot) for each in known if each.time >= start]
+            start, end = window.span(at)
+            values = [each.value(window.slot) for each in known if start <= each.time < end]
             vector[window.name] = _aggregate(window.function, [each for each in values if each is not None])
         vector["scaled"] = known[-1].amount * definitions.factor if is_fresh else None
         return vector | dict.fromkeys(definitions.longer_than(self.history))

@@ -40,6 +40,9 @@ pub struct PinnedInputs {
     /// The rows per part that the user requested; `None` lets the planner choose.
     #[n(7)]
     pub part_rows: Option<u64>,
+    /// The time that decides which windows end in the future; `None` before cluster version 3.
+    #[n(8)]
+    pub pinned_at: Option<Timestamp>,
 }
 
 /// Consecutive examples of a training set, which become one Parquet file.

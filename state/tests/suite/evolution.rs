@@ -1,5 +1,7 @@
 //! Schema evolution: backfills, changed columns, and re-pushes across schema versions.
 
+mod expiry;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::{Column, FeatureView, InstalledView, Rule};

@@ -269,6 +269,7 @@ pub(crate) fn dataset() -> DatasetManifest {
         rows: 5,
         columns: vec!["payments__amount".to_owned(), "present".to_owned()],
         partitions: vec![3, 2],
+        pinned_at: None,
         created_at: START,
         cutoff: Cutoff::UpTo,
         masked: Vec::new(),

@@ -30,6 +30,7 @@ pub(super) async fn check(audit: &Audit, catalog: &ControlState, monitor: &Monit
     };
     let members = members(&record.spec);
     let mut found = check_thresholds(monitor);
+    found.extend(check_impressions(monitor, &record.spec));
     found.extend(check_pipeline(audit, catalog, monitor, &members));
     let versions = target_versions(audit, &members).await?;
     if let Some(primary) = versions.first() {
@@ -59,6 +60,17 @@ fn check_thresholds(monitor: &Monitor) -> Vec<Ineffective> {
         ))
     });
     found.collect()
+}
+
+/// A ranker selects its own impressions, so they differ from its training rows even if nothing has changed.
+fn check_impressions(monitor: &Monitor, spec: &Deployment) -> Option<Ineffective> {
+    (spec.retrieval.is_some() && monitor.reference.is_none()).then(|| {
+        let problem = format!(
+            "`{}` returns only its best candidates, but these impressions are compared with the training rows, which reports false drift",
+            spec.name
+        );
+        ineffective("reference", problem, "set it to a previous window or a period")
+    })
 }
 
 /// The models that contribute to a deployment's predictions, beginning with its own.

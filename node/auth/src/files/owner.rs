@@ -83,7 +83,7 @@ impl FileAccess {
     }
 
     /// The files of a batch prediction are readable by callers that may read the job or could have submitted it. The output repeats
-    /// the input rows, so the rules of the training set apply too.
+    /// the input rows, so the rules of their view or training set apply too, as do those of the PII that it holds.
     async fn decide_job(&self, job: &Job) -> Result<Decision, Failure> {
         let (object, spec) = (Object::named(ObjectKind::Job, &job.id), &job.spec);
         // The only file of a running build is its uploaded spine, which follows the rule of the training set.
@@ -100,6 +100,17 @@ impl FileAccess {
         });
         if !may_submit && !self.may(Action::Read, &object) {
             return Ok(self.unreadable(object));
+        }
+        if let Some(batch) = &spec.batch {
+            let input = batch.input.as_ref().map(|input| input.object());
+            if let Some(input) = input.filter(|input| !self.may(Action::Read, input)) {
+                return Ok(self.unreadable(input));
+            }
+            let mut hidden = batch.sources.clone();
+            hidden.retain(|source| self.pii_policy.hides(source));
+            if !hidden.is_empty() {
+                return Ok(unless_hidden(object, &hidden));
+            }
         }
         if spec.dataset.is_empty() {
             return Ok(Decision::Allow(object));

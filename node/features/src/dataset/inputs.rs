@@ -116,6 +116,7 @@ impl BuildInputs {
             masked: masked(spec, (&plan, &schemas), hidden)?,
             labels,
             part_rows: None,
+            pinned_at: service_revision.map(|_| ctx.clock.now()),
         };
         let now = ctx.clock.now();
         retention::set_default_start(&mut spec.spine, (&plan, &schemas), now);

@@ -36,7 +36,7 @@ pub async fn warnings(ctx: &Context, dataset: &DatasetManifest, exclude: &[Strin
         )
     };
     let warnings = match by_cause(ctx, dataset, exclude).await {
-        Ok(causes) => causes.into_iter().map(describe).collect(),
+        Ok((causes, future)) => causes.into_iter().map(describe).chain(future).collect(),
         Err(failure) => vec![format!(
             "{name} could not be checked for all-null features: {failure}"
         )],
@@ -47,12 +47,12 @@ pub async fn warnings(ctx: &Context, dataset: &DatasetManifest, exclude: &[Strin
     warnings
 }
 
-/// The names of the all-null features, grouped by cause.
+/// The names of the all-null features, grouped by cause, and a warning about windows that end in the future.
 async fn by_cause(
     ctx: &Context,
     dataset: &DatasetManifest,
     exclude: &[String],
-) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+) -> Result<(BTreeMap<String, Vec<String>>, Option<String>), Failure> {
     let plan = ServicePlan::from_catalog(&ctx.control.current(), dataset.pinned_service())?;
     let footer = timeout(FOOTER_TIMEOUT, footer(ctx, &dataset.artifact)).await;
     let footer = footer.map_err(|_| Failure::DeadlineExceeded {
@@ -68,7 +68,7 @@ async fn by_cause(
                 .push(name.clone());
         }
     }
-    Ok(causes)
+    Ok((causes, crate::future::dataset_warning(dataset, &plan, &footer)))
 }
 
 /// Reads chunks from the end of a Parquet file until its metadata is complete.

@@ -160,6 +160,7 @@ async fn recorded_inputs(
         masked: dataset.masked.clone(),
         labels: dataset.labels.clone(),
         part_rows: dataset.part_rows,
+        pinned_at: dataset.pinned_at,
         ..PinnedInputs::default()
     };
     let (service, schemas) = definitions(ctx, caller, &pinned, service).await?;

@@ -39,6 +39,7 @@ pub(super) fn manifest(
         service_revision: pinned.service_revision,
         labels: pinned.labels.clone(),
         part_rows: pinned.part_rows,
+        pinned_at: pinned.pinned_at,
         files: OutputFiles::default(),
     }
 }

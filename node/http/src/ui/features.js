@@ -117,7 +117,8 @@ async function one(catalog, name) {
         table(definition.aggregates, {
           function: (aggregate) => word(aggregate.function, 'AGGREGATE_FUNCTION_'),
           column: ({ column }) => column,
-          window: ({ windowMicros }) => formatSpan(windowMicros),
+          window: ({ lifetime, windowMicros, offsetMicros }) =>
+            (lifetime ? 'lifetime' : formatSpan(windowMicros)) + (number(offsetMicros) ? `, ending ${formatSpan(offsetMicros)} earlier` : ''),
           condition: ({ condition }) => (condition ? h('code', condition) : '–'),
         }),
       ),

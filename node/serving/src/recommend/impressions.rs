@@ -67,7 +67,7 @@ pub(super) fn record(
 ) -> Result<(), Failure> {
     let RankRequest { context, query, .. } = request;
     let inputs = inputs::frame(&loaded.version.spec.signature, &ranked.features)?;
-    let (ids, columns) = match local.logs_predictions() {
+    let (ids, mut columns) = match local.logs_predictions() {
         true => (
             ids(request_id(query), &ranked.items),
             logged_columns(request, ranked, &inputs)?,
@@ -80,7 +80,16 @@ pub(super) fn record(
     predictions
         .with_label_values(&[name, version.as_str()])
         .inc_by(ranked.items.len() as u64);
+    let withheld = crate::ensemble::withheld_steps(context, local);
+    for column in columns
+        .features
+        .iter_mut()
+        .filter(|it| withheld.contains(&it.name))
+    {
+        column.values.fill(Value::Null);
+    }
     let at = query.event_times(now);
+    crate::ensemble::count_query_vectors(context, local, &ranked.features, &at);
     let served = ScoredBatch {
         version: &loaded.id,
         profile: loaded.profile.as_ref(),

@@ -85,7 +85,8 @@ pub(crate) fn serve<'a>(
                 .fetch_add(ranked.items.len() as u64, Ordering::Relaxed);
         }
         caller.adopt(&attempt);
-        let (names, columns) = ranked.features.into_parts();
+        let withheld = ensemble::withheld_steps(context, local);
+        let (names, columns) = ensemble::withhold(ranked.features, &withheld).into_parts();
         let others = names
             .into_iter()
             .zip(columns)

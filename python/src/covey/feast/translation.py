@@ -125,7 +125,7 @@ class Translation:
                     label, "the view has no such column; add it to `schema`, and push it with the rows"
                 )
             elif not window:
-                self._unsupported(label, "Covey requires a window for each aggregation")
+                self._unsupported(label, "it has no window; add it in Covey with `window: lifetime`")
             else:
                 document = {
                     "column": aggregation.column,

@@ -10,7 +10,7 @@ import covey
 
 from ..checks import rejected
 from ..project import KEYS, Project
-from ..reference import DAY, HOUR, Column, Definitions, Window
+from ..reference import DAY, HOUR, LIFETIME, Column, Definitions, Window
 from ..registry import operation, pick
 
 # Windows and retentions are days apart, so no outcome depends on how long the test takes.
@@ -42,6 +42,14 @@ def backfill_window(project: Project, choice: int) -> None:
     """Adds an aggregate. Its values must be exact both during and after the backfill."""
     current = project.state.definitions
     window = _window(f"w{next(project.numbers)}", current, choice)
+    _edit(project, replace(current, windows=(*current.windows, window)))
+
+
+@operation()
+def backfill_offset_or_lifetime_window(project: Project, choice: int) -> None:
+    current = project.state.definitions
+    window = _window(f"w{next(project.numbers)}", current, choice // 3)
+    window = replace(window, offset=2 * window.tile) if choice % 3 else replace(window, length=LIFETIME)
     _edit(project, replace(current, windows=(*current.windows, window)))
 
 
@@ -120,7 +128,7 @@ def _edit(project: Project, definitions: Definitions, retention: float | None = 
     state = project.state
     retention = retention or state.retention
     if definitions.longer_than(retention):
-        retention = _RETENTIONS[-1]
+        retention = math.inf if definitions.longer_than(_RETENTIONS[-1]) else _RETENTIONS[-1]
     objects = project.catalog(definitions, retention)
     removes_features = not set(state.definitions.names) <= set(definitions.names)
     # A rolled-back target can be promoted at any time, so it needs its data too.

@@ -30,7 +30,7 @@ def burst(project: Project, choice: int) -> None:
     """Pushes enough rows within seconds to be sealed and tiled, around a read time or a window's start."""
     generator = random.Random(choice)  # noqa: S311 (test data)
     key, at = generator.choice(project.examples)
-    starts = [(at - each.length) // each.tile * each.tile for each in project.state.definitions.windows]
+    starts = [each.span(at)[0] for each in project.state.definitions.windows]
     center = generator.choice([at, at, *(each for each in starts if each > project.origin - 17 * DAY)])
     ticks = generator.choice((2, 8, 40))
     offsets = sorted(generator.randrange(-ticks, ticks) for _ in range(generator.randint(40, 300)))

@@ -40,6 +40,8 @@ pub(crate) fn batch_job() -> JobSpec {
             rows: 5,
             piece_rows: 2,
             pinned_deployment: None,
+            sources: Vec::new(),
+            input: None,
             service: None,
             raw: false,
             as_of: Some(RowTime::Column("paid_at".to_owned())),

@@ -23,6 +23,9 @@ impl EnsembleRequest<'_> {
         (steps, finals): (&[MemberResult], &[MemberResult]),
         reasons: &[String],
     ) {
+        if self.query.is_counted() {
+            return;
+        }
         let succeeded = |row: &usize| reasons.get(*row).is_none_or(String::is_empty);
         let deployment = &self.models.spec.name;
         let metrics = &self.context.metrics.serving;
