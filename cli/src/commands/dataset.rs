@@ -13,9 +13,9 @@ use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::v1;
 
-pub use self::backtest::Backtest;
+pub(crate) use self::backtest::Backtest;
 use self::display::{card, listing};
-pub use self::options::Build;
+pub(crate) use self::options::Build;
 pub(crate) use super::dataset_build::build;
 use super::dataset_build::{self, JobFlags, Started};
 use super::{artifact, output_files};

@@ -64,7 +64,7 @@ async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<usize, Fa
         }
         Ok(())
     };
-    for_each_record(ctx, &caller, &files::scan_start_keys(), keep).await?;
+    for_each_record(ctx, &caller, &jobs_first(), keep).await?;
     ctx.artifacts.collect_garbage(unreferenced, grace).await
 }
 

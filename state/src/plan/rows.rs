@@ -169,7 +169,7 @@ fn store(
     }
     dedup::remove_duplicates(
         draft,
-        (&schema, &identity),
+        (&schema, head, &identity),
         (&mut batch, &mut event_changes),
         (&current, incoming.copies),
     )?;

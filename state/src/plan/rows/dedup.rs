@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use super::events::EventChanges;
+use super::events::{self, EventChanges};
 use super::identity::{Relation, RowIdentity, fill};
 use super::{Batch, ValidRow};
 use crate::catalog::InstalledView;
@@ -47,18 +47,19 @@ struct Simultaneous {
 /// Removes the rows that are stored already from the batch. `current` has the newest row of each entity.
 pub(super) fn remove_duplicates(
     draft: &mut Draft<'_>,
-    (schema, identity): (&InstalledView, &RowIdentity),
+    (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
     (batch, changes): (&mut Batch, &mut EventChanges),
     (current, copies): (&[Option<Row>], &[u32]),
 ) -> Result<(), Fault> {
     if copies.is_empty() || !schema.definition.event_key.is_empty() {
         return Ok(());
     }
+    let oldest = events::oldest(draft, head);
     // Most rows are newer than every stored row of their entity and need no search.
     let may_exist = |ValidRow { entity, row }: &mut ValidRow| {
         current[*entity]
             .as_ref()
-            .is_some_and(|newest| times(newest) >= times(row))
+            .is_some_and(|newest| times(newest) >= times(row) && row.event_time >= oldest)
     };
     let mut groups: BTreeMap<_, Vec<Row>> = BTreeMap::new();
     for ValidRow { entity, row } in batch.rows.extract_if(.., may_exist) {

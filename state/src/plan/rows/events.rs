@@ -88,6 +88,8 @@ struct EventUpdate {
     superseded: Option<u32>,
     /// See [`resolve_versions`].
     is_ordered: bool,
+    /// See [`oldest`].
+    oldest: Timestamp,
 }
 
 /// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
@@ -185,6 +187,7 @@ fn load_events(
             new: Vec::new(),
             superseded: None,
             is_ordered,
+            oldest,
         };
         updates.insert((entity, event), pending);
     }
@@ -271,7 +274,8 @@ impl EventUpdate {
         let has_times = |it: &&Row| {
             it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
         };
-        let versions: Vec<&Row> = self.stored.iter().chain(&self.new).filter(has_times).collect();
+        let retained = self.stored.iter().filter(|it| it.event_time >= self.oldest);
+        let versions: Vec<&Row> = retained.chain(&self.new).filter(has_times).collect();
         let current = self.event.current()?.row;
         if let Some(current) = versions.iter().find(|it| it.version() == current) {
             match identity.compare(current, row) {
@@ -315,6 +319,13 @@ impl EventUpdate {
                 .iter()
                 .find(|existing| existing.row == row.version())
         };
+        // An expired row can be the entity's current row, whether or not this replica still has it in history.
+        if let Some(expired) = self
+            .previous_current
+            .filter(|it| *it != current && it.event_time < self.oldest)
+        {
+            changes.removed.entry(index).or_default().insert(expired);
+        }
         for row in self.stored {
             let (was_current, is_retained) = (
                 Some(row.version()) == self.previous_current,

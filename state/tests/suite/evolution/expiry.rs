@@ -146,6 +146,33 @@ fn replacing_an_expired_row_does_not_change_the_blocks_of_other_rows() {
     replicas.push(&rows, &[]);
 }
 
+/// Replicas that accept expired rows, because the retention has grown.
+fn with_longer_retention(has_events: bool) -> Replicas {
+    let mut replicas = Replicas::new(&definition(has_events, 20));
+    replicas.apply(|store| store.declare(&definition(has_events, 64)));
+    replicas
+}
+
+#[test]
+fn repeating_an_expired_row_has_one_result() {
+    let mut replicas = with_longer_retention(false);
+    let rows = [row(30 * 24, &[10, 1])];
+    replicas.push(&rows, &[]);
+    assert_eq!(replicas.compact(), 1);
+    replicas.push(&rows, &[]);
+}
+
+#[test]
+fn deleting_an_event_whose_current_version_has_expired_removes_the_current_row() {
+    let mut replicas = with_longer_retention(true);
+    let expired = [row(30 * 24, &[10, 1])];
+    replicas.push(&[row(1, &[10, 1])], &[]);
+    replicas.push(&expired, &[]);
+    assert_eq!(replicas.compact(), 1);
+    replicas.push(&expired, &[0]);
+    assert_eq!(replicas.current_row(), None);
+}
+
 /// A row's age in quarters of a day, its number among the rows of that time, its value, and whether it is a deletion.
 type Fact = (i64, i64, i64, bool);
 
