@@ -22,7 +22,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, required=True)
     parser.add_argument("--work-dir", type=Path, required=True)
     parser.add_argument("--scale", type=float, default=1.0)
-    parser.add_argument("--spread", type=float, default=0.7)
+    parser.add_argument("--spread", type=float, default=0.5)
     parser.add_argument("--baseline", type=Path)
     options = parser.parse_args()
     if importlib.util.find_spec("covey") is None:
