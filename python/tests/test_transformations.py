@@ -33,7 +33,8 @@ s || '-' || t; upper(s); lower(s); length(s); starts_with(s, t); ends_with(s, t)
 substring(s, 2); substring(s, 2, 3); split_part(s, '@', 2); split_part(s, '.', -1);
 epoch(m); year(m); month(m); day(m); hour(m); minute(m); dayofweek(m); extract(hour from m);
 cast(x as bigint); cast(b as bigint); i::double; cast(s as double); cast(i as varchar); b::varchar;
-trim(s); ltrim(s, t); rtrim(s, t); trim(s, t); left(s, i); right(s, i); lpad(s, i * 3, t); rpad(s, i * 3, t);
+trim(s); ltrim(s, t); rtrim(s, t); trim(s, t); left(s, i); right(s, i);
+lpad(s, (i * 3)::int, t); rpad(s, (i * 3)::int, t);
 replace(s, t, 'xy'); reverse(s); strpos(s, t); concat(s, '-', t); levenshtein(s, t);
 s like '%' || t; s like '%.%_c'; s not like '_'; s ilike 'é%E'; s like '%' || t || '%r_';
 second(m); quarter(m); week(m); dayofyear(m); isodow(m); isoyear(m); date_part('doy', m);
