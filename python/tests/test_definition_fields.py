@@ -45,10 +45,12 @@ EFFECTIVE = {
     "Rule": "min max one_of",
     "VectorIndex": "column similarity connectivity build_effort search_effort filter_columns",
     "ValueList": "values",
-    "Aggregate": "column function window_micros condition quantile step_micros name count offset_micros lifetime",
+    "Aggregate": (
+        "column function window_micros condition quantile step_micros name count offset_micros lifetime"
+    ),
     "FeatureService": "name description views request owner tags transformations",
     "ViewSelection": "view features role keys",
-    "RequestFeature": "name data_type",
+    "RequestFeature": "name data_type element dimension",
     "Transformation": "name expression",
     "Source": "name view from rename every_micros options",
     "SourceOptions": (

@@ -57,6 +57,20 @@ PAYMENTS: list[covey.Definition] = [
         views=[covey.Selection("card_payments", ["amount_count_1h", "amount_sum_1d", "amount_mean_30d"])],
         request={"amount": "float64", "channel": "string"},
     ),
+    covey.FeatureService(
+        name="card_risk",
+        views=[
+            covey.Selection("card_profile", ["account_id"]),
+            covey.Selection(
+                "account_stats", ["amount_sum_7d"], keys={"account_id": "card_profile__account_id"}
+            ),
+        ],
+    ),
+    covey.Pipeline(
+        name="nightly_forecast",
+        schedule=covey.Schedule("0 2 * * *"),
+        predict=covey.Predict("demand", grid="demand", into="forecasts"),
+    ),
     covey.Pipeline(
         name="fraud_retrain",
         model="fraud",
@@ -91,6 +105,22 @@ PAYMENTS: list[covey.Definition] = [
     covey.RoleBinding(name="checkout-team", role="checkout", subjects=["user:alice", "group:payments"]),
 ]
 
+# The manual refers to these without declaring them.
+REFERENCED: list[covey.Definition] = [
+    covey.Entity(name="account", join_keys={"account_id": "string"}),
+    covey.FeatureView(name="card_profile", entity="card", columns=[covey.Column("account_id", "string")]),
+    covey.FeatureView(
+        name="account_stats",
+        entity="account",
+        columns=[covey.Column("amount", "float64")],
+        aggregates=[covey.Aggregate("amount", "sum", "7d")],
+    ),
+    covey.Entity(name="item_horizon", join_keys={"item_id": "int64", "horizon": "int64"}),
+    covey.FeatureView(
+        name="forecasts", entity="item_horizon", columns=[covey.Column("prediction", "float64")]
+    ),
+]
+
 
 def documents() -> list[str]:
     """The objects of the manual that need neither rows nor files nor other models and views."""
@@ -105,7 +135,7 @@ def documents() -> list[str]:
 
 def test_python_definitions_match_the_manuals_yaml(client: covey.Client, tmp_path: Path) -> None:
     assert client.node
-    client.apply(*PAYMENTS)
+    client.apply(*PAYMENTS, *REFERENCED)
     documented = documents()
     assert len(documented) == len(PAYMENTS)
     (tmp_path / "all.yaml").write_text("---\n".join(documented))

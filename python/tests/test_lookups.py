@@ -52,7 +52,9 @@ def fill(client: covey.Client, *, pii: bool) -> None:
         covey.Entity(name="lk_card", join_keys={"card_id": "string"}),
         covey.Entity(name="lk_account", join_keys={"account_id": "string"}),
         covey.FeatureView(
-            name="lk_cards", entity="lk_card", columns=[covey.Column("account_id", "string", pii=pii)]
+            name="lk_cards",
+            entity="lk_card",
+            columns=[covey.Column("account_id", "string", nullable=True, pii=pii)],
         ),
         covey.FeatureView(
             name="lk_accounts",
@@ -122,7 +124,7 @@ def test_chained_features_match_pandas_online_and_in_training_sets(store: covey.
     for found in (online.to_pandas(), built.sort_values(["event_time", "card_id"])):
         np.testing.assert_array_equal(found[LIMIT], expected.credit)
         np.testing.assert_array_equal(found[SPENT], sums)
-    assert online.statuses[LIMIT].to_pylist()[:4] == ["present", "present", "not_found", "not_found"]
+    assert online.statuses[LIMIT].to_pylist()[:4] == ["present", "present", "not found", "not found"]
 
 
 def test_flight_joins_chains_and_scores_ensembles_with_their_outputs(store: covey.Client) -> None:

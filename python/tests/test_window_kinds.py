@@ -90,5 +90,6 @@ def test_lifetime_window_after_a_retention_is_incomplete(client: covey.Client) -
     assert client.features("kiosk", {"kiosk_id": "a"})["kiosk_sales__units_sum_lifetime"].to_pylist() == [
         None
     ]
+    spine = covey.Spine(view="kiosk_sales", since=yesterday, until=pd.Timestamp.now("UTC"))
     with pytest.raises(covey.InvalidError, match="lifetime windows lack rows"):
-        client.apply(covey.Dataset(name="kiosk", service="kiosk", spine=covey.Spine(view="kiosk_sales")))
+        client.apply(covey.Dataset(name="kiosk", service="kiosk", spine=spine))

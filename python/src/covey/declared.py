@@ -54,7 +54,9 @@ class Inputs:
     def select(self, table: pa.Table) -> pa.Table:
         """Selects the expected columns of the table, or all columns if none match."""
         requested = [
-            name for name in table.column_names if name in self.types or components.is_vector(name, self.types)
+            name
+            for name in table.column_names
+            if name in self.types or components.is_vector(name, self.types)
         ]
         return table.select(requested) if requested else table
 
@@ -115,7 +117,7 @@ def view_keys(name: str) -> Plan[list[str]]:
 
 
 def service_inputs(name: str) -> Plan[Inputs]:
-    """Returns a feature service's inputs: its views' join keys and its request features."""
+    """Returns a feature service's inputs: the join keys that callers supply, and its request features."""
     cache = yield from _schemas()
     cached = cache.get(f"service {name}")
     if cached is not None:
@@ -142,6 +144,8 @@ def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataTyp
         keys = _key_types(catalog, {entities[selection.view]} if selection.view in entities else set())
         # A service may rename a view's join keys in requests.
         types |= {selection.keys.get(name, name): kind for name, kind in keys.items()}
+    # A key that is named like a feature is looked up in an earlier view, so callers do not supply it.
+    types = {name: kind for name, kind in types.items() if "__" not in name}
     return types | {feature.name: _arrow_type(feature) for feature in service.request}
 
 
@@ -183,6 +187,9 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
     if signature.version and not (signature.raw and spec.HasField("ensemble")):
         types = {each.name: _arrow_type(each) for each in (*signature.inputs, *signature.candidate_inputs)}
         return Inputs(types, signature.raw, frozenset(each.name for each in signature.candidate_inputs))
+    if signature.version:
+        # The other models may have inputs of their own. A service of the primary model was only for training.
+        return Inputs(raw=True)
     # Older servers do not report the signature.
     if spec.ensemble.service:
         return (yield from service_inputs(spec.ensemble.service))
