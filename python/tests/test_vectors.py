@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import warnings
 from typing import Any
 
@@ -17,6 +18,7 @@ from test_changes import cli
 from test_decisions import post
 
 import covey
+from covey.node import find_binary
 
 DIMENSION, COUNT = 6, 600
 RANDOM = np.random.default_rng(51)
@@ -107,7 +109,10 @@ def test_a_wrong_length_is_rejected_with_both_lengths(client: covey.Client) -> N
         client.build_dataset("short_tastes", short, service="tastes", label="liked")
     model = LogisticRegression().fit(MATRIX[:, :4], ROWS["liked"])
     with pytest.raises(covey.InvalidError, match=r"reads `taste` as vector\(4\)"):
-        client.log_model(model, "short_tastes", service="tastes", inputs=["taste[0:4]"], runtime="native")
+        client.log_model(model, name="short", service="tastes", inputs=["taste[0:4]"], runtime="native")
+    client.log_model(model, name="short", inputs=["taste[0:4]"], runtime="native")
+    with pytest.raises(covey.InvalidError, match=r"reads `taste` as vector\(4\)"):
+        client.apply(covey.Deployment(name="short", model="short", version=1, service="tastes"))
 
 
 def test_stored_and_null_vectors_are_the_same_in_training_and_serving(client: covey.Client) -> None:
@@ -136,7 +141,7 @@ def test_an_imported_model_reads_a_vector(client: covey.Client, runtime: Any) ->
     name, model = f"tastes_{runtime}", LogisticRegression().fit(MATRIX.astype(float), ROWS["liked"])
     inputs = [f"taste[0:{DIMENSION}]"]
     client.log_model(
-        model, name, alias="live", service="tastes", inputs=inputs, example=ROWS, runtime=runtime
+        model, name=name, alias="live", service="tastes", inputs=inputs, example=ROWS, runtime=runtime
     )
     client.apply(covey.Deployment(name=name, model=name, alias="live"))
     assert_allclose(
@@ -170,6 +175,11 @@ def test_free_text_causes_a_warning_and_identifiers_do_not(client: covey.Client)
     with pytest.warns(UserWarning, match="`review` holds free text.*embedding") as caught:
         trained = client.train("reviews", model="reviews", **options)
     assert client.report("reviews", trained.version).warnings == [str(each.message) for each in caught]
+    assert client.node
+    for action in ("show", "watch"):
+        command = [find_binary(), "job", action, trained.job, "--endpoint", client.node.endpoint]
+        shown = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
+        assert "`review` holds free text" in shown.stderr
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
         trained = client.train("reviews", model="reviews", exclude=["review"], **options)

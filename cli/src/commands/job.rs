@@ -5,11 +5,12 @@ mod program;
 use std::collections::BTreeMap;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, timestamp_json, version};
+use covey_cli_core::output::{Card, Listing, Output, timestamp_json, version, warn};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
 use covey_proto::v1;
+use covey_proto::v1::get_version_request::Which;
 use serde_json::{Map, Value as Json};
 use tokio::time::{Duration, Instant, sleep};
 
@@ -82,11 +83,17 @@ impl Job {
                     .get_job(v1::GetJobRequest { id })
                     .await?
                     .into_inner();
+                print_report_warnings(&client, &job).await;
                 let files = (job.parts.as_slice(), job.exports.as_slice());
                 super::output_files::describe(card(&job, access.output), files, access.output)
                     .print(access.output);
             }
-            Self::Watch { id } => return watch(&client, &id, access.output).await,
+            Self::Watch { id } => {
+                let job = wait_until_finished(&client, &id).await?;
+                print_report_warnings(&client, &job).await;
+                card(&job, access.output).print(access.output);
+                return check_succeeded(&job);
+            }
             Self::Logs { id } => return program::logs(&client, id, access.output).await,
             Self::Export { id, to } => return super::output_files::export_job(&client, &id, &to).await,
             Self::Cancel { id } => {
@@ -99,6 +106,21 @@ impl Job {
             }
         }
         Ok(())
+    }
+}
+
+/// Prints the problems that make a trained version's metrics misleading, if its report exists and the caller may read it.
+async fn print_report_warnings(client: &Client, job: &v1::Job) {
+    let is_training = |spec: &&v1::JobSpec| spec.batch.is_none() && spec.run.is_none() && job.build.is_none();
+    let Some(spec) = job.spec.as_ref().filter(is_training).filter(|_| job.version > 0) else {
+        return;
+    };
+    let request = v1::GetVersionRequest {
+        model: spec.model.clone(),
+        which: Some(Which::Number(job.version)),
+    };
+    if let Ok(report) = client.registry().get_report(request).await {
+        report.get_ref().warnings.iter().for_each(|warning| warn(warning));
     }
 }
 

@@ -24,7 +24,7 @@ use covey_state::{ClusterVersion, Digest};
 
 use crate::python;
 use crate::registry::{
-    AliasChange, check_cluster, check_format, create_model, external, register, set_alias,
+    AliasChange, check_cluster, check_format, check_vectors, create_model, external, register, set_alias,
 };
 use crate::scorer::{READ_TIMEOUT, Scorer};
 use crate::verification::ExpectedOutputs;
@@ -310,6 +310,7 @@ fn signature(scorer: &Scorer, names: &[String]) -> Result<Vec<SignatureField>, F
 /// Rejects a model with inputs that the feature service does not provide, and lists them all.
 fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan) -> Result<(), Failure> {
     let provided = plan.signature();
+    check_vectors(signature, &provided)?;
     let unknown: Vec<&str> = signature
         .iter()
         .filter(|field| !provided.contains_key(field.name.as_str()))

@@ -9,8 +9,8 @@ pub mod report;
 
 use std::collections::BTreeMap;
 
-pub use check::check_cluster;
 pub(crate) use check::check_format;
+pub use check::{check_cluster, check_vectors};
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
 use covey_ml::feature::{FeatureKind as MlKind, FeatureSpec};

@@ -3,6 +3,7 @@
 //! Invariants: a version's own service takes precedence. The deployment's service is read at its pinned revision. A new version is not
 //! bound if its inputs have been redefined since, because the definitions that it was trained on are unknown.
 
+use covey_registry::registry::check_vectors;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
@@ -29,6 +30,7 @@ pub(super) fn bind(
     };
     let plan = ServicePlan::from_catalog(catalog, ServiceRef::pinned(name, Some(*revision)))?;
     let provided = plan.signature();
+    check_vectors(&version.spec.signature, &provided)?;
     for field in &version.spec.signature {
         let problem = match provided.get(field.name.as_str()) {
             Some(kind) if *kind == field.kind => continue,

@@ -102,8 +102,8 @@ pub fn check_cluster(context: &Context) -> Result<(), Failure> {
     }))
 }
 
-/// Checks that every input of the model is a feature of the service, of the same kind.
-fn check_inputs(
+/// Rejects a model that reads only the first components of a vector of the service.
+pub fn check_vectors(
     signature: &[SignatureField],
     service: &BTreeMap<Cow<'_, str>, FeatureKind>,
 ) -> Result<(), Failure> {
@@ -115,6 +115,15 @@ fn check_inputs(
             return Err(Failure::invalid("signature", reason));
         }
     }
+    Ok(())
+}
+
+/// Checks that every input of the model is a feature of the service, of the same kind.
+fn check_inputs(
+    signature: &[SignatureField],
+    service: &BTreeMap<Cow<'_, str>, FeatureKind>,
+) -> Result<(), Failure> {
+    check_vectors(signature, service)?;
     for (position, field) in signature.iter().enumerate() {
         let reason = match service.get(field.name.as_str()) {
             Some(kind) if *kind == field.kind => continue,

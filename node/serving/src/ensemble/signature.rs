@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use covey_registry::registry::check_vectors;
 use covey_runtime::error::Failure;
 use covey_state::deployment::Deployment;
 use covey_state::ensemble::{Case, EnsembleStrategy};
@@ -71,6 +72,9 @@ pub(super) fn combine_versions(
         *is_read |= spec.retrieval.as_ref().is_some_and(|it| it.searches_with(output));
     }
     inputs.check_step_outputs()?;
+    if let Some((_, features)) = provided {
+        check_vectors(&inputs.signature, features)?;
+    }
     let spec = VersionSpec {
         signature: inputs.signature,
         service: service(spec, versions).map(str::to_owned),
