@@ -131,11 +131,10 @@ fn fit(
         | Algorithm::Bayes { .. }
         | Algorithm::Clusters { .. }
         | Algorithm::Wishing { .. } => {
-            let expected = "must be a single-node algorithm";
             return Err(Error::Setting {
                 name: "algorithm",
                 value: algorithm.info().name.to_owned(),
-                expected,
+                expected: "must be a single-node algorithm",
             });
         }
     };

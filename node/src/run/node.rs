@@ -115,13 +115,8 @@ impl RunningNode {
         let tls = context.config.tls.clone();
         let observed = AuditBuffer::default();
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
-        let mlflow_error = covey_mlflow::error_response;
-        let admission = AdmissionControl::new(
-            context.clone(),
-            membership.clone(),
-            authorizer.clone(),
-            mlflow_error,
-        );
+        let (scheduling, mlflow_error) = (authorizer.clone(), covey_mlflow::error_response);
+        let admission = AdmissionControl::new(context.clone(), membership.clone(), authorizer, mlflow_error);
         let peer_routes = services::peer_routes(&context, &membership, admission.clone());
         listeners
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)
@@ -133,7 +128,7 @@ impl RunningNode {
         let seeds = seeds.into_iter().chain(last_known).chain(former).collect();
         spawn_seed_persistence(&context, &root, &data, identity);
         membership.spawn(&root, seeds);
-        services::spawn(&context, &root, observed, authorizer).await?;
+        services::spawn(&context, &root, observed, scheduling).await?;
         let (health, api_routes) = services::public_routes(&context, admission).await?;
         listeners
             .serve((ports.api, tls), Audience::Clients, api_routes)

@@ -190,7 +190,9 @@ fn route_permissions_can_differ_by_method() {
 #[test]
 fn built_in_roles_allow_the_intended_calls() {
     let rules = Rules::new([], []);
+    // A prediction records its events only if the name ends with that field.
     let allows = |role: &str, name: &str| {
+        let (name, records) = name.strip_suffix(" record").map_or((name, false), |name| (name, true));
         let principal = Principal {
             name: "t".to_owned(),
             method: Method::Token,
@@ -200,15 +202,15 @@ fn built_in_roles_allow_the_intended_calls() {
         match call(name).expect("the tests name known calls").requirement {
             AccessRequirement::Public | AccessRequirement::Authenticated => true,
             AccessRequirement::Permissions(permissions) => permissions.iter().all(|permission| {
-                rules
-                    .decide(&principal, permission.action, &Object::all(permission.kind))
-                    .is_allowed()
+                let decision = rules.decide(&principal, permission.action, &Object::all(permission.kind));
+                decision.is_allowed() || (permission.when == "record" && !records)
             }),
         }
     };
     assert!(rows().all(|row| allows("admin", row.call)));
     for (name, roles) in [
         ("covey.v1.Serving/Predict", "admin engineer scientist service"),
+        ("covey.v1.Serving/Predict record", "admin engineer"),
         ("covey.v1.Serving/Recommend", "admin engineer scientist service"),
         (
             "covey.v1.Features/GetOnlineFeatures",

@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn unknown_columns_and_other_types_are_rejected() {
         let error = |text| Filter::new(&sample::weather(), text).unwrap_err().to_string();
-        assert!(error("gust > 1").ends_with("has no column `gust`"));
+        assert!(error("rain > 1").ends_with("has no column `rain`"));
         assert_eq!(
             error("wind + 1"),
             "filter is invalid: `wind + 1` is float64, but must be bool"
