@@ -210,6 +210,21 @@ def test_a_retry_returns_the_first_result_even_after_a_late_event(node: covey.Cl
     assert sorted((row["id"], row["seen"]) for row in rows) == [("retry-1", 0), ("retry-2", 2)]
 
 
+def test_a_retry_does_not_restore_an_erased_entity(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        deploy(client)
+        client.predict("risk", event(7000), record="paid", request_id="gone")
+        assert len(logged(client, "risk", "gone")) == 1
+        cli(client, "feature", "erase", "--entity", "card=7000")
+        assert client.predict("risk", event(7000), record="paid", request_id="gone").replayed
+        assert (logged(client, "risk", "gone"), counts(client, 7000)) == ([], [0, 1])
+
+
+def test_an_unknown_destination_lists_the_streams(node: covey.Client) -> None:
+    with pytest.raises(covey.NotFoundError, match=r"known: .*`paid`"):
+        node.push("payed", [event(1)])
+
+
 def test_a_retry_is_not_counted_for_drift_and_its_id_belongs_to_one_deployment(node: covey.Client) -> None:
     node.apply(
         replace(LIVE, name="counted"), covey.Monitor(name="counted", deployment="counted", window="1d")

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
 from sklearn.metrics import mean_absolute_error, mean_pinball_loss, root_mean_squared_error
+from test_changes import enable_authentication
 
 import covey
 from covey.node import find_binary
@@ -85,6 +87,10 @@ def cli(client: covey.Client, *arguments: str) -> Any:
 
 @pytest.fixture(scope="module", autouse=True)
 def _sales(client: covey.Client) -> None:
+    fill(client)
+
+
+def fill(client: covey.Client) -> None:
     client.apply(
         covey.Entity(name="fc_shop", join_keys={"fc_shop": "string"}),
         covey.FeatureView(
@@ -236,3 +242,33 @@ def test_failed_backtest_leaves_nothing_behind(client: covey.Client) -> None:
     with pytest.raises(covey.InvalidError, match="unknown_feature"):
         client.backtest("fc_all", folds=1, exclude=["unknown_feature"])
     assert not leftovers(client)
+
+
+def test_backtest_without_permission_creates_nothing(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        assert client.node
+        fill(client)
+        token = cli(client, "token", "create", "scientist", "--role", "scientist")["token"]
+        enable_authentication(client)
+        with covey.connect(client.node.endpoint, token=token) as scientist:
+            with pytest.raises(covey.PermissionDeniedError, match="a backtest creates and deletes"):
+                scientist.backtest("fc_all", folds=1, **SETTINGS)
+            assert not leftovers(scientist)
+
+
+def test_scheduled_forecast_continues_after_an_erasure(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        fill(client)
+        client.train("fc_all", algorithm="gradient_boosting_regression", model="fc_daily", **SETTINGS)
+        client.apply(
+            covey.Entity(name="fc_step", join_keys={"fc_shop": "string", "horizon": "int64"}),
+            covey.FeatureView(
+                name="fc_out", entity="fc_step", columns=[covey.Column("prediction", "float64")]
+            ),
+            covey.Deployment(name="fc_daily", model="fc_daily", version=1),
+        )
+        predict = covey.Predict("fc_daily", grid="fc_all", into="fc_out")
+        client.apply(covey.Pipeline(name="fc_daily", predict=predict))
+        cli(client, "feature", "erase", "--entity", "fc_shop=new")
+        client.start_pipeline("fc_daily", as_of=START + 40 * DAY)
+        assert client.wait_for_pipeline("fc_daily")["rows"] == 3 * len(HORIZONS)

@@ -203,7 +203,7 @@ def test_lag_that_ends_in_the_past_can_be_read_ahead(store: covey.Client) -> Non
     assert found["lk_accounts__spent_sum_1d_offset_6d"].to_pylist() == [34 % 5]
 
 
-def test_pipeline_writes_each_prediction_once(store: covey.Client) -> None:
+def test_each_run_of_a_pipeline_writes_each_prediction_once(store: covey.Client) -> None:
     predict = covey.Predict("lk_live", entities="lk_cards", into="lk_scores")
     store.apply(
         covey.Pipeline(name="lk_nightly", predict=predict, schedule=covey.Schedule("* * * * *"), paused=True)
@@ -216,8 +216,26 @@ def test_pipeline_writes_each_prediction_once(store: covey.Client) -> None:
     online = store.predict("lk_live", cards, as_of=at).to_pandas()
     np.testing.assert_allclose(stored["lk_scores__total"], [175.0, 175.0])
     np.testing.assert_array_equal(stored["lk_scores__prediction"], online["prediction"])
-    assert list(stored["lk_scores__prediction_count_30d"]) == [1, 1]
+    assert list(stored["lk_scores__prediction_count_30d"]) == [2, 2]
     assert ("pipeline/lk_nightly", "view/lk_scores") in store.lineage("pipeline/lk_nightly")
+
+
+def test_rerun_with_an_earlier_result_becomes_current_and_keeps_its_deployment(store: covey.Client) -> None:
+    at = START + pd.Timedelta("19D")
+    store.apply(covey.FeatureView(name="lk_marks", entity="lk_card", columns=[covey.Column("mark", "int64")]))
+    store.apply(covey.FeatureService(name="lk_marked", views=[covey.Selection("lk_marks")]))
+    predict = covey.Predict("lk_rerun", entities="lk_cards", into="lk_marks")
+    for mark in (1, 2, 1):
+        outputs = [covey.Output("mark", f"case when prediction is null then 0 else {mark} end")]
+        store.apply(covey.Deployment(name="lk_rerun", model="lk_double", version=1, outputs=outputs))
+        store.apply(covey.Pipeline(name="lk_rerun", predict=predict))
+        store.wait_for_pipeline("lk_rerun", store.start_pipeline("lk_rerun", as_of=at)["number"])
+        stored = store.features("lk_marked", {"card_id": "c1"}, consistency="linearizable")
+        assert stored["lk_marks__mark"].to_pylist() == [mark]
+    with pytest.raises(covey.StateError, match="used by pipeline `lk_rerun`"):
+        store.delete("deployment", "lk_rerun")
+    store.delete("pipeline", "lk_rerun")
+    store.delete("deployment", "lk_rerun")
 
 
 def test_run_resumes_after_a_restart(tmp_path: Path) -> None:

@@ -100,9 +100,7 @@ pub async fn manifest(
     version: Option<u64>,
 ) -> Result<DatasetManifest, Failure> {
     let Some(version) = version else {
-        let newest = list(ctx, caller, name).await?.pop();
-        let newest = newest.ok_or_else(|| Failure::not_found("dataset", name))?;
-        return check_not_erased(newest);
+        return check_not_erased(newest_manifest(ctx, caller, name).await?);
     };
     let (group, key) = (
         ctx.groups.group_of_name(name),
@@ -116,6 +114,12 @@ pub async fn manifest(
         Some(Record::Dataset(manifest)) => check_not_erased(*manifest),
         _ => Err(Failure::not_found("dataset", format!("{name} version {version}"))),
     }
+}
+
+/// The manifest of the newest version, even if its file was erased. For callers that need only the definition.
+pub async fn newest_manifest(ctx: &Context, caller: &Caller, name: &str) -> Result<DatasetManifest, Failure> {
+    let newest = list(ctx, caller, name).await?.pop();
+    newest.ok_or_else(|| Failure::not_found("dataset", name))
 }
 
 /// Rejects a version whose file was erased.

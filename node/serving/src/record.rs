@@ -3,8 +3,8 @@
 //! Features are read as of each event's time, which excludes the event itself. The result is committed as a receipt, concurrently with
 //! the events, and the first receipt under a request ID is the result of all attempts.
 //!
-//! Invariants: nothing is written for an invalid request. A reply is sent only after the events and the receipt are durable. An
-//! attempt logs its predictions only if they are those of the receipt.
+//! Invariants: nothing is written for an invalid request. A reply is sent only after the events and the receipt are durable. Only
+//! the attempt that committed the receipt logs its predictions, so a retry cannot restore erased ones.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use covey_cluster::Consistency;
 use covey_features::push::{self, EVENT_TIME, Prepared, Push, PushId, PushSummary};
 use covey_proto::v1;
 use covey_registry::registry;
-use covey_runtime::caller::Caller;
+use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::to_timestamps;
@@ -22,6 +22,7 @@ use covey_state::prediction_log::ServedRows;
 use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest};
 use covey_state::{ClusterVersion, Command, GroupId, RequestId, StateReader as _, Value};
 use futures::future::join;
+use tokio::time::Instant;
 
 use super::query::PredictQuery;
 use super::replica_table::ReplicaTable;
@@ -219,8 +220,8 @@ impl Attempt {
         push::run_to_completion(commit).await
     }
 
-    /// Completes the write of an earlier attempt, and returns its result. The events are scored again only for their features,
-    /// explanations and log rows, so a failure to score them is ignored.
+    /// Completes the write of an earlier attempt, and returns its result. The events are scored again only for their features
+    /// and explanations, so a failure to score them is ignored.
     async fn replay(
         self,
         query: &PredictQuery,
@@ -315,8 +316,10 @@ impl Attempt {
     async fn settle(&self, own: Receipt, reply: v1::PredictReply) -> Result<v1::PredictReply, Failure> {
         let groups = &self.context.groups;
         let command = Command::KeepReceipt(own.clone());
+        // A short client deadline must not stop the attempt between its receipt and its log rows.
+        let deadline = self.caller.deadline.max(Instant::now() + DEADLINE_DEFAULT);
         // The audit log counts the events, and not their receipt.
-        let caller = Caller::new(self.caller.request_id, "serving", self.caller.deadline);
+        let caller = Caller::new(self.caller.request_id, "serving", deadline);
         let applied = groups
             .propose(&caller, self.group, self.receipt_id.clone(), command)
             .await?;
@@ -328,7 +331,8 @@ impl Attempt {
         self.conclude(&first, &own.result, v1::PredictReply { replayed, ..reply })
     }
 
-    /// Returns the result of the `first` receipt, and logs this attempt's predictions if its `result` is the same.
+    /// Returns the result of the `first` receipt, with this attempt's features if its `result` is the same. Logs the predictions
+    /// unless the reply is replayed.
     fn conclude(
         &self,
         first: &Receipt,
@@ -343,8 +347,11 @@ impl Attempt {
                 ..v1::PredictReply::decode_result(&first.result)?
             });
         }
-        // A retry logs too, because the first attempt's node may have failed. The log keeps one prediction per ID.
-        let deferred = ServedRows::decode_all(&std::mem::take(&mut reply.deferred_log));
+        let deferred = std::mem::take(&mut reply.deferred_log);
+        if reply.replayed {
+            return Ok(reply);
+        }
+        let deferred = ServedRows::decode_all(&deferred);
         let deferred = deferred.map_err(|error| Failure::internal("logging predictions", error))?;
         for rows in deferred {
             let tally = self.replica_table.tally(&self.deployment);

@@ -88,7 +88,8 @@ def destination_columns(
     # A stream is not cached, because its views may change without a change of its columns.
     members = {it.name: _view_types(catalog, it) for it in views.values() if name and it.stream == name}
     if not members:
-        known_names = ", ".join(f"`{each}`" for each in views) or "none"
+        streams = sorted({each.stream for each in views.values() if each.stream})
+        known_names = ", ".join(f"`{each}`" for each in [*views, *streams]) or "none"
         raise NotFoundError(
             f"view `{name}` does not exist; known: {known_names}", "declare it with `Client.apply`"
         )

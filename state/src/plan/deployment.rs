@@ -133,8 +133,28 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     let key = Key::Deployment(name.to_owned());
     draft.require::<DeploymentRecord>(&key, "deployment", name)?;
     check_unmonitored(draft, name)?;
+    check_unscheduled(draft, name)?;
     draft.delete(key);
     Ok(CommandOutput::Done)
+}
+
+/// Rejects a deployment with which a pipeline predicts. Such pipelines exist only from cluster version 3.
+fn check_unscheduled(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
+    let mut user = None;
+    draft.scan(&Key::Pipeline(String::new()), &mut |_, record| {
+        let Record::Pipeline(pipeline) = record else {
+            return ControlFlow::Break(());
+        };
+        if pipeline.predict.as_ref().is_some_and(|it| it.deployment == name) {
+            user = Some(pipeline.name);
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    })?;
+    user.map_or(Ok(()), |pipeline| {
+        let state = format!("used by pipeline `{pipeline}`");
+        Err(wrong_state("deployment", name, state, "remove the pipeline first").into())
+    })
 }
 
 fn check_unmonitored(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {

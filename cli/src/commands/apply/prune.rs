@@ -15,8 +15,8 @@ use crate::definition::{Kind, Object};
 pub(super) enum Prunable {
     AlertRule,
     Monitor,
-    Deployment,
     Pipeline,
+    Deployment,
     FeatureService,
     Source,
 }

@@ -50,7 +50,7 @@ pub(super) async fn build(
             add_entities(run, &caller, (view, policy, is_wanted), &mut file).await?
         }
         PredictInput::Grid(name) => {
-            let manifest = dataset::manifest(context, &caller, name, None).await?;
+            let manifest = dataset::newest_manifest(context, &caller, name).await?;
             let Spine::Grid(grid) = &manifest.spec.spine else {
                 return Err(Failure::invalid(
                     "predict.grid",

@@ -1,7 +1,8 @@
 //! Writes the result of a pipeline's batch prediction to a view.
 //!
 //! Invariant: the rows and their request ids follow from the run and the job, and only missing rows are written. So a repetition
-//! adds nothing, even after the request ids have expired.
+//! adds nothing, even after the request ids have expired. Each run has its own created time, so its rows are never mistaken for
+//! those of an earlier run.
 
 use arrow_array::{Array as _, RecordBatch};
 use arrow_schema::Schema;
@@ -75,16 +76,21 @@ pub(super) async fn write(run: &Run<'_>, job: &Job) -> Result<(u64, u64), Failur
             let batch = batch.map_err(|error| unreadable(&error))?;
             let batch =
                 batch.ok_or_else(|| Failure::internal("writing predictions", "the result lacks rows"))?;
-            let (first, mappings, as_of) = (read, mappings.clone(), run.record.as_of);
+            let (first, mappings, created) = (read, mappings.clone(), created_time(run));
             read += batch.num_rows() as u64;
             let rows = context
                 .compute
-                .run(move || to_rows(&batch, &mappings, as_of))
+                .run(move || to_rows(&batch, &mappings, created))
                 .await?;
             written += push_rows(run, rows, first).await?;
         }
     }
     Ok((written, file.rows() - written))
+}
+
+/// The run's time plus its number in microseconds, so that it supersedes earlier runs with the same time.
+fn created_time(run: &Run<'_>) -> Timestamp {
+    run.record.as_of.plus_micros(run.record.number.cast_signed())
 }
 
 /// Pushes the rows from position `first` of the result, and returns how many of them the view has.
@@ -155,12 +161,12 @@ fn map_columns(view: &InstalledView, result: &Schema) -> Result<Vec<Mapping>, Fa
 }
 
 /// The rows of a batch that have a prediction, with the columns and types of the view.
-fn to_rows(batch: &RecordBatch, mappings: &[Mapping], as_of: Timestamp) -> Result<TableRows, Failure> {
+fn to_rows(batch: &RecordBatch, mappings: &[Mapping], created: Timestamp) -> Result<TableRows, Failure> {
     let reasons = batch.column_by_name(REASON);
     let is_predicted = |row: &usize| reasons.is_none_or(|reasons| reasons.is_null(*row));
     let predicted: Vec<usize> = (0..batch.num_rows()).filter(is_predicted).collect();
     let mut names = vec![CREATED_TIME.to_owned()];
-    let mut columns = vec![vec![Value::Timestamp(as_of); batch.num_rows()]];
+    let mut columns = vec![vec![Value::Timestamp(created); batch.num_rows()]];
     for Mapping {
         name,
         data_type,

@@ -300,7 +300,7 @@ impl RunnerState {
     /// The candidate's training set, with the same specification as the newest version of the pipeline's dataset.
     async fn training_set(&self, run: &PipelineRun, caller: &Caller) -> Result<DatasetSpec, Failure> {
         let newest =
-            covey_features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
+            covey_features::dataset::newest_manifest(&self.context, caller, &run.pipeline.dataset).await?;
         let catalog = self.context.control.current();
         let deployment = match &newest.spec.spine {
             Spine::Served { deployment, .. } => catalog.deployments.get(deployment),

@@ -68,6 +68,7 @@ def backtest(
     common = training.JobSpec(algorithm=algorithm, seed=seed, exclude=arguments.names("exclude", exclude))
     models = _models(common, parameters or {}, levels)
     workspace, tables = Workspace(spec, progress_callback(progress)), []
+    yield from workspace.check_permissions()
     try:
         for origin in origins:
             table = yield from _fold(workspace, spec, origin, models, season_micros)

@@ -10,7 +10,7 @@ import pyarrow as pa
 from .. import api, batches, datasets, effects, jobs, objects, training
 from ..definitions import Deployment
 from ..effects import Plan
-from ..errors import Error, NotFoundError, StateError, warn
+from ..errors import Error, InvalidError, NotFoundError, PermissionDeniedError, StateError, warn
 from ..progress import ProgressCallback
 from ..wire import features_pb2 as features
 from ..wire import serving_pb2 as serving
@@ -30,6 +30,29 @@ class Workspace:
         self._jobs = 0
         # The kinds of objects that may exist, in the order of their creation.
         self._created: dict[objects.Kind, None] = {}
+
+    def check_permissions(self) -> Plan[None]:
+        """Fails unless the caller may create, use and delete the objects. Call it before any of them exists.
+
+        The server authorizes a request before it looks for the object, so these requests change nothing.
+        """
+        name = self._name
+        spec = training_pb2.JobSpec(dataset=name, model=name)
+        spec.batch.deployment = name
+        request = training_pb2.SubmitJobRequest(id=f"{name}-0", spec=spec)
+        kinds: list[objects.Kind] = ["deployment", "model", "dataset"]
+        try:
+            for kind in kinds:
+                with contextlib.suppress(NotFoundError):
+                    yield from objects.delete(kind, name)
+            with contextlib.suppress(NotFoundError, InvalidError):
+                yield from effects.call(api.SUBMIT_JOB, request)
+        except PermissionDeniedError as error:
+            pattern = f"{name.rpartition('-')[0]}-*"
+            raise PermissionDeniedError(
+                f"a backtest creates and deletes temporary objects, but {error.reason}",
+                f"ask for all permissions on the datasets, models, deployments and jobs `{pattern}`",
+            ) from error
 
     def build(self, grid: features.Spine.GridSpine) -> Plan[int]:
         """Builds a version with this grid, and returns its number."""
