@@ -72,3 +72,12 @@ def test_an_earlier_encoder_is_rejected_for_vectors_of_a_later_one(example: Exam
     steps = [covey.Step("embedding", covey.Member("lengths", version=1))]
     with pytest.raises(covey.InvalidError, match="trained on the vectors of minilm/1, not lengths/1"):
         client.apply(covey.Deployment(name="late", model="late", version=retrained.version, steps=steps))
+
+
+def test_embedding_again_does_not_duplicate_training_rows(example: Example) -> None:
+    client, _ = example
+    client.start_pipeline("embed_messages")
+    client.wait_for_pipeline("embed_messages")
+    client.rebuild_dataset("router")
+    ids = client.dataset("router").to_pandas()["message_id"]
+    assert (len(ids), ids.nunique()) == (300, 300)

@@ -328,6 +328,7 @@ def test_invalid_requests_are_rejected(shop: covey.Client, arguments: dict[str, 
         ({"exclude": "users__budget"}, "`users__budget` is float64"),
         ({"sources": [replace(NEAREST, query="items__embedding")]}, "depends on the item"),
         ({"sources": [replace(NEAREST, column="stock")]}, "`stock` is int64"),
+        ({"sources": [replace(NEAREST, view="users", column="taste")]}, "has the entity `user`"),
         ({"sources": [replace(NEAREST, count=1_001)]}, "1001 is not a number from 1 to 1000"),
     ],
 )
@@ -343,3 +344,38 @@ def test_the_command_line_returns_the_same_items(shop: covey.Client) -> None:
     command += ["--row", "user_id=5", "--candidates", given, "--count=4"]
     rows = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
     assert [row["item_id"] for row in rows] == ranked(5, range(30))[:4]
+
+
+def test_a_training_set_has_the_impressions_that_were_just_served(shop: covey.Client) -> None:
+    shop.apply(deployment("fresh", log_predictions=True))
+    for user in range(3):
+        shop.recommend("fresh", {"user_id": user}, count=2)
+    shop.apply(covey.Dataset(name="fresh", service="shop", spine=covey.Spine(deployment="fresh")))
+    assert len(shop.dataset("fresh").to_pandas()) == 6
+
+
+def test_retrieval_keeps_the_columns_and_request_features_that_it_reads(shop: covey.Client) -> None:
+    def extras(*columns: covey.Column) -> covey.FeatureView:
+        return covey.FeatureView(name="extras", entity="item", columns=list(columns))
+
+    look, listed = covey.Column("look", "vector(4)"), covey.Column("listed", "bool")
+    safe, unused = covey.Column("safe", "bool"), covey.Column("unused", "bool")
+    views = [covey.Selection(name) for name in ("users", "extras")]
+    service = covey.FeatureService(name="extras", views=views, request={"hidden": "list(int64)"})
+    shop.apply(extras(look, listed, safe, unused), service)
+    items = {"item_id": [1, 2], "look": EMBEDDING[:2].tolist(), "listed": True, "safe": True}
+    shop.push("extras", items, event_time=LOADED)
+    rows = pd.DataFrame({"users__budget": BUDGET})
+    shop.log_model(LinearRegression().fit(rows, BUDGET), name="extras", service="extras", example=rows)
+    search = replace(NEAREST, view="extras", column="look", filter="listed")
+    retrieval = covey.Retrieval(item="item_id", sources=[search], filter="extras__safe", exclude="hidden")
+    shop.apply(deployment("extras", model="extras", retrieval=retrieval))
+    renamed = covey.Column("style", "vector(4)", renamed_from="look")
+    for columns in [(renamed, listed, safe), (listed, safe), (look, safe), (look, listed)]:
+        with pytest.raises(covey.Error, match="used by deployment `extras`"):
+            shop.apply(extras(*columns))
+    shop.apply(extras(look, listed, safe))
+    assert shop.recommend("extras", [{"user_id": 0, "hidden": [1]}]).items == [2]
+    with pytest.raises(covey.InvalidError, match="`hidden`") as error:
+        shop.recommend("extras", {"user_id": 0})
+    assert "retrieval" not in str(error.value)

@@ -12,7 +12,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::graph::{Kind, Vertex};
 use covey_state::lifecycle::Declarations;
-use covey_state::registry::VersionSpec;
+use covey_state::registry::{SignatureField, VersionSpec};
 use covey_state::revision::ServiceRef;
 use covey_state::window::format_time_span;
 use covey_state::{ClusterVersion, Command, Record, Rejection};
@@ -143,7 +143,7 @@ impl Impact<'_> {
                 && let Some(service) = model.pinned_service()
                 && self.reads_view(service, model, &next.name)
             {
-                if self.new_problem(service, model).is_some() {
+                if self.new_problem(service, &model.signature).is_some() {
                     broken.push(object.label());
                 } else if retention.is_some() {
                     limited.push(object.label());
@@ -187,17 +187,17 @@ impl Impact<'_> {
     }
 
     /// Why a model cannot compute its inputs after the dry run, if it could before.
-    fn new_problem(&self, service: ServiceRef<'_>, model: &VersionSpec) -> Option<Rejection> {
+    fn new_problem(&self, service: ServiceRef<'_>, inputs: &[SignatureField]) -> Option<Rejection> {
         let problem = |catalog: &ControlState| {
             ServicePlan::from_catalog(catalog, service)
                 .ok()?
-                .check_available(&model.signature)
+                .check_available(inputs)
                 .err()
         };
         problem(&self.run.after).filter(|_| problem(&self.run.before).is_none())
     }
 
-    /// Rejects an edit after which a deployed version could no longer compute its inputs.
+    /// Rejects an edit after which a deployed version could no longer compute its inputs or retrieve its candidates.
     fn check(&self, edit: &Edit) -> Result<(), Rejection> {
         let Some(Record::View(view)) = &edit.after else {
             return Ok(());
@@ -206,15 +206,34 @@ impl Impact<'_> {
         if !may_discard_data(&self.run.before, &view.definition) {
             return Ok(());
         }
+        let in_use = |deployment: &str, problem: String| Rejection::WrongState {
+            kind: "feature view".to_owned(),
+            name: name.clone(),
+            state: format!("used by deployment `{deployment}`"),
+            hint: format!("after this change, {problem}"),
+        };
+        let before = &self.run.before;
         let downstream = self.dependencies.graph.downstream(&Kind::View.named(name));
         for (deployment, service, model) in self.deployed(&downstream) {
-            if let Some(problem) = self.new_problem(service, model) {
-                return Err(Rejection::WrongState {
-                    kind: "feature view".to_owned(),
-                    name: name.clone(),
-                    state: format!("used by deployment `{deployment}`"),
-                    hint: format!("after this change, {problem}"),
-                });
+            let Some(record) = before.deployments.get(deployment) else {
+                continue;
+            };
+            let inputs = covey_serving::required_inputs(&record.spec, &model.signature);
+            if let Some(problem) = self.new_problem(service, &inputs) {
+                return Err(in_use(deployment, problem.to_string()));
+            }
+        }
+        // A search names the view's current columns, not those of a pinned revision.
+        for record in before.deployments.values() {
+            let searches = record.spec.retrieval.iter().flat_map(|it| it.searches());
+            for search in searches.filter(|search| search.view == *name) {
+                let earlier = before.views.get(name);
+                if earlier.is_some_and(|it| covey_serving::check_search(it, search).is_ok())
+                    && let Err(failure) = covey_serving::check_search(view, search)
+                {
+                    let problem = format!("its search fails ({failure}); change its `retrieval` first");
+                    return Err(in_use(&record.spec.name, problem));
+                }
             }
         }
         Ok(())

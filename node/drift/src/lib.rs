@@ -59,6 +59,8 @@ const VERDICT_LOOKBACK_WINDOWS: i64 = 10;
 const VERDICTS_MAX: usize = 1_000;
 /// How long one node may take to flush and score.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a training set waits for the nodes to flush their predictions.
+const DATASET_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the final flush at shutdown.
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -142,7 +144,7 @@ pub async fn flush_cluster(context: &Context, caller: &Caller, deployment: &str)
         let flushed = nodes
             .into_iter()
             .map(|node| flush_on(context, caller, node, (deployment, verdicts)));
-        join_all(flushed).await.iter().sum::<u64>()
+        join_all(flushed).await.iter().flatten().sum::<u64>()
     };
     let rows = flush_on_each(nodes.clone(), ScoreWindows::Later).await;
     // Windows are scored only when all counters are in the log, by the leaders of their groups.
@@ -151,6 +153,30 @@ pub async fn flush_cluster(context: &Context, caller: &Caller, deployment: &str)
         name => context.groups.members(context.groups.group_of_name(name)),
     };
     Ok(rows + flush_on_each(scoring, ScoreWindows::Now).await)
+}
+
+/// Makes every node write a deployment's buffered predictions to the log. Returns a warning if one does not.
+pub async fn flush_predictions(context: &Context, caller: &Caller, deployment: &str) -> Option<String> {
+    let catalog = context.control.current();
+    if !catalog.deployments.contains_key(deployment) {
+        return None;
+    }
+    let deadline = caller.deadline.min(Instant::now() + DATASET_FLUSH_TIMEOUT);
+    let caller = caller.clone().with_deadline(deadline);
+    let mut flushes = Vec::new();
+    for node in catalog.nodes.values() {
+        if node.state != NodeState::Removed {
+            flushes.push(flush_on(
+                context,
+                &caller,
+                node.id,
+                (deployment, ScoreWindows::Later),
+            ));
+        }
+    }
+    join_all(flushes).await.contains(&None).then(|| {
+        format!("a node did not flush its predictions, so the latest ones of deployment `{deployment}` may be missing")
+    })
 }
 
 /// Whether windows are scored after a flush.
@@ -225,13 +251,13 @@ async fn flush(context: &Context, deployment: Option<String>) -> Result<u64, Fai
     flushed.map_err(|error| Failure::internal("calling the drift flusher", error.to_string()))?
 }
 
-/// Flushes a node's counters. Returns the row count, or 0 if the node does not respond.
+/// Flushes a node's counters. Returns the row count, or `None` if the node does not respond.
 async fn flush_on(
     context: &Context,
     caller: &Caller,
     node: NodeId,
     (deployment, verdicts): (&str, ScoreWindows),
-) -> u64 {
+) -> Option<u64> {
     let request = node_v1::FlushDriftRequest {
         deployment: deployment.to_owned(),
         without_verdicts: verdicts == ScoreWindows::Later,
@@ -251,14 +277,14 @@ async fn flush_on(
     };
     let result = tokio::time::timeout_at(caller.deadline.min(Instant::now() + FLUSH_TIMEOUT), call).await;
     match result {
-        Ok(Ok(reply)) => reply.rows,
+        Ok(Ok(reply)) => Some(reply.rows),
         Ok(Err(error)) => {
             tracing::warn!(%node, error = chain(&error), "drift counters not flushed");
-            0
+            None
         }
         Err(_) => {
             tracing::warn!(%node, "drift counters not flushed in time");
-            0
+            None
         }
     }
 }

@@ -78,7 +78,7 @@ pub use health::findings;
 pub use outputs::{OutputPlan, OutputValues};
 pub use pinned::PinnedVersion;
 pub use query::{PredictQuery, Prediction};
-pub use recommend::recommend;
+pub use recommend::{check_search, recommend, required_inputs};
 pub use replica_table::ReplicaTable;
 pub use repository::{load, unload};
 pub use rollback::roll_back;

@@ -29,6 +29,7 @@ use crate::query::PredictQuery;
 use crate::replica_table::ReplicaTable;
 
 pub(super) use check::{check_declaration, check_takeover};
+pub use check::{check_search, required_inputs};
 pub(super) use impressions::as_served;
 pub(super) use ranking::{serve, shadow};
 

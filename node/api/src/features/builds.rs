@@ -7,7 +7,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetSpec;
+use covey_state::dataset::{DatasetSpec, Spine};
 use tokio::sync::mpsc::Sender;
 use tonic::Status;
 
@@ -43,6 +43,10 @@ pub(super) async fn build(
     let report = |job: &str, done: u64, total: u64| drop(sender.try_send(Ok(message(job, done, total))));
     let view = spine_view(&spec.spine).map(str::to_owned);
     let is_hidden = |column: &str| pii_policy.hides_column(view.as_deref(), column);
+    let unflushed = match &spec.spine {
+        Spine::Served { deployment, .. } => covey_drift::flush_predictions(ctx, caller, deployment).await,
+        _ => None,
+    };
     let mut id = String::new();
     let (manifest, mut warnings) = if job::is_supported(ctx) || no_wait || part_rows > 0 {
         let part_rows = Some(part_rows).filter(|rows| *rows > 0);
@@ -62,6 +66,7 @@ pub(super) async fn build(
         })
         .await?
     };
+    warnings.extend(unflushed);
     warnings.extend(dataset::null_features::warnings(ctx, &manifest, &[]).await);
     let last = message(&id, manifest.rows, manifest.rows);
     Ok(v1::BuildDatasetProgress {

@@ -9,7 +9,6 @@ use covey_features::nearest::{self, EXCLUDED_MAX, Search, Target};
 use covey_features::schema;
 use covey_proto::v1;
 use covey_runtime::error::Failure;
-use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::retrieval::{CANDIDATES_MAX, CandidateSource, NEIGHBORS_MAX, NearestSource};
 use covey_state::{DataType, Value};
@@ -21,7 +20,7 @@ use super::ranking::RankRequest;
 /// The candidates so far.
 struct Candidates<'a> {
     request: RankRequest<'a>,
-    item_type: DataType,
+    plan: &'a RetrievalPlan,
     /// The excluded items and the candidates.
     known: HashSet<KeyPart>,
     /// The number of candidates.
@@ -45,7 +44,7 @@ pub(super) async fn retrieve(
     }
     let mut candidates = Candidates {
         request,
-        item_type: plan.item_type,
+        plan,
         known,
         count: 0,
         unread: Vec::new(),
@@ -67,7 +66,7 @@ impl<'a> Candidates<'a> {
     async fn add_sources(&mut self, features: &mut Features) -> Result<(), Failure> {
         let RankRequest { query, retrieval, .. } = self.request;
         if let Some(given) = query.ranking().and_then(|it| it.candidates.as_ref()) {
-            let list = given_list(given, self.item_type)?;
+            let list = given_list(given, self.plan.item_type)?;
             return self.add("candidates", items_of(&list));
         }
         if retrieval.sources.is_empty() {
@@ -144,7 +143,7 @@ impl<'a> Candidates<'a> {
             }
         };
         let view = schema::usable(context, caller, &source.view).await?;
-        check_view(&view, self.item_type)?;
+        self.plan.check_view(&view, &self.request.retrieval.item)?;
         let search = Search {
             view: &view,
             column: &source.column,
@@ -218,14 +217,4 @@ fn given_list(given: &v1::Value, item_type: DataType) -> Result<Value, Failure> 
         .map_or_else(|| "null".to_owned(), |it| it.to_string());
     let reason = format!("it is {found}, but a list of items is list({item_type})");
     Err(Failure::invalid("candidates", reason))
-}
-
-/// Rejects a view whose entities are not items.
-pub(super) fn check_view(view: &InstalledView, item_type: DataType) -> Result<(), Failure> {
-    if matches!(view.join_keys.as_slice(), [key] if key.data_type == item_type) {
-        return Ok(());
-    }
-    let name = &view.definition.name;
-    let reason = format!("view `{name}` must have a single join key of the item's type, {item_type}");
-    Err(Failure::invalid("retrieval.sources", reason))
 }

@@ -8,13 +8,13 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Rejection;
+use covey_state::catalog::InstalledView;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::plan::check_deployment;
-use covey_state::registry::ModelVersion;
-use covey_state::retrieval::Retrieval;
+use covey_state::registry::{FeatureKind, ModelVersion, SignatureField};
+use covey_state::retrieval::{NearestSource, Retrieval};
 use covey_state::revision::ServiceRef;
 
-use super::candidates::check_view;
 use super::plan::RetrievalPlan;
 use crate::ensemble::deployment_of;
 use crate::pinned::resolve;
@@ -107,6 +107,30 @@ fn choose_service<'a>(
     })
 }
 
+/// Checks that a view has the columns that a search reads, and returns the dimension of its vectors.
+pub fn check_search(view: &InstalledView, search: &NearestSource) -> Result<u16, Failure> {
+    let (_, dimension) = nearest::vector_column(view, &search.column)?;
+    nearest::filter_columns(view, &search.filter)?;
+    Ok(dimension)
+}
+
+/// A model's inputs, followed by the features that its deployment's retrieval reads. Only their names are meaningful.
+pub fn required_inputs(spec: &Deployment, signature: &[SignatureField]) -> Vec<SignatureField> {
+    let mut inputs = signature.to_vec();
+    if let Some(retrieval) = &spec.retrieval {
+        let steps = step_names(spec);
+        let lists = retrieval.lists().chain(&retrieval.exclude).map(String::as_str);
+        let filtered = retrieval.filter.iter().flat_map(|it| it.expression.features());
+        let queries = retrieval.searches().map(|search| search.query.as_str());
+        let queries = queries.filter(|name| !steps.contains(name));
+        inputs.extend(lists.chain(filtered).chain(queries).map(|name| SignatureField {
+            name: name.to_owned(),
+            kind: FeatureKind::Numeric,
+        }));
+    }
+    inputs
+}
+
 fn check_service(
     catalog: &ControlState,
     (retrieval, steps): (&Retrieval, &[&str]),
@@ -117,11 +141,8 @@ fn check_service(
         let invalid = |reason: String| Failure::invalid("retrieval.sources", reason);
         let view = catalog.views.get(&search.view);
         let view = view.ok_or_else(|| invalid(format!("view `{}` does not exist", search.view)))?;
-        check_view(view, plan.item_type)?;
-        let (_, expected) = nearest::vector_column(view, &search.column)?;
-        if !search.filter.is_empty() {
-            nearest::filter_columns(view, &search.filter)?;
-        }
+        plan.check_view(view, &retrieval.item)?;
+        let expected = check_search(view, search)?;
         let (query, column) = (search.query.as_str(), &search.column);
         if !steps.contains(&query) {
             let found = plan.query_dimension(query)?;

@@ -7,7 +7,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 use covey_state::DataType;
-use covey_state::catalog::{JoinKey, RequestFeature};
+use covey_state::catalog::{InstalledView, JoinKey, RequestFeature};
 use covey_state::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN, Retrieval, rounded_filter};
 use covey_state::transformation::{Formula, Transformation};
 
@@ -61,6 +61,28 @@ impl RetrievalPlan {
         }
     }
 
+    /// Rejects a view whose entities are not items. The service's joins decide that, or else the name of the view's join key.
+    pub(super) fn check_view(&self, view: &InstalledView, item: &str) -> Result<(), Failure> {
+        let (name, entity, item_type) = (&view.definition.name, &view.definition.entity, self.item_type);
+        let joins = self.shared.views.iter().chain(&self.per_item.views);
+        let mut joins = joins.filter(|it| it.view.definition.entity == *entity).peekable();
+        let is_item = |key: &JoinKey| key.name == item;
+        let has_items = match joins.peek().is_some() {
+            true => joins.any(|it| it.keys.iter().any(is_item)),
+            false => view.join_keys.iter().any(is_item),
+        };
+        let reason = if !matches!(view.join_keys.as_slice(), [key] if key.data_type == item_type) {
+            format!("view `{name}` must have a single join key of the item's type, {item_type}")
+        } else if !has_items {
+            format!(
+                "view `{name}` has the entity `{entity}`, which `{item}` does not identify; search a view of the items"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Failure::invalid("retrieval.sources", reason))
+    }
+
     fn check_list(&self, field: &str, name: &str) -> Result<(), Failure> {
         let (found, expected) = (self.shared_type(field, name)?, self.item_type);
         match found {
@@ -77,7 +99,7 @@ impl RetrievalPlan {
             let reason = match type_of(&self.per_item, name) {
                 Some(_) => format!("`{name}` depends on the item, so it is not known before retrieval"),
                 None => format!(
-                    "`{name}` is not a feature of the service, or the request lacks a column that it needs; available: {}",
+                    "`{name}` is not a feature of the service; available: {}",
                     quoted(&self.shared.names)
                 ),
             };

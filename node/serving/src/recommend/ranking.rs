@@ -20,7 +20,7 @@ use covey_state::retrieval::Retrieval;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::check::{service_of, step_names};
+use super::check::{required_inputs, service_of, step_names};
 use super::features::Features;
 use super::plan::RetrievalPlan;
 use super::{candidates, declared, impressions};
@@ -171,13 +171,19 @@ impl RankRequest<'_> {
         })
     }
 
-    /// The plan of the version's service, without the parts that the model does not read and the request has no columns for.
+    /// The plan of the version's service, without the unread parts that the request has no columns for.
     async fn plan(self, version: &ModelVersion, row: &TableRows) -> Result<Arc<ServicePlan>, Failure> {
         let Self { context, query, .. } = self;
         let service = service_of(self.record, version)?;
         let provided = row.clone().with_column(&self.retrieval.item, vec![Value::Null])?;
-        let signature = version.spec.signature.as_slice();
-        let plan = online::plan(context, self.caller, service, (Some(signature), &provided)).await?;
+        let inputs = required_inputs(&self.record.spec, &version.spec.signature);
+        let plan = online::plan(
+            context,
+            self.caller,
+            service,
+            (Some(inputs.as_slice()), &provided),
+        )
+        .await?;
         // A model cannot tell incomplete history from a null.
         let times = online::resolve_read_times(context, query.as_of.clone(), 1)?;
         retention::check(&plan, &times, 0..1, context.clock.now())?;
