@@ -364,7 +364,7 @@ def test_retrieval_keeps_the_columns_and_request_features_that_it_reads(shop: co
     service = covey.FeatureService(name="extras", views=views, request={"hidden": "list(int64)"})
     shop.apply(extras(look, listed, safe, unused), service)
     items = {"item_id": [1, 2], "look": EMBEDDING[:2].tolist(), "listed": True, "safe": True}
-    shop.push("extras", items, event_time=LOADED)
+    shop.push("extras", {**items, "unused": True}, event_time=LOADED)
     rows = pd.DataFrame({"users__budget": BUDGET})
     shop.log_model(LinearRegression().fit(rows, BUDGET), name="extras", service="extras", example=rows)
     search = replace(NEAREST, view="extras", column="look", filter="listed")
