@@ -192,7 +192,9 @@ fn built_in_roles_allow_the_intended_calls() {
     let rules = Rules::new([], []);
     // A prediction records its events only if the name ends with that field.
     let allows = |role: &str, name: &str| {
-        let (name, records) = name.strip_suffix(" record").map_or((name, false), |name| (name, true));
+        let (name, records) = name
+            .strip_suffix(" record")
+            .map_or((name, false), |name| (name, true));
         let principal = Principal {
             name: "t".to_owned(),
             method: Method::Token,
