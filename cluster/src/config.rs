@@ -14,6 +14,9 @@ pub struct HostConfig {
     /// Heartbeat interval; all leaders on a node send theirs at the same time. 300 ms keeps hundreds of idle groups
     /// cheap, and three heartbeats fit into a lease.
     pub heartbeat: Duration,
+    /// How long a group must be without writes before it quiesces: its heartbeats are then answered by the host, in one message
+    /// for all such groups, and its timers stop. The next write takes one more round trip. `None` disables quiescence. 3 s.
+    pub quiesce_after: Option<Duration>,
     /// The shortest election timeout: how long a follower waits after the end of the leader's lease before it campaigns. 600 ms.
     pub election_min: Duration,
     /// The longest election timeout, and the length of a leader's lease. So a new leader is elected between
@@ -58,7 +61,7 @@ pub struct HostConfig {
     /// cover the disk and the response. 32 MiB.
     pub append_window_bytes: u32,
     /// How long the leader delays a message that only advances a follower's commit index, unless a reader is waiting for it. The
-    /// next append usually carries the index anyway. 20 ms.
+    /// next append usually carries the index anyway. 20 ms, and up to eight times that for data groups while many are being written.
     pub commit_delay: Duration,
     /// Timeout for a small append, after which the follower is considered unreachable. 1.5 s.
     pub append_timeout: Duration,
@@ -123,6 +126,7 @@ impl Default for HostConfig {
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(300),
+            quiesce_after: Some(Duration::from_secs(3)),
             election_min: Duration::from_millis(600),
             election_max: Duration::from_millis(900),
             log_bytes_max: 1 << 30,

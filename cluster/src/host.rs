@@ -3,6 +3,7 @@
 mod compaction;
 mod groups;
 mod heartbeat;
+mod idle_heartbeats;
 mod inner;
 mod proposal;
 
@@ -34,6 +35,7 @@ use crate::status::GroupStatus;
 use crate::transport::PeerChannel;
 use crate::verify::{self, Verification};
 pub use groups::Wipe;
+pub(crate) use idle_heartbeats::respond as respond_to_idle_heartbeat;
 pub(crate) use inner::Inner;
 use proposal::Proposal;
 
@@ -174,6 +176,17 @@ impl Host {
         self.inner
             .replica(group)
             .is_some_and(|replica| replica.is_member())
+    }
+
+    /// The leader of a group, as far as the running replica here knows. Much cheaper than [`Self::group`].
+    pub fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.inner.replica(group)?.leader()
+    }
+
+    /// Whether the replica here has recently relied on idle heartbeats; see [`HostConfig::quiesce_after`].
+    pub fn is_quiescent(&self, group: GroupId) -> bool {
+        let replica = self.inner.replica(group);
+        replica.is_some_and(|replica| replica.quiescence.is_quiescent(Instant::now()))
     }
 
     /// Whether the replica here can serve a read with [`Consistency::Local`].

@@ -32,6 +32,7 @@ pub mod steps;
 pub mod verify;
 
 mod admission;
+mod apply_queue;
 mod backoff;
 mod blocking;
 mod codec;
@@ -46,6 +47,7 @@ mod log_store;
 mod members;
 mod pinned_views;
 mod proposals;
+mod quiescence;
 mod quorum_acks;
 mod replica;
 mod retention;

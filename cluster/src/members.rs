@@ -93,6 +93,7 @@ pub(crate) async fn apply_change(
     until: Instant,
     term: Option<u64>,
 ) -> Outcome<()> {
+    replica.wake().await;
     if let Err(to) = replica.raft.as_leader() {
         return Outcome::not_leader(to);
     }
@@ -127,6 +128,8 @@ pub(crate) async fn apply_change(
                     failed => failed,
                 };
             }
+            // The group may have quiesced during the wait.
+            replica.wake().await;
             let voters: BTreeSet<u64> = voters.into_iter().map(NodeId::get).collect();
             let changed = replica
                 .raft
@@ -140,6 +143,7 @@ pub(crate) async fn apply_change(
 
 /// Adds a learner, if `replica` leads in this term.
 pub(crate) async fn admit(replica: &Replica, peer: Peer, term: u64) -> Result<(), Error> {
+    replica.wake().await;
     ensure_leader(replica, term)?;
     let added = replica.raft.add_learner(peer.node.get(), peer.into(), false);
     added.await.map(drop).map_err(|error| Error::Rejected {

@@ -23,9 +23,12 @@ use crate::host::Inner;
 use crate::machine::{Committed, LogPosition, StateMachine};
 use crate::round_scheduler::{ActiveGroup, RoundScheduler};
 
-/// How long a round may delay the next one: if the group is the only active one on the node, and if others are active too.
+/// How long a round may delay the next one: if the group is the only active one on the node.
 const SOLO_DELAY_MAX: Duration = Duration::from_millis(5);
-const SHARED_DELAY_MAX: Duration = Duration::from_millis(25);
+/// The same if others are active too: per active group, since each makes a batch take longer, and within these bounds.
+const DELAY_PER_GROUP: Duration = Duration::from_millis(3);
+const SHARED_DELAY_MIN: Duration = Duration::from_millis(25);
+const SHARED_DELAY_MAX: Duration = Duration::from_millis(75);
 
 /// The proposals of one group.
 pub(crate) struct Proposals {
@@ -60,7 +63,7 @@ impl Proposals {
             entries_max: inner.config.apply_entries_max,
             bytes_max: inner.config.append_bytes_max,
             queue: Mutex::default(),
-            rounds: Arc::clone(&inner.rounds),
+            rounds: Arc::clone(&inner.transport.rounds),
         })
     }
 
@@ -173,7 +176,9 @@ impl ProposalTask {
     fn delay_max(&self) -> Duration {
         match self.member.is_alone() {
             true => SOLO_DELAY_MAX,
-            false => SHARED_DELAY_MAX,
+            false => {
+                (DELAY_PER_GROUP * self.proposals.rounds.active()).clamp(SHARED_DELAY_MIN, SHARED_DELAY_MAX)
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! This node's replica of one group: the running consensus, and its status.
 
+mod idle;
 mod log;
 mod stores;
 mod votes;
@@ -29,6 +30,7 @@ use crate::log_store::LogStore;
 use crate::machine::Committed;
 use crate::probation::Probation;
 use crate::proposals::Proposals;
+use crate::quiescence::Quiescence;
 use crate::quorum_acks::QuorumAcks;
 use crate::round::{RoundError, Rounds};
 use crate::snapshot::SnapshotStore;
@@ -45,6 +47,12 @@ pub(crate) struct Replica {
     pub(crate) raft: Raft,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) freshness: Arc<Freshness>,
+    pub(crate) quiescence: Arc<Quiescence>,
+    acks: Arc<QuorumAcks>,
+    /// Whether the library's timer is running.
+    ticks: AtomicBool,
+    /// Whether reads rely on the library's lease, which only regular heartbeats renew.
+    lease_reads: bool,
     /// Confirmations of this node's leadership.
     confirmations: Arc<Rounds<Outcome<u64>>>,
     leadership: Leadership,
@@ -111,20 +119,8 @@ impl Replica {
         check_no_gap(&log, machine.last_applied().max(saved), corruption)?;
         let (flush, append_bytes_max) = (inner.flush.clone(), inner.config.append_bytes_max);
         let log_store = LogStore::new(log.clone(), flush, corruption.clone(), append_bytes_max);
-        let acks = Arc::new(QuorumAcks::default());
-        let freshness = Arc::new(Freshness::new(Arc::clone(&acks)));
-        let confirming = Arc::new(AtomicBool::new(false));
-        let awaited = Arc::new(watch::Sender::new(0));
-        let cut_off = Arc::new(AtomicU64::new(0));
-        let network = NetworkFactory {
-            transport: Arc::clone(&inner.transport),
-            group,
-            freshness: Arc::clone(&freshness),
-            acks: Arc::clone(&acks),
-            confirming: Arc::clone(&confirming),
-            awaited: Arc::clone(&awaited),
-            cut_off: Arc::clone(&cut_off),
-        };
+        let network = NetworkFactory::new(Arc::clone(&inner.transport), group);
+        let shared = network.clone();
         let consensus = Arc::clone(&inner.consensus);
         let raft = Raft::new(inner.identity.node.get(), consensus, network, log_store, machine)
             .await
@@ -138,17 +134,21 @@ impl Replica {
         let may_vote = Instant::now() >= inner.votes_from || is_sole_voter(&raft, group).await?;
         let campaigns = trusted && may_vote;
         raft.runtime_config().elect(campaigns);
-        freshness.watch(metrics.clone());
+        shared.freshness.watch(metrics.clone());
         let config = &inner.config;
         Ok(Arc::new(Self {
             group,
             rounds: Proposals::new(inner, group, raft.clone()),
-            leadership: Leadership::new(raft.clone(), acks, confirming, config),
+            leadership: Leadership::new(raft.clone(), Arc::clone(&shared.acks), shared.confirming, config),
             raft,
             snapshots,
-            freshness,
+            freshness: shared.freshness,
+            quiescence: shared.quiescence,
+            acks: shared.acks,
+            ticks: AtomicBool::new(true),
+            lease_reads: config.lease_reads,
             confirmations: Rounds::new(config.reads_max),
-            awaited,
+            awaited: shared.awaited,
             votes_from: inner.votes_from,
             campaigns: AtomicBool::new(campaigns),
             probation: Mutex::new(probation),
@@ -159,7 +159,7 @@ impl Replica {
             retry_after: config.retry_after,
             log,
             log_bytes_max: config.log_bytes_max,
-            cut_off,
+            cut_off: shared.cut_off,
             metrics,
             applied,
             member_at,
@@ -247,16 +247,6 @@ impl Replica {
         address.map(|address| address.to_peer(node.get()))
     }
 
-    /// On the leader: the number of other members, which it has to send heartbeats to. 0 on all others.
-    pub(crate) fn followers(&self) -> usize {
-        let metrics = self.metrics.borrow_watched();
-        if metrics.running_state.is_err() || !metrics.state.is_leader() {
-            return 0;
-        }
-        let members = metrics.membership_config.nodes();
-        members.filter(|(node, _)| **node != metrics.id).count()
-    }
-
     /// Triggers the leader's heartbeats. Skipped if the group is too busy to accept the request immediately, since its other
     /// messages serve the same purpose.
     pub(crate) fn send_heartbeats(&self) {
@@ -300,11 +290,13 @@ impl Replica {
                 usize::try_from(self.log_bytes_max).unwrap_or(usize::MAX),
             );
         }
+        self.wake().await;
         self.rounds.propose(Request::Entry(entry)).await
     }
 
     /// Proposes a mark, if this replica leads.
     pub(crate) async fn mark(&self) -> Outcome<Committed> {
+        self.wake().await;
         self.rounds.propose(Request::Mark).await
     }
 
@@ -315,11 +307,16 @@ impl Replica {
             let leadership = leadership.clone();
             async move { leadership.confirm().await }
         };
-        match self.confirmations.join(round).await {
+        let outcome = match self.confirmations.join(round).await {
             Ok(outcome) => outcome,
             Err(RoundError::Full) => self.busy("queue of reads", self.reads_max),
             Err(RoundError::Lost) => Outcome::Unavailable("leadership confirmation was aborted".to_owned()),
+        };
+        // A read does not wake the group, unless later reads can use the lease or the leader may have to be replaced.
+        if self.lease_reads || !matches!(outcome, Outcome::Done(_)) {
+            self.quiescence.wake();
         }
+        outcome
     }
 
     /// Like [`Self::confirm`], for a reader at another member. That member is soon notified that everything up to the index is

@@ -51,6 +51,11 @@ impl RoundScheduler {
         ActiveGroup(Arc::clone(self))
     }
 
+    /// The number of groups that have rounds to run.
+    pub(crate) fn active(&self) -> u32 {
+        u32::try_from(self.active.load(Ordering::Relaxed)).unwrap_or(u32::MAX)
+    }
+
     /// Waits for the next batch.
     async fn join(self: &Arc<Self>) -> BatchSlot {
         let (sender, mut slot) = oneshot::channel();

@@ -16,6 +16,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::apply_queue::ApplyQueue;
 use crate::blocking::blocking;
 use crate::codec;
 use crate::config::HostConfig;
@@ -30,6 +31,10 @@ use crate::snapshot::{GroupSnapshot, SnapshotData, SnapshotStore};
 
 type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
+/// A batch with at most this many entries and bytes shares a thread with those of other groups. Larger ones run in parallel.
+const SMALL_BATCH_ENTRIES: usize = 16;
+const SMALL_BATCH_BYTES: usize = 16 << 10;
+
 /// The state of one group and everything needed to apply entries to it.
 pub(crate) struct StateStore {
     group: GroupId,
@@ -37,6 +42,7 @@ pub(crate) struct StateStore {
     machine: Arc<dyn StateMachine>,
     snapshots: Arc<SnapshotStore>,
     flush: StateFlush,
+    applies: ApplyQueue,
     position: Position,
     /// The index of the last entry applied; also 0 before the first one, which only holds the first membership.
     applied: watch::Sender<u64>,
@@ -63,6 +69,7 @@ pub(crate) struct StateParts {
     pub(crate) machine: Arc<dyn StateMachine>,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) flush: StateFlush,
+    pub(crate) applies: ApplyQueue,
     pub(crate) pinned: Arc<PinnedViews>,
     pub(crate) corruption: CorruptionTracker,
     pub(crate) config: Arc<HostConfig>,
@@ -87,6 +94,7 @@ impl StateStore {
             machine: parts.machine,
             snapshots: parts.snapshots,
             flush: parts.flush,
+            applies: parts.applies,
             position,
             applied,
             pinned: parts.pinned,
@@ -125,13 +133,13 @@ impl StateStore {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin,
     {
         let mut batch = Batch::default();
-        let mut bytes = 0;
-        while batch.entries.len() < self.config.apply_entries_max && bytes < self.config.apply_bytes_max {
+        while batch.entries.len() < self.config.apply_entries_max && batch.bytes < self.config.apply_bytes_max
+        {
             let Some(next) = entries.next().await else { break };
             let (entry, responder) = next?;
             let marked = matches!(&entry.payload, EntryPayload::Normal(Request::Mark));
             if let EntryPayload::Normal(request) = &entry.payload {
-                bytes += request.bytes();
+                batch.bytes += request.bytes();
             }
             batch.entries.push(entry);
             batch.responders.push(responder);
@@ -151,11 +159,13 @@ impl StateStore {
             position: self.position.clone(),
         };
         let corruption = self.corruption.clone();
-        let applied = on_disk(move || {
-            work.apply(batch.entries)
-                .map_err(|error| corruption.io_error(&error))
-        })
-        .await?;
+        let is_small = batch.entries.len() <= SMALL_BATCH_ENTRIES && batch.bytes <= SMALL_BATCH_BYTES;
+        let entries = batch.entries;
+        let apply = move || work.apply(entries).map_err(|error| corruption.io_error(&error));
+        let applied = match is_small {
+            true => self.applies.run(apply).await?,
+            false => on_disk(apply).await?,
+        };
         if let Some((position, view)) = applied.mark {
             self.pinned.pin(position, view, Instant::now());
         }
@@ -176,6 +186,7 @@ impl StateStore {
 struct Batch {
     entries: Vec<Entry>,
     responders: Vec<Option<ApplyResponder<TypeConfig>>>,
+    bytes: usize,
 }
 
 /// Applies a batch on a blocking thread.

@@ -52,6 +52,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
             machine: Arc::new(NoopMachine),
             snapshots: Arc::new(snapshots),
             flush: flush.clone(),
+            applies: crate::apply_queue::ApplyQueue::default(),
             pinned: Arc::default(),
             corruption: CorruptionTracker::default(),
             config: Arc::clone(&config),

@@ -32,6 +32,7 @@ use crate::config::HostConfig;
 use crate::error::Error;
 use crate::identity::{Identity, Peer};
 use crate::metrics::HostMetrics;
+use crate::round_scheduler::RoundScheduler;
 use certificates::Certificates;
 use coalescer::HeartbeatCoalescer;
 use dial::{Traffic, dial};
@@ -61,6 +62,8 @@ pub(crate) struct Transport {
     pub(crate) certificates: Certificates,
     /// Coalesces heartbeats across groups.
     pub(crate) coalescer: HeartbeatCoalescer,
+    /// Batches replication rounds across groups.
+    pub(crate) rounds: Arc<RoundScheduler>,
     links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
     /// Encryption of local snapshot files.
     encryption: Encryption,
@@ -101,6 +104,7 @@ impl Transport {
             metrics,
             certificates: Certificates::default(),
             coalescer: HeartbeatCoalescer::default(),
+            rounds: Arc::default(),
             links: RwLock::default(),
             encryption,
             snapshot_sends,
@@ -241,6 +245,7 @@ impl Transport {
             lane,
             client: self.client_on(&self.dial(peer, traffic)?, peer),
             inbox,
+            rounds: Arc::clone(&self.rounds),
             config: Arc::clone(&self.config),
             metrics: self.metrics.clone(),
         };

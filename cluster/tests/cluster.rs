@@ -13,6 +13,7 @@ mod logs;
 mod membership;
 mod numbers;
 mod proxy;
+mod quiescence;
 mod readmission;
 mod reads;
 mod slow_link;

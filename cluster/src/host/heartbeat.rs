@@ -2,7 +2,7 @@
 //!
 //! The consensus library's per-group heartbeat timers are disabled. On each tick, every locally led group queues its heartbeats,
 //! and the links coalesce them into one frame per peer. The tick also detects faulted groups and replicas that may now vote, so
-//! that no group needs its own task for this.
+//! that no group needs its own task for this. Quiescent groups share one message per peer instead (`idle_heartbeats.rs`).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Inner;
+use super::idle_heartbeats::IdleHeartbeats;
 use crate::error::chain;
 
 /// Heartbeats are coalesced for at most the heartbeat interval divided by this.
@@ -44,24 +45,35 @@ async fn tick(inner: &Inner, timeout: Duration) {
     inner.pinned.sweep(now);
     inner.transport.retry_cache.sweep(now);
     let replicas = inner.replicas();
+    let (mut idle, mut active) = (IdleHeartbeats::default(), Vec::new());
+    let mut has_followers = false;
     for replica in &replicas {
         replica.allow_campaign();
         if let Some(fault) = replica.take_unreported_fault() {
             inner.metrics.faults.inc();
             tracing::error!(group = %replica.group, fault = %chain(&fault), "a fault has stopped this group on this node");
         }
+        let plan = replica.plan_heartbeats(now);
+        replica.update_timer(now);
+        let Some(plan) = plan.filter(|plan| !plan.members.is_empty()) else {
+            continue;
+        };
+        has_followers = true;
+        if let Some(position) = plan.idle {
+            idle.add(replica, &plan.members, position);
+        }
+        if !plan.is_quiescent {
+            active.push((replica, plan.members.len()));
+        }
     }
-    let led: Vec<_> = replicas
-        .iter()
-        .map(|replica| (replica, replica.followers()))
-        .filter(|(_, followers)| *followers > 0)
-        .collect();
-    if led.is_empty() {
-        return;
+    idle.send(&inner.transport);
+    if !active.is_empty() {
+        let coalescer = &inner.transport.coalescer;
+        coalescer.begin(active.iter().map(|(_, followers)| followers).sum());
+        active.iter().for_each(|(replica, _)| replica.send_heartbeats());
+        coalescer.finish(timeout).await;
     }
-    let coalescer = &inner.transport.coalescer;
-    coalescer.begin(led.iter().map(|(_, followers)| followers).sum());
-    led.iter().for_each(|(replica, _)| replica.send_heartbeats());
-    coalescer.finish(timeout).await;
-    inner.metrics.heartbeat_rounds.inc();
+    if has_followers {
+        inner.metrics.heartbeat_rounds.inc();
+    }
 }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::Stores;
 use super::groups::{RebuildCause, Slot};
 use crate::admission::Admission;
+use crate::apply_queue::ApplyQueue;
 use crate::config::HostConfig;
 use crate::error::Error;
 use crate::flush::StateFlush;
@@ -20,7 +21,6 @@ use crate::machine::StateMachine;
 use crate::metrics::HostMetrics;
 use crate::pinned_views::PinnedViews;
 use crate::replica::Replica;
-use crate::round_scheduler::RoundScheduler;
 use crate::transport::{PeerVerifier, Transport};
 
 /// Maximum concurrent checksum requests per node. Each reads as fast as the disk allows.
@@ -37,7 +37,7 @@ pub(crate) struct Inner {
     pub(crate) gate: PeerVerifier,
     pub(crate) metrics: HostMetrics,
     pub(crate) admission: Admission,
-    pub(crate) rounds: Arc<RoundScheduler>,
+    pub(crate) applies: ApplyQueue,
     /// Flushes of the state, shared by all groups.
     pub(crate) flush: StateFlush,
     /// When local replicas may start voting: one lease after startup, or immediately if the node had no groups.
@@ -86,7 +86,7 @@ impl Inner {
             gate: PeerVerifier::new(identity, transport.certificates.clone()),
             transport: Arc::new(transport),
             metrics,
-            rounds: Arc::default(),
+            applies: ApplyQueue::default(),
             admission: Admission::new(&config),
             flush,
             votes_from: if is_restart && !is_planted(Bug::LeaseAfterRestart) {

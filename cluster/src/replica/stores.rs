@@ -52,7 +52,7 @@ pub(super) async fn open_state(
     );
     let machine = Arc::clone(&inner.machine);
     let (config, metrics) = (Arc::clone(&inner.config), inner.metrics.clone());
-    let flush = inner.flush.clone();
+    let (flush, applies) = (inner.flush.clone(), inner.applies.clone());
     let (pinned, corruption) = (Arc::clone(&inner.pinned), corruption.clone());
     let encryption = inner.stores.statedb.encryption().clone();
     let node = inner.identity.node;
@@ -69,6 +69,7 @@ pub(super) async fn open_state(
             machine,
             snapshots: Arc::clone(&snapshots),
             flush,
+            applies,
             pinned,
             corruption,
             config,

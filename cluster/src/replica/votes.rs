@@ -70,7 +70,7 @@ impl Replica {
 
     /// Lets it campaign as soon as it may vote.
     pub(crate) fn allow_campaign(&self) {
-        if self.may_vote() && !self.campaigns.load(Ordering::Relaxed) {
+        if !self.campaigns.load(Ordering::Relaxed) && self.may_vote() {
             self.campaigns.store(true, Ordering::Relaxed);
             self.raft.runtime_config().elect(true);
         }

@@ -1,7 +1,8 @@
 //! Server side of a peer's stream: dispatches each message to its group and returns the responses.
 //!
 //! Messages are queued in arrival order. Each response waits for the disk independently, so a slow group delays no other.
-//! Heartbeat responses need no disk, and are briefly coalesced so that they leave in one frame, as they arrived.
+//! Heartbeat responses need no disk, and are briefly coalesced so that they leave in one frame, as they arrived. The other
+//! responses to a frame share one task, and leave together if one sync completes them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use super::{TIMEOUT_MAX, deadline_after, with_deadline};
 use crate::codec;
 use crate::error::{Error, chain};
 use crate::forward::Outcome;
-use crate::host::Inner;
+use crate::host::{Inner, respond_to_idle_heartbeat};
 use crate::replica::Replica;
 
 /// Maximum response batches per frame.
@@ -89,6 +90,13 @@ struct StreamHandler {
 /// A pending response and its request's permit.
 type PendingResponse = BoxFuture<'static, (Envelope, OwnedSemaphorePermit)>;
 
+/// The pending responses to one frame.
+#[derive(Default)]
+struct FrameResponses {
+    heartbeats: FuturesUnordered<PendingResponse>,
+    others: FuturesUnordered<PendingResponse>,
+}
+
 async fn serve(handler: StreamHandler, mut incoming: Streaming<Frame>) {
     let mut closing = handler.inner.closing();
     loop {
@@ -100,16 +108,16 @@ async fn serve(handler: StreamHandler, mut incoming: Streaming<Frame>) {
         };
         match frame {
             Ok(Some(frame)) => {
-                let mut heartbeats = FuturesUnordered::new();
+                let mut pending = FrameResponses::default();
                 let sent_after = frame.echo.map(|echo| handler.earliest_send_time(echo));
                 for envelope in frame.envelopes {
                     if handler.requests.available_permits() == 0 {
-                        // Pending heartbeats hold permits that other requests need.
-                        handler.flush_heartbeats(&mut heartbeats);
+                        // Pending responses hold permits that other requests need.
+                        handler.flush(&mut pending);
                     }
-                    heartbeats.extend(handler.dispatch(envelope, sent_after).await);
+                    handler.dispatch(envelope, sent_after, &mut pending).await;
                 }
-                handler.flush_heartbeats(&mut heartbeats);
+                handler.flush(&mut pending);
             }
             Ok(None) => return,
             Err(status) => {
@@ -197,32 +205,46 @@ impl StreamHandler {
         });
     }
 
-    /// Starts a task that responds to the heartbeats collected so far.
-    fn flush_heartbeats(&self, heartbeats: &mut FuturesUnordered<PendingResponse>) {
-        if !heartbeats.is_empty() {
-            tokio::spawn(coalesce(self.responses.clone(), std::mem::take(heartbeats)));
+    /// Starts the tasks that send the responses collected so far.
+    fn flush(&self, pending: &mut FrameResponses) {
+        if !pending.heartbeats.is_empty() {
+            tokio::spawn(coalesce(
+                self.responses.clone(),
+                std::mem::take(&mut pending.heartbeats),
+            ));
+        }
+        if !pending.others.is_empty() {
+            tokio::spawn(deliver_when_ready(
+                self.responses.clone(),
+                std::mem::take(&mut pending.others),
+            ));
         }
     }
 
-    /// Dispatches a request to its group and sends the response when ready. A heartbeat's response is returned instead, so that
-    /// the caller can coalesce it.
-    async fn dispatch(&self, envelope: Envelope, sent_after: Option<Instant>) -> Option<PendingResponse> {
+    /// Dispatches a request to its group. A response that has to wait is added to `pending`.
+    async fn dispatch(&self, envelope: Envelope, sent_after: Option<Instant>, pending: &mut FrameResponses) {
         let Envelope {
             group,
             correlation,
             body: Some(body),
         } = envelope
         else {
-            return None;
+            return;
         };
         let body = match body {
-            Body::Propose(request) => {
-                self.propose(group, correlation, request);
-                return None;
-            }
-            Body::ReadIndex(request) => {
-                self.read_index(group, correlation, request);
-                return None;
+            Body::Propose(request) => return self.propose(group, correlation, request),
+            Body::ReadIndex(request) => return self.read_index(group, correlation, request),
+            Body::IdleHeartbeat(request) => {
+                let body = Some(respond_to_idle_heartbeat(&self.inner, &request, sent_after));
+                return deliver(
+                    &self.responses,
+                    vec![Envelope {
+                        group,
+                        correlation,
+                        body,
+                    }],
+                )
+                .await;
             }
             consensus => consensus,
         };
@@ -248,20 +270,25 @@ impl StreamHandler {
             Poll::Ready(waiting.poll_unpin(context))
         }));
         match first.await {
-            Poll::Ready((response, _permit)) if heartbeat => {
-                return Some(std::future::ready((response, _permit)).boxed());
+            Poll::Ready(response) if heartbeat => {
+                pending.heartbeats.push(std::future::ready(response).boxed())
             }
             Poll::Ready((response, _permit)) => deliver(&self.responses, vec![response]).await,
-            Poll::Pending if heartbeat => return Some(waiting),
-            Poll::Pending => {
-                let responses = self.responses.clone();
-                tokio::spawn(async move {
-                    let (response, _permit) = waiting.await;
-                    deliver(&responses, vec![response]).await;
-                });
-            }
+            Poll::Pending if heartbeat => pending.heartbeats.push(waiting),
+            Poll::Pending => pending.others.push(waiting),
         }
-        None
+    }
+}
+
+/// Sends each response as soon as it is ready, together with all others that are.
+async fn deliver_when_ready(
+    responses: mpsc::Sender<Vec<Envelope>>,
+    waiting: FuturesUnordered<PendingResponse>,
+) {
+    let mut batches = waiting.ready_chunks(FRAME_BATCHES_MAX);
+    while let Some(ready) = batches.next().await {
+        let (ready, _permits): (Vec<_>, Vec<_>) = ready.into_iter().unzip();
+        deliver(&responses, ready).await;
     }
 }
 
@@ -310,12 +337,16 @@ async fn handle_consensus(
                 true => ensure_admitted(replica)?,
                 false => may_vote(replica)?,
             }
+            let ballot = replica.quiescence.begin_ballot(request.leadership_transfer);
+            let _ballot = ballot.map_err(|held| held.to_string())?;
             let request = codec::vote_request_from(request).map_err(malformed)?;
             let reply = replica.raft.vote(request).await.map_err(|error| chain(&error))?;
             Ok(Body::VoteReply(codec::vote_reply(&reply)))
         }
         Body::PreVote(request) => {
             may_vote(replica)?;
+            let allowed = replica.quiescence.check_lease_expired();
+            allowed.map_err(|held| held.to_string())?;
             let request = codec::vote_request_from(request).map_err(malformed)?;
             let reply = replica
                 .raft
@@ -338,6 +369,8 @@ async fn handle_consensus(
         | Body::ProposeReply(_)
         | Body::ReadIndex(_)
         | Body::ReadIndexReply(_)
+        | Body::IdleHeartbeat(_)
+        | Body::IdleHeartbeatReply(_)
         | Body::AppendReply(_)
         | Body::VoteReply(_)
         | Body::TransferReply(_)
@@ -375,12 +408,14 @@ async fn append(
     let request = codec::append_from(request).map_err(malformed)?;
     let (vote, commit) = (request.vote, request.leader_commit);
     replica.freshness.record_contact(vote.leader_id.node_id);
+    let ballots = replica.quiescence.ballot_count();
     let reply = replica
         .raft
         .append_entries(request)
         .await
         .map_err(|error| chain(&error))?;
     if reply.is_success() {
+        replica.quiescence.follow(vote.leader_id, ballots);
         replica
             .freshness
             .record_append(&vote, commit, confirmed, replica.applied_index());

@@ -18,6 +18,7 @@ use crate::backoff::Backoff;
 use crate::config::HostConfig;
 use crate::identity::Peer;
 use crate::metrics::HostMetrics;
+use crate::round_scheduler::RoundScheduler;
 
 /// Frames buffered between the link and the connection. Kept small, because priorities no longer apply there.
 const FRAME_BUFFER: usize = 2;
@@ -28,6 +29,7 @@ pub(super) struct LinkTask {
     pub(super) lane: Lane,
     pub(super) client: PeerClient,
     pub(super) inbox: Inbox,
+    pub(super) rounds: Arc<RoundScheduler>,
     pub(super) config: Arc<HostConfig>,
     pub(super) metrics: HostMetrics,
 }
@@ -124,7 +126,12 @@ impl LinkTask {
         let mut next = Some(first);
         let mut had_response = false;
         let reason = loop {
-            if let Some(calls) = next.take() {
+            if let Some(mut calls) = next.take() {
+                if self.rounds.active() > 1 {
+                    // The other groups of the batch are about to queue their messages.
+                    tokio::task::yield_now().await;
+                    self.inbox.fill(&mut calls);
+                }
                 messages_sent.inc_by(calls.len() as u64);
                 frames_sent.inc();
                 if frames.send(pending.frame(calls)).await.is_err() {
@@ -204,9 +211,12 @@ impl Pending {
                     created_at: written_at,
                     ..
                 } = call.message;
-                if let Body::Append(request) = &mut body
-                    && let Some(age) = &mut request.quorum_age_ms
-                {
+                let age = match &mut body {
+                    Body::Append(request) => request.quorum_age_ms.as_mut(),
+                    Body::IdleHeartbeat(request) => Some(&mut request.delay_ms),
+                    _ => None,
+                };
+                if let Some(age) = age {
                     // The age was taken when the message was written, so the time since then is added.
                     *age = age.saturating_add(whole_ms(written_at.elapsed()) + 1);
                 }

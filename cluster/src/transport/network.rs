@@ -27,6 +27,7 @@ use crate::consensus::{
 };
 use crate::error::{Error, chain};
 use crate::freshness::Freshness;
+use crate::quiescence::Quiescence;
 use crate::quorum_acks::QuorumAcks;
 use crate::snapshot::SnapshotData;
 
@@ -39,6 +40,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) group: GroupId,
     pub(crate) freshness: Arc<Freshness>,
     pub(crate) acks: Arc<QuorumAcks>,
+    pub(crate) quiescence: Arc<Quiescence>,
     /// Whether readers are waiting for a heartbeat to confirm leadership.
     pub(crate) confirming: Arc<AtomicBool>,
     /// The index that readers at followers wait for: the followers must learn promptly that it is committed.
@@ -48,6 +50,21 @@ pub(crate) struct NetworkFactory {
 }
 
 impl NetworkFactory {
+    /// The factory of a replica that is being opened.
+    pub(crate) fn new(transport: Arc<Transport>, group: GroupId) -> Self {
+        let acks = Arc::new(QuorumAcks::default());
+        Self {
+            group,
+            freshness: Arc::new(Freshness::new(Arc::clone(&acks))),
+            quiescence: Arc::new(Quiescence::new(&transport.config, Arc::clone(&acks))),
+            acks,
+            confirming: Arc::default(),
+            awaited: Arc::new(watch::Sender::new(0)),
+            cut_off: Arc::default(),
+            transport,
+        }
+    }
+
     fn client(&self, target: u64, address: &Address, priority: Priority) -> Network {
         self.transport.add_peer_if_unknown(&address.to_peer(target));
         Network {
@@ -199,11 +216,16 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> CallResult<VoteReply> {
+        let ballot = self.factory.quiescence.begin_ballot(request.leadership_transfer);
+        // The library has already voted for itself, so it accepts no more appends of the earlier leader.
+        drop(ballot.map_err(|held| unreachable(&held))?);
         let body = Body::Vote(codec::vote_request(&request));
         vote_reply(self.call_urgent(RPCTypes::Vote, body, &option).await?)
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> CallResult<VoteReply> {
+        let allowed = self.factory.quiescence.check_lease_expired();
+        allowed.map_err(|held| unreachable(&held))?;
         let body = Body::PreVote(codec::vote_request(&request));
         vote_reply(self.call_urgent(RPCTypes::Vote, body, &option).await?)
     }
@@ -237,6 +259,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: TransferRequest,
         option: RPCOption,
     ) -> CallResult<TransferReply> {
+        self.factory.quiescence.resign(request.from_leader().leader_id);
         let body = Body::Transfer(codec::transfer(&request));
         let Body::TransferReply(reply) = self.call_urgent(RPCTypes::TransferLeader, body, &option).await?
         else {

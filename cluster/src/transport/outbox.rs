@@ -252,15 +252,19 @@ impl Inbox {
     /// Waits for messages and takes as many as fit into one frame, urgent ones first; `None` once the outbox is dropped. No
     /// message is lost if the call is cancelled.
     pub(crate) async fn next(&mut self) -> Option<Vec<Call>> {
-        let first = self.first().await?;
-        let mut bytes = first.message.bytes;
-        let mut calls = vec![first];
+        let mut calls = vec![self.first().await?];
+        self.fill(&mut calls);
+        Some(calls)
+    }
+
+    /// Adds the queued messages that fit into the same frame.
+    pub(crate) fn fill(&mut self, calls: &mut Vec<Call>) {
+        let mut bytes: usize = calls.iter().map(|call| call.message.bytes).sum();
         while calls.len() < FRAME_MESSAGES_MAX && bytes < self.frame_bytes_max {
             let Some(call) = self.try_next() else { break };
             bytes += call.message.bytes;
             calls.push(call);
         }
-        Some(calls)
     }
 
     /// Records that the connection accepted a frame or delivered a response.

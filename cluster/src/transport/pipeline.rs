@@ -5,7 +5,9 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
+use covey_state::GroupId;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -18,6 +20,9 @@ use crate::consensus::AppendRequest;
 
 /// Consecutive small messages after which a group returns to the small lane, even if it must wait to do so.
 const SMALL_IN_A_ROW: u32 = 16;
+
+/// The largest multiple of `commit_delay` by which a commit-only message is delayed.
+const COMMIT_DELAYS_MAX: u32 = 8;
 
 /// The future outcome of a message; `None` if it was not sent because a later one replaced it.
 type Outcome = BoxFuture<'static, Option<AppendResult>>;
@@ -143,6 +148,17 @@ where
 }
 
 impl Network {
+    /// The more groups share a node's writes, the longer each waits for its next append, which makes a commit-only message
+    /// unnecessary. Catalog changes are not delayed further, because every node watches them.
+    fn commit_delay(&self) -> Duration {
+        let transport = self.transport();
+        let factor = match self.factory.group == GroupId::CONTROL {
+            true => 1,
+            false => transport.rounds.active().clamp(1, COMMIT_DELAYS_MAX),
+        };
+        transport.config.commit_delay * factor
+    }
+
     /// Sends a commit-only message after a delay, or as soon as a reader at the member needs an index above `sent_commit`. Sends nothing
     /// if a later message supersedes it.
     async fn append_commit(
@@ -158,7 +174,7 @@ impl Network {
             _ = canceled => return None,
             _ = async { awaited.wait_for(|awaited| *awaited > sent_commit).await.map(drop) } => {}
             // sleep: if more entries follow within this time, they carry the commit index too.
-            () = tokio::time::sleep(self.transport().config.commit_delay) => {}
+            () = tokio::time::sleep(self.commit_delay()) => {}
         }
         let (context, message) = self.encode_append(request);
         let sent = self.push(lane, Priority::Data, message);

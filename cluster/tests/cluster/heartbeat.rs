@@ -1,4 +1,4 @@
-//! Heartbeats of many idle groups share frames, as do their responses.
+//! Regular heartbeats of many groups share frames, as do their responses.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ const GROUPS: u64 = 64;
 fn slow_heartbeats() -> HostConfig {
     HostConfig {
         heartbeat: Duration::from_millis(200),
+        quiesce_after: None,
         ..config()
     }
 }

@@ -110,6 +110,17 @@ async fn measure_security_overhead() -> Result<Measurements> {
     measured
 }
 
+/// Measures the put throughput of new servers with this many groups.
+pub(super) async fn puts_per_second(groups: u64, count: usize) -> Result<f64> {
+    let directory = tempfile::tempdir()?;
+    let mut servers = Servers::start(System::Covey { groups }, directory.path())?;
+    let clients = Clients::new(&servers.clients)?;
+    clients.fill().await?;
+    let stats = clients.run(count, Operation::Put, SPAN).await?;
+    servers.stop().await?;
+    Ok(stats.per_second)
+}
+
 /// Measures all cells of a system once.
 async fn run_round(system: System, cells: &mut BTreeMap<Cell, CellTotals>) -> Result<()> {
     let directory = tempfile::tempdir()?;

@@ -11,6 +11,8 @@ use super::process::{ProcessUsage, read_usage};
 
 /// The numbers of data groups, with one cluster for each.
 const GROUPS: [u64; 4] = [1, 64, 256, 1_024];
+/// The number of nodes, for means per node.
+pub(super) const NODES: f64 = 3.0;
 /// Time limit for a cluster to form. Groups get their members a few at a time.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long activity continues after a cluster has formed.
@@ -24,13 +26,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The results of one cluster.
 #[derive(Debug, Clone, Copy)]
-struct Idle {
+pub(super) struct Idle {
     formed_s: f64,
     /// CPU use of the whole cluster; 100 is one core.
-    cpu_percent: f64,
+    pub(super) cpu_percent: f64,
     /// Resident memory, as the mean over the nodes.
-    rss_mib: f64,
-    start_s: f64,
+    pub(super) rss_mib: f64,
+    pub(super) start_s: f64,
 }
 
 /// Runs the benchmark and returns the results by name.
@@ -64,7 +66,8 @@ pub(super) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     ])
 }
 
-async fn measure_cluster(groups: u64) -> Result<Idle> {
+/// Forms a cluster with this many data groups and measures it.
+pub(super) async fn measure_cluster(groups: u64) -> Result<Idle> {
     let directory = tempfile::tempdir()?;
     let formation_started = Instant::now();
     let mut cluster = DemoCluster::form_with(directory.path(), groups, FORMATION_TIMEOUT).await?;
@@ -84,7 +87,7 @@ async fn measure_cluster(groups: u64) -> Result<Idle> {
     Ok(Idle {
         formed_s,
         cpu_percent: 100.0 * (cpu(&after) - cpu(&before)) / elapsed,
-        rss_mib: rss / 3.0,
+        rss_mib: rss / NODES,
         start_s,
     })
 }

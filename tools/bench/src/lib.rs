@@ -7,6 +7,7 @@ mod distance;
 mod entities;
 mod failover;
 mod features;
+mod growth;
 mod history;
 mod idle;
 pub mod kv_node;
@@ -67,7 +68,7 @@ pub struct BenchOptions {
 }
 
 /// The names of the benchmarks.
-const NAMES: [&str; 21] = [
+const NAMES: [&str; 22] = [
     "predict",
     "serving",
     "scaling",
@@ -82,6 +83,7 @@ const NAMES: [&str; 21] = [
     "consensus",
     "failover",
     "idle",
+    "growth",
     "overload",
     "memory",
     "age",
@@ -150,6 +152,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "consensus" => consensus::measure().await?,
         "failover" => with_owned_names(failover::measure().await?),
         "idle" => with_owned_names(idle::measure().await?),
+        "growth" => with_owned_names(growth::measure().await?),
         "overload" => with_owned_names(overload::measure().await?),
         "memory" => with_owned_names(memory::measure().await?),
         "age" => age::measure(options.binary.clone()).await?,
