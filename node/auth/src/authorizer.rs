@@ -74,7 +74,7 @@ impl Requester {
 }
 
 impl Authorizer {
-    /// Creates a node's authorizer. `was_auth_enabled` applies until the node has a copy of the rules.
+    /// Creates a node's authorizer. `was_auth_enabled` applies until the node's copy of the rules has caught up.
     pub fn new(context: Context, audit_buffer: AuditBuffer, was_auth_enabled: bool) -> Self {
         Self(Arc::new(Inner {
             context,
@@ -88,11 +88,10 @@ impl Authorizer {
 
     /// Whether requests must be authenticated.
     pub fn is_auth_enabled(&self) -> bool {
-        let control = self.0.context.control.current();
-        let is_on = match control.cluster {
-            Some(_) => control.access.settings.authentication,
-            None => self.0.was_auth_enabled,
-        };
+        let control = &self.0.context.control;
+        // After a power failure or a rebuild, the copy may be from before authentication was enabled.
+        let was_on = self.0.was_auth_enabled && !control.is_caught_up();
+        let is_on = was_on || control.current().access.settings.authentication;
         is_on && !self.0.context.config.without_authentication
     }
 

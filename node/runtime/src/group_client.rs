@@ -2,9 +2,13 @@
 //!
 //! Invariant: a request keeps its id in all attempts, so retrying it is safe.
 
+mod confirmations;
+mod fallback;
 mod led_groups;
+mod monitor;
 mod nearest;
 mod pages;
+mod quorum;
 mod read;
 mod remote;
 
@@ -25,6 +29,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 pub use led_groups::LedGroups;
+pub use monitor::QuorumMonitor;
+pub use quorum::{Degraded, STALE_AFTER};
 pub use read::{collect, same_kind, same_named};
 pub use remote::{
     PAGE_RECORDS_MAX, consistency_of, decode, decode_record, encode, encode_record, wire_consistency,
@@ -53,6 +59,7 @@ pub struct GroupClient {
     parts: Arc<Parts>,
     /// For each group the number of reads from the replica on this node.
     reads: Arc<[AtomicU64]>,
+    quorum: Arc<quorum::Quorum>,
 }
 
 /// The client's dependencies.
@@ -84,6 +91,7 @@ impl GroupClient {
         Self {
             parts: Arc::new(parts),
             reads: (0..counters).map(|_| AtomicU64::new(0)).collect(),
+            quorum: Arc::new(quorum::Quorum::new()),
         }
     }
 
@@ -216,7 +224,7 @@ impl GroupClient {
         self.count_read(group);
         let view = self.parts.statedb.group(group).read();
         self.check_replica_exists(&point)?;
-        Ok((view, point))
+        Ok((view, self.bound_staleness(point)))
     }
 
     /// Checks that the replica was not deleted after its read point was determined; the view would then be empty.
@@ -239,7 +247,7 @@ impl GroupClient {
         let waits = requests.into_iter().map(async |(group, consistency)| {
             let point = self.parts.host.read(group, consistency, deadline).await?;
             self.count_read(group);
-            Ok::<_, Failure>((group, point))
+            Ok::<_, Failure>((group, self.bound_staleness(point)))
         });
         let points = try_join_all(waits).await?;
         let snapshot = self.parts.statedb.snapshot();

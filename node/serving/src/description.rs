@@ -30,6 +30,8 @@ pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<
         newest_report,
     } = served;
     let number = versions.last().copied().unwrap_or(0);
+    // A deployment that serves without a quorum must also describe itself.
+    let caller = &caller.clone().allowing_stale();
     let version = registry::version(context, caller, &model, number).await?;
     let version = ensemble::public_version(context, caller, record, version).await?;
     let inputs = adapt::inputs(context, caller, &version).await?.into_iter();
@@ -111,6 +113,7 @@ mod tests {
             queue_limit: 9,
             log_predictions: false,
             log_retention_micros: None,
+            max_staleness_micros: None,
             retrieval: None,
             outputs: Vec::new(),
             ensemble: None,

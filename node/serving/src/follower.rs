@@ -178,7 +178,7 @@ impl FollowerState {
     }
 
     async fn follow(&mut self, spec: &Deployment) -> Result<(), Failure> {
-        let caller = Caller::internal("serving").with_deadline(Instant::now() + RESOLVE_TIMEOUT);
+        let caller = resolving_caller();
         let Some(target) = self.resolve_target(&caller, spec).await? else {
             return Ok(());
         };
@@ -265,7 +265,7 @@ impl FollowerState {
     /// Whether the target reverted to the serving version while another one was loading.
     async fn has_reverted(&mut self, loading: &VersionId) -> bool {
         let (spec, serving) = (self.args.local.spec(), self.args.local.loaded());
-        let caller = Caller::internal("serving").with_deadline(Instant::now() + RESOLVE_TIMEOUT);
+        let caller = resolving_caller();
         let target = self.resolve_target(&caller, &spec).await.ok().flatten();
         serving.zip(target).is_some_and(|(serving, target)| {
             let VersionId { model, number } = &serving.id;
@@ -377,6 +377,12 @@ impl FollowerState {
         self.loaded_service.clone_from(&self.service);
         Ok(())
     }
+}
+
+/// The caller for reading the registry. Without a quorum it reads local state, so that a restarted node serves.
+fn resolving_caller() -> Caller {
+    let caller = Caller::internal("serving").allowing_stale();
+    caller.with_deadline(Instant::now() + RESOLVE_TIMEOUT)
 }
 
 /// The version to which an alias points.

@@ -46,6 +46,7 @@ mod route;
 mod sample;
 mod scaling;
 mod scoring;
+mod staleness;
 mod takeover;
 mod timeout;
 mod traffic;
@@ -183,6 +184,7 @@ pub async fn list(context: &Context, caller: &Caller, name: &str) -> Result<Vec<
             // The status is most needed when the model's group is unavailable.
             let caller = caller
                 .clone()
+                .allowing_stale()
                 .with_deadline(caller.deadline.min(Instant::now() + REPORT_TIMEOUT));
             deployment.signature = health::signature(context, &caller, &record, &deployment.replicas)
                 .await
@@ -213,7 +215,7 @@ pub async fn predict(
         Some(name) => Box::pin(record::predict(context, replica_table, caller, (query, name))).await,
     };
     outcome.end(reply.as_ref().err());
-    reply
+    reply.inspect(|reply| staleness::record(caller, reply))
 }
 
 /// Serves a peer's `NodePeer.Predict` request without forwarding it again. `replica_table` is this node's table.

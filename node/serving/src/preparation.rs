@@ -17,6 +17,7 @@ use covey_state::registry::ModelVersion;
 use super::inputs;
 use super::loaded::LoadedVersion;
 use super::query::PredictQuery;
+use super::staleness;
 
 /// The purpose of the reserved memory, for error messages.
 pub(super) const PREDICTING: Purpose = Purpose {
@@ -71,6 +72,7 @@ pub(super) async fn fetch_features<'a>(
                 model: Some(&version.spec.signature),
             };
             let found = online::read(context, caller, request).await?;
+            staleness::check(context, &query.deployment, &found.read_point)?;
             (Cow::Owned(found.features), found.read_point, Some(found.plan))
         }
         (None, false) => {

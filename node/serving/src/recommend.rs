@@ -49,6 +49,7 @@ pub async fn recommend(
     let reply = ensemble::predict(context, replica_table, caller, &query).await;
     outcome.end(reply.as_ref().err());
     let reply = reply?;
+    crate::staleness::record(caller, &reply);
     let mut features = reply.features.unwrap_or_default();
     if features.columns.is_empty() {
         return Err(Failure::internal("recommending", "the replica returned no items"));

@@ -26,7 +26,7 @@ use super::queue_slot::{QueueSlot, replica_of};
 use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::scoring::{ScoreInput, ServingMetadata};
 use super::traffic::{QUEUE_DEPTH_KEY, SelectedNode};
-use super::{explanations, logged_inputs, rollout, validation};
+use super::{explanations, logged_inputs, rollout, staleness, validation};
 
 /// The pause after every node has been tried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -84,6 +84,7 @@ pub(super) async fn predict(
         }
         match failure {
             Some(busy @ Failure::Busy { .. }) => return Err(busy),
+            Some(stale) if staleness::is_exceeded(&stale) => return Err(stale),
             failure if Instant::now() + RETRY_DELAY >= retry_deadline => {
                 return Err(failure.unwrap_or_else(|| Failure::unavailable(replica_of(&query.deployment))));
             }
@@ -329,10 +330,11 @@ fn is_retryable(failure: &Failure) -> bool {
     }
 }
 
-/// Keeps the most informative failure of a round: first a full queue, then a failure with a cause.
+/// Keeps the most informative failure of a round: first a full queue or stale features, then a failure with a cause.
 fn keep_most_informative(last: &mut Option<Failure>, failure: Failure) {
     let priority = |failure: &Failure| match failure {
         Failure::Busy { .. } => 2,
+        Failure::Unavailable { .. } if staleness::is_exceeded(failure) => 2,
         Failure::Unavailable { source, .. } => u8::from(source.is_some()),
         Failure::Clock(_) | Failure::DiskFull(_) => 1,
         Failure::Rejected(_)

@@ -17,7 +17,7 @@ use covey_runtime::context::{self, Background, ComputePool, Context};
 use covey_runtime::control::{ControlState, ControlWatch, confirm_caught_up, run_updater};
 use covey_runtime::disk::Disks;
 use covey_runtime::error::chain;
-use covey_runtime::group_client::{GroupClient, Parts};
+use covey_runtime::group_client::{GroupClient, Parts, QuorumMonitor};
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::liveness::Liveness;
 use covey_runtime::memory::{Memory, PoolSizes};
@@ -51,6 +51,7 @@ pub(super) struct RunningNode {
     context: Context,
     membership: Membership,
     root: RootSupervisor,
+    quorum: QuorumMonitor,
     health: Health,
     ports: Listeners,
     failures: Mutex<mpsc::Receiver<anyhow::Error>>,
@@ -106,13 +107,13 @@ impl RunningNode {
         let context = build_context((config, metrics), &identity, (host, stores, catalog), clock)?;
         let root = RootSupervisor::start(context.groups.node()).await?;
         spawn_catalog_watch(&context, &root, catalog_tx);
+        let quorum = spawn_quorum_monitor(&context, &root);
         spawn_key_rotation(&context, &root, &encryption);
 
         let (failure_tx, failures) = mpsc::channel(4);
         watch_stores(&root, raftdb, statedb, failure_tx.clone());
         let listeners = Listeners::new(failure_tx);
-        let membership = Membership::new(context.clone());
-        let tls = context.config.tls.clone();
+        let (membership, tls) = (Membership::new(context.clone()), context.config.tls.clone());
         let observed = AuditBuffer::default();
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
         let (scheduling, mlflow_error) = (authorizer.clone(), covey_mlflow::error_response);
@@ -138,6 +139,7 @@ impl RunningNode {
             context,
             membership,
             root,
+            quorum,
             health,
             ports: listeners,
             failures: Mutex::new(failures),
@@ -159,6 +161,7 @@ impl RunningNode {
         covey_drift::flush_before_stop(&self.context).await;
         self.membership.members().hand_over(TRANSFER_TIMEOUT).await;
         self.root.stop().await;
+        self.quorum.save().await;
         // Consensus stops first, because the peers' streams end with it, and the port would wait for them.
         self.context.groups.host().clone().shutdown().await;
         self.ports.peer.cancel();
@@ -316,6 +319,13 @@ fn spawn_catalog_watch(
     root.run("catalog confirmation", move || {
         confirm_caught_up(host.clone(), catalog.clone())
     });
+}
+
+fn spawn_quorum_monitor(context: &Context, root: &RootSupervisor) -> QuorumMonitor {
+    let monitor = QuorumMonitor::open(context.groups.clone(), &context.config.data_dir);
+    let running = monitor.clone();
+    root.run("quorum", move || running.clone().run());
+    monitor
 }
 
 /// Saves the addresses of the other nodes outside the groups, so that a node that has lost all its groups can still find the

@@ -9,6 +9,7 @@ use covey_storage::GroupView;
 use tracing::Span;
 
 use super::GroupClient;
+use super::fallback::may_fall_back;
 use super::pages::Pages;
 use crate::caller::Caller;
 use crate::error::{Failure, chain};
@@ -58,6 +59,23 @@ impl GroupClient {
         keys: Vec<Key>,
         consistency: Consistency,
     ) -> Result<Vec<Option<Record>>, Failure> {
+        if !may_fall_back(caller, consistency) {
+            return self.read_keys(caller, group, keys, consistency).await;
+        }
+        let read = move |caller: Caller, consistency: Consistency| {
+            let keys = keys.clone();
+            async move { self.read_keys(&caller, group, keys, consistency).await }
+        };
+        Box::pin(self.with_fallback(caller, group, read)).await
+    }
+
+    async fn read_keys(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        keys: Vec<Key>,
+        consistency: Consistency,
+    ) -> Result<Vec<Option<Record>>, Failure> {
         if self.serves(group, consistency) {
             let (local, local_keys) = (self.view(group, consistency, caller.deadline), keys.clone());
             let read = async { read_blocking(move |view| view.get_many(&local_keys), local.await?.0).await };
@@ -83,8 +101,31 @@ impl GroupClient {
         limit: usize,
         consistency: Consistency,
     ) -> Result<Vec<(Key, Record)>, Failure> {
+        let scan = Scan {
+            from,
+            in_range,
+            limit,
+        };
+        if !may_fall_back(caller, consistency) {
+            return self.read_range(caller, group, scan, consistency).await;
+        }
+        let read = move |caller: Caller, consistency: Consistency| {
+            let scan = scan.clone();
+            async move { self.read_range(&caller, group, scan, consistency).await }
+        };
+        Box::pin(self.with_fallback(caller, group, read)).await
+    }
+
+    async fn read_range(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        scan: Scan,
+        consistency: Consistency,
+    ) -> Result<Vec<(Key, Record)>, Failure> {
         if self.serves(group, consistency) {
-            let (local, start) = (self.view(group, consistency, caller.deadline), from.clone());
+            let (in_range, limit) = (scan.in_range, scan.limit);
+            let (local, start) = (self.view(group, consistency, caller.deadline), scan.from.clone());
             let read = async {
                 read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await
             };
@@ -93,11 +134,6 @@ impl GroupClient {
                 result => return result,
             }
         }
-        let scan = Scan {
-            from,
-            in_range,
-            limit,
-        };
         self.scan_remote(caller, group, &scan, consistency).await
     }
 

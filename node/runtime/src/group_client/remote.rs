@@ -83,7 +83,15 @@ impl GroupClient {
             match peer.read_records(caller.request(request.clone())).await {
                 Ok(reply) => {
                     self.parts.peers.record_latency(node, started.elapsed());
-                    return Ok(reply.into_inner());
+                    let reply = reply.into_inner();
+                    if caller.has_fallen_back() {
+                        let micros = reply
+                            .read_point
+                            .as_ref()
+                            .map_or(u64::MAX, |it| it.staleness_micros);
+                        caller.record_staleness(std::time::Duration::from_micros(micros));
+                    }
+                    return Ok(reply);
                 }
                 Err(status) if status.code() == Code::InvalidArgument => {
                     return Err(Failure::from_peer(node, status));

@@ -66,6 +66,7 @@ pub(crate) async fn predict(
                     ..reply
                 });
             }
+            Err(other) if crate::staleness::is_exceeded(&other) => return Err(other),
             Err(other) if triggers_fallback(&other) && Instant::now() + RETRY_DELAY < retry_deadline => {}
             Err(_) => return Err(failure),
         }

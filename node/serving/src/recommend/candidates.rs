@@ -157,6 +157,7 @@ impl<'a> Candidates<'a> {
             freshness: &query.consistency,
         };
         let found = nearest::search(context, caller, search).await?;
+        crate::staleness::check(context, &query.deployment, &found.read_point)?;
         features.add_read_point(found.read_point);
         if found.neighbours.len() == count {
             self.open.push(source);

@@ -99,6 +99,7 @@ impl Features {
             request.query.consistency.clone(),
         );
         let found = online::read_planned(request.context, request.caller, Arc::clone(plan), read).await?;
+        crate::staleness::check(request.context, &request.query.deployment, &found.read_point)?;
         self.add_read_point(found.read_point);
         Ok(found.features)
     }

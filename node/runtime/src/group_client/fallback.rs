@@ -1,0 +1,71 @@
+//! Falls back from a linearizable read of records to a replica's current state, for callers that allow it.
+//!
+//! Invariants: no other consistency level falls back, and the caller records every fallback with its staleness.
+
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_state::{GroupId, Key};
+use tokio::time::Instant;
+
+use super::GroupClient;
+use crate::caller::Caller;
+use crate::error::Failure;
+
+/// How long a read that may fall back waits for a quorum, unless half of its remaining time is less.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether a read may use stale state if its group has no quorum.
+pub(super) fn may_fall_back(caller: &Caller, consistency: Consistency) -> bool {
+    consistency == Consistency::Linearizable && caller.allows_stale()
+}
+
+impl GroupClient {
+    /// The consistency for a read that does not go through [`Self::get`] or [`Self::scan`]: `Local` if it may fall back and the
+    /// group has no quorum, otherwise the requested one. The caller records the fallback.
+    pub async fn choose_consistency(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        consistency: Consistency,
+    ) -> Result<Consistency, Failure> {
+        if !may_fall_back(caller, consistency) {
+            return Ok(consistency);
+        }
+        Box::pin(self.get(caller, group, Key::Clock, consistency)).await?;
+        Ok(match caller.has_fallen_back() {
+            true => Consistency::Local,
+            false => consistency,
+        })
+    }
+
+    /// Runs a linearizable `read`, and a local one if no quorum responds in time. A request waits for at most one timeout.
+    pub(super) async fn with_fallback<T, F>(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        read: impl Fn(Caller, Consistency) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        if !caller.has_fallen_back() && !self.is_stale(group) {
+            let deadline = Instant::now() + QUORUM_TIMEOUT.min(caller.remaining() / 2);
+            match read(caller.clone().with_deadline(deadline), Consistency::Linearizable).await {
+                Err(Failure::DeadlineExceeded { .. } | Failure::Unavailable { .. }) => {}
+                result => return result,
+            }
+        }
+        caller.mark_fallen_back();
+        // A remote replica reports its staleness in the response.
+        if self.serves(group, Consistency::Local) {
+            let point = self
+                .parts
+                .host
+                .read(group, Consistency::Local, caller.deadline)
+                .await?;
+            caller.record_staleness(self.bound_staleness(point).staleness);
+        }
+        read(caller.clone(), Consistency::Local).await
+    }
+}

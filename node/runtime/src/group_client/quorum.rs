@@ -1,0 +1,204 @@
+//! Degraded mode: whether a quorum still confirms this node's replicas, and what the node may do without one.
+//!
+//! Invariants: a reported staleness is an upper bound, or unknown. A node that may no longer belong to the serving cluster rejects
+//! client requests until a quorum confirms it.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use covey_cluster::ReadPoint;
+use covey_state::topology::NodeState;
+use covey_state::{GroupId, Timestamp};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::GroupClient;
+use super::confirmations::{Age, Confirmations};
+use crate::error::Failure;
+
+/// A replica is stale once no quorum has confirmed it for this long.
+pub const STALE_AFTER: Duration = Duration::from_secs(2);
+/// How long a starting node waits for a quorum before it reports readiness without one.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The state of a node that has stale replicas.
+#[derive(Debug, Clone)]
+pub struct Degraded {
+    /// The groups whose local replicas no quorum has confirmed for [`STALE_AFTER`].
+    pub groups: BTreeSet<GroupId>,
+    /// The earliest of their last confirmations; `None` if one is unknown.
+    pub since: Option<Timestamp>,
+    /// Whether a peer reports that the control group has a quorum without this node.
+    pub is_isolated: bool,
+    /// The time since the earliest of their last confirmations.
+    pub(super) age: Age,
+}
+
+/// What this node knows about the quorums of its groups. [`super::QuorumMonitor`] updates it.
+pub(super) struct Quorum {
+    pub(super) started: Instant,
+    /// Whether [`QuorumState::degraded`] is set, so that requests to a healthy node take no lock.
+    pub(super) is_degraded: AtomicBool,
+    /// Notifies the requests that wait at startup.
+    pub(super) changed: watch::Sender<()>,
+    state: Mutex<QuorumState>,
+}
+
+/// The mutable part of [`Quorum`].
+#[derive(Default)]
+pub(super) struct QuorumState {
+    pub(super) confirmations: Confirmations,
+    pub(super) degraded: Option<Arc<Degraded>>,
+    /// Why and since when the cluster rejects this node.
+    pub(super) disowned: Option<(String, Instant)>,
+    /// Whether every peer has been polled once since the start.
+    has_polled_peers: bool,
+}
+
+impl Degraded {
+    /// An upper bound on the staleness of every local replica; [`Duration::MAX`] if it is unknown.
+    pub fn staleness(&self) -> Duration {
+        self.age.at(Instant::now())
+    }
+
+    /// The state's name in responses.
+    pub const fn label(&self) -> &'static str {
+        if self.is_isolated { "isolated" } else { "no_quorum" }
+    }
+}
+
+impl Quorum {
+    pub(super) fn new() -> Self {
+        Self {
+            started: Instant::now(),
+            is_degraded: AtomicBool::new(false),
+            changed: watch::Sender::new(()),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, QuorumState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl GroupClient {
+    /// The stale replicas of this node; `None` if it has none.
+    pub fn degraded(&self) -> Option<Arc<Degraded>> {
+        if !self.quorum.is_degraded.load(Ordering::Acquire) {
+            return None;
+        }
+        self.quorum.lock().degraded.clone()
+    }
+
+    /// Whether a load balancer should send requests here. The survivors of an outage are ready, and an isolated node is not.
+    pub fn is_ready(&self) -> bool {
+        if self.exclusion().is_some() {
+            return false;
+        }
+        if self.parts.control.is_caught_up() {
+            return self.degraded().is_none_or(|degraded| !degraded.is_isolated);
+        }
+        let now = Instant::now();
+        let peer_has_quorum = self.quorum.lock().confirmations.peer_has_quorum(now);
+        now >= self.quorum.started + START_TIMEOUT && self.is_stale(GroupId::CONTROL) && !peer_has_quorum
+    }
+
+    /// Checks that this node may serve clients. A starting node first waits until it has caught up or polled its peers, which may
+    /// know that it was removed.
+    pub async fn check_serving(&self) -> Result<(), Failure> {
+        if !self.parts.control.is_caught_up() {
+            // Boxed, so that it does not enlarge the future of every request.
+            Box::pin(self.wait_for_start()).await;
+        }
+        match self.exclusion() {
+            None => Ok(()),
+            Some(reason) => Err(Failure::Unavailable {
+                what: format!("node {}", self.parts.node),
+                source: Some(format!("it does not serve without a quorum, because {reason}").into()),
+            }),
+        }
+    }
+
+    /// Lowers the staleness of a read point to that of the replica's last recorded confirmation. The Raft host knows none after a
+    /// restart, or after the replica has stopped leading.
+    pub fn bound_staleness(&self, mut point: ReadPoint) -> ReadPoint {
+        if point.staleness > STALE_AFTER {
+            let state = self.quorum.lock();
+            let recorded = state
+                .confirmations
+                .staleness(point.group, point.index, Instant::now());
+            point.staleness = point.staleness.min(recorded);
+        }
+        point
+    }
+
+    /// The time since this node last saw a quorum of the control group; [`Duration::MAX`] if it is unknown.
+    pub fn control_staleness(&self) -> Duration {
+        self.quorum.lock().confirmations.control_staleness(Instant::now())
+    }
+
+    /// Records a peer's [`Self::control_staleness`], from a request that was sent at `sent_at`.
+    pub fn record_peer_staleness(&self, staleness: Duration, sent_at: Instant) {
+        let age = Age::new(staleness, sent_at);
+        self.quorum.lock().confirmations.record_peer(age);
+    }
+
+    /// Records that every peer has responded or timed out.
+    pub fn mark_peers_polled(&self) {
+        self.quorum.lock().has_polled_peers = true;
+        self.quorum.changed.send_replace(());
+    }
+
+    /// Records that the cluster no longer accepts this node. Until a quorum confirms the node again, it does not serve in degraded
+    /// mode, even after a restart.
+    pub fn disown(&self, reason: String) {
+        self.quorum.lock().disowned = Some((reason, Instant::now()));
+    }
+
+    /// Whether the node has caught up since its start, and a quorum still confirms its replica of the control group.
+    pub fn is_confirmed(&self) -> bool {
+        self.parts.control.is_caught_up() && !self.is_stale(GroupId::CONTROL)
+    }
+
+    /// Whether the local replica of a group is known to be stale.
+    pub(super) fn is_stale(&self, group: GroupId) -> bool {
+        self.degraded()
+            .is_some_and(|degraded| degraded.groups.contains(&group))
+    }
+
+    async fn wait_for_start(&self) {
+        let mut changed = self.quorum.changed.subscribe();
+        let is_decided = || {
+            let has_polled_peers = self.quorum.lock().has_polled_peers;
+            self.parts.control.is_caught_up()
+                || !self.parts.host.is_initialized(GroupId::CONTROL)
+                || has_polled_peers && self.exclusion().is_none()
+        };
+        let deadline = self.quorum.started + START_TIMEOUT;
+        while !is_decided() {
+            if !matches!(timeout_at(deadline, changed.changed()).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    }
+
+    /// Why this node must not serve now.
+    fn exclusion(&self) -> Option<String> {
+        if self.is_confirmed() {
+            return None;
+        }
+        let disowned = self.quorum.lock().disowned.clone();
+        if disowned.is_some() || self.parts.control.is_caught_up() {
+            return disowned.map(|(reason, _)| reason);
+        }
+        let catalog = self.parts.control.current();
+        let state = catalog.nodes.get(&self.parts.node).map(|node| node.state);
+        if matches!(state, Some(NodeState::Decommissioning | NodeState::Removed)) {
+            return Some("it was leaving the cluster when it stopped".to_owned());
+        }
+        catalog.is_fenced.then(|| "its cluster is fenced".to_owned())
+    }
+}
