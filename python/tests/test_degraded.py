@@ -1,0 +1,181 @@
+"""Real nodes that lose their quorum: restarts, staleness, readiness and nodes that must not serve."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from dataclasses import replace
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+from lifecycle.checks import Invariant, eventually, require
+from lifecycle.cluster import Cluster, Node, Topology
+from test_changes import LIVE, deploy_first_version
+
+import covey
+from covey.node import find_binary
+
+READY, LIST_MODELS = "/v2/health/ready", "/covey.v1.Registry/ListModels"
+INSTANCES = {"instances": [{"id": 1, "amount": 500.0}]}
+
+
+class Reply(NamedTuple):
+    status: int
+    headers: dict[str, str]
+    text: str
+
+
+def send(node: Node, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Reply:
+    """Sends an HTTP request. The status is 0 if the node is not listening."""
+    method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
+    with closing(HTTPConnection(node.endpoint, timeout=60)) as connection:
+        try:
+            connection.request(method, path, content, {"content-type": "application/json", **(headers or {})})
+            response = connection.getresponse()
+        except ConnectionError as error:
+            return Reply(0, {}, str(error))
+        names = {name.lower(): value for name, value in response.getheaders()}
+        return Reply(response.status, names, response.read().decode())
+
+
+def wait_for(node: Node, path: str, expected: tuple[int, str], body: Any = None, token: str = "") -> Reply:
+    """Waits for a response with this status and substring."""
+
+    def check() -> Reply:
+        reply = send(node, path, body, {"authorization": f"Bearer {token}"} if token else None)
+        require(Invariant.OUTCOME, reply.status == expected[0] and expected[1] in reply.text, str(reply))
+        return reply
+
+    return eventually(check)
+
+
+class Proxy:
+    """Forwards connections to a node's peer port until it is cut."""
+
+    def __init__(self, node: Node) -> None:
+        self._target = int(node.options[-1].rsplit(":", 1)[1])
+        self._sockets = [socket.create_server(("127.0.0.1", 0))]
+        self.address = f"127.0.0.1:{self._sockets[0].getsockname()[1]}"
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._acceptor.start()
+
+    def is_used(self) -> bool:
+        return len(self._sockets) > 1
+
+    def cut(self) -> None:
+        self._sockets[0].shutdown(socket.SHUT_RDWR)
+        self._acceptor.join()
+        for each in self._sockets:
+            with closing(each), suppress(OSError):
+                each.shutdown(socket.SHUT_RDWR)
+
+    def _accept(self) -> None:
+        while True:
+            try:
+                client, _ = self._sockets[0].accept()
+            except OSError:
+                return
+            try:
+                server = socket.create_connection(("127.0.0.1", self._target))
+            except OSError:
+                client.close()
+                continue
+            self._sockets += [client, server]
+            for pair in (client, server), (server, client):
+                threading.Thread(target=self._copy, args=pair, daemon=True).start()
+
+    @staticmethod
+    def _copy(source: socket.socket, destination: socket.socket) -> None:
+        with suppress(OSError):
+            while data := source.recv(1 << 16):
+                destination.sendall(data)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with closing(Cluster(str(find_binary()), tmp_path, Topology(nodes=3, replication_factor=3))) as cluster:
+        cluster.start()
+        cluster.wait_until_replicated()
+        yield cluster
+
+
+def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> None:
+    survivor, client = cluster.nodes[0], cluster.client
+    deploy_first_version(client)
+    strict = replace(LIVE, name="strict", replicas=3, max_staleness="2s")
+    with pytest.raises(covey.InvalidError, match="max_staleness"):
+        client.apply(replace(strict, max_staleness="1s"))
+    client.apply(strict, replace(strict, name="safe", fallback=covey.Fallback(value=-1.0)))
+    for name in "risk", "strict", "safe":
+        cluster.cli("deploy", name, "--replicas=3")
+    token = json.loads(cluster.cli("token", "create", "admin", "--role=admin", "--output=json"))["token"]
+    cluster.cli("auth", "enable", f"--token={token}")
+    admin = {"authorization": f"Bearer {token}"}
+    healthy = wait_for(survivor, "/v1/models/strict:predict", (200, "predictions"), INSTANCES, token)
+
+    for node in cluster.nodes[1:]:
+        node.kill()
+    lost_at = time.monotonic()
+    wait_for(survivor, READY, (200, "no_quorum"))
+    survivor.stop()
+    survivor.start()
+    wait_for(survivor, READY, (200, "no_quorum"))
+
+    outage_ms = 1_000 * (time.monotonic() - lost_at)
+    reply = wait_for(survivor, "/v1/models/risk:predict", (200, "predictions"), INSTANCES, token)
+    assert json.loads(reply.text)["predictions"] == json.loads(healthy.text)["predictions"]
+    assert reply.headers["covey-degraded"] == "no_quorum"
+    assert int(reply.headers["covey-staleness-ms"]) >= outage_ms
+    assert send(survivor, "/v1/models/risk:predict", INSTANCES).status == 401
+    assert send(survivor, f"{READY}?writes=true").status == 400
+
+    wait_for(survivor, "/v1/models/strict:predict", (503, "max_staleness"), INSTANCES, token)
+    fallback = wait_for(survivor, "/v1/models/safe:predict", (200, "predictions"), INSTANCES, token)
+    assert json.loads(fallback.text)["predictions"] == [-1.0]
+
+    assert send(survivor, LIST_MODELS, {}, {**admin, "connect-timeout-ms": "200"}).status == 504
+    models = send(survivor, LIST_MODELS, {}, {**admin, "covey-allow-stale": "true"})
+    assert "risk" in models.text
+    assert int(models.headers["covey-staleness-ms"]) >= outage_ms
+
+    def predicts(consistency: str) -> bool:
+        command = [survivor.binary, "predict", "risk", "--row", "id=1", "amount=5", "--timeout=1s"]
+        options = [f"--consistency={consistency}", f"--endpoint={survivor.endpoint}", f"--token={token}"]
+        return subprocess.run([*command, *options], capture_output=True, check=False).returncode == 0
+
+    eventually(lambda: require(Invariant.OUTCOME, predicts("local"), "no local prediction"))
+    assert not predicts("linearizable")
+    assert not predicts("at-least=1:1000000,2:1000000")
+
+    cluster.nodes[1].start()
+    wait_for(survivor, f"{READY}?writes=true", (200, ""))
+    wait_for(survivor, "/v1/models/strict:predict", (200, "predictions"), INSTANCES, token)
+
+
+def test_isolated_and_fenced_nodes_are_not_ready(cluster: Cluster) -> None:
+    first, second, third = cluster.nodes
+    proxy = Proxy(third)
+    third.stop()
+    third.start(f"--peer-advertise={proxy.address}")
+    wait_for(third, f"{READY}?writes=true", (200, ""))
+    eventually(lambda: require(Invariant.OUTCOME, proxy.is_used(), "no peer has connected"))
+    cluster.cli("group", "transfer-leader", "g0", f"--to={cluster.name(first)}")
+    proxy.cut()
+    assert wait_for(third, READY, (400, "isolated")).headers["covey-degraded"] == "isolated"
+    assert send(first, READY).status == 200
+
+    third.kill()
+    cluster.cli("mirror", "fence")
+    wait_for(first, READY, (200, "fenced"))
+    second.kill()
+    first.stop()
+    first.start()
+    wait_for(first, LIST_MODELS, (503, "fenced"), {})
+    assert send(first, READY).status == 400
