@@ -4,7 +4,8 @@
 //! The consensus library does the purging, because it knows which entries it still needs; this module sets how far it may go. It
 //! is idle while the logs are not growing.
 //!
-//! Invariant: a log that reaches its limit is purged even if a member still reads it; that member gets a snapshot instead.
+//! Invariant: a log that reaches its limit is purged even if a member still reads it; that member gets a snapshot instead. The
+//! exception is a member that is already recovering from a snapshot; see `snapshot/recovery.rs`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -93,10 +94,13 @@ impl LogLimits {
     }
 }
 
+/// The size at which a purge is forced. It is below the limit, because entries arrive during the purge.
+pub(crate) const fn with_headroom(limit: u64) -> u64 {
+    limit - limit / 8
+}
+
 /// Selects the logs to purge. If the total is too large, the largest are purged.
 fn plan(sizes: &[(GroupId, u64)], limits: LogLimits) -> Vec<PurgeTarget> {
-    // Acts before a limit is reached, because entries arrive during the purge.
-    let with_headroom = |bound: u64| bound - bound / 8;
     let force_above = with_headroom(limits.group).min(fair_share(sizes, with_headroom(limits.node)));
     let keep = (limits.group / RETAINED_DIVISOR).min(fair_share(sizes, limits.node / RETAINED_DIVISOR));
     // A purge flushes the state of the node, so it is only done when a log is a quarter larger than what is kept.

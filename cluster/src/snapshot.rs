@@ -6,11 +6,12 @@
 
 mod files;
 mod legacy;
+mod recovery;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use covey_state::GroupId;
@@ -24,6 +25,7 @@ use files::Source;
 use legacy::SavedSnapshot;
 
 pub(crate) use files::{SnapshotData, SnapshotDir, SnapshotFiles};
+pub(crate) use recovery::{LogState, Recoveries, progress_timeout};
 
 /// A snapshot with its last log id and membership.
 #[derive(Debug, Clone)]
@@ -44,6 +46,8 @@ pub(crate) struct SnapshotStore {
     corruption: CorruptionTracker,
     /// The snapshot that is being sent to members, as long as it is in use.
     outgoing: Mutex<Option<(SnapshotMeta, Weak<Source>)>>,
+    /// The members for which the log is retained.
+    pub(crate) recoveries: Arc<Recoveries>,
     /// Snapshot files found at startup that are ahead of the state.
     saved: Mutex<Option<SavedSnapshot>>,
     /// The received part of a snapshot whose transfer broke. The lock is held while a snapshot is received.
@@ -71,6 +75,7 @@ impl SnapshotStore {
             log,
             corruption,
             outgoing: Mutex::default(),
+            recoveries: Arc::default(),
             partial: tokio::sync::Mutex::default(),
         })
     }
@@ -118,7 +123,7 @@ impl SnapshotStore {
 
     /// A snapshot of the current state.
     pub(crate) fn capture(&self, state: &GroupState) -> SnapshotData {
-        SnapshotData::from_state(state, &self.path, &self.corruption)
+        SnapshotData::from_state(state, &self.path, &self.corruption, &self.recoveries)
     }
 
     /// The last entry in the snapshot that is being sent to a member, which will need the entries after it from the log.

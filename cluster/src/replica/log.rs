@@ -4,20 +4,40 @@ use std::sync::atomic::Ordering;
 
 use covey_storage::GroupLog;
 use futures::FutureExt as _;
+use tokio::time::Instant;
 
 use super::Replica;
 use crate::error::Error;
-use crate::retention::{PurgeMode, PurgeTarget};
+use crate::retention::{PurgeMode, PurgeTarget, with_headroom};
+use crate::snapshot::LogState;
 
 impl Replica {
     pub(crate) fn log(&self) -> GroupLog {
         self.log.clone()
     }
 
-    /// Takes the next step towards a purge target.
+    /// The log size at which proposals are rejected.
+    pub(super) fn log_limit(&self) -> u64 {
+        self.log_bytes_max
+            .saturating_add(self.snapshots.recoveries.allowance())
+    }
+
+    /// Takes the next step towards a purge target, but keeps the entries that a recovering member needs.
     pub(crate) fn trim_log(&self, target: PurgeTarget) {
-        if let Some(through) = self.log.purge_index(target.keep) {
-            self.purge(through, target.mode);
+        let Some(through) = self.log.purge_index(target.keep) else {
+            return;
+        };
+        let status = self.status();
+        let log = LogState {
+            bytes: self.log.bytes(),
+            force_above: with_headroom(self.log_bytes_max),
+            through,
+            replication: &status.replication,
+        };
+        match self.snapshots.recoveries.review(&log, Instant::now()) {
+            // Forced only if it cannot affect the recovering member, so that another, slow member does not block the purge.
+            Some(position) if position < through => self.purge(position, PurgeMode::RetainNeeded),
+            Some(_) | None => self.purge(through, target.mode),
         }
     }
 
@@ -49,6 +69,7 @@ impl Replica {
             // The library does not purge entries that it is replicating, so a slow member could block the purge indefinitely.
             // From now on, a member that lacks these entries gets a snapshot.
             self.cut_off.fetch_max(through, Ordering::Relaxed);
+            self.snapshots.recoveries.record_purge(through);
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use covey_storage::{Export, GroupState, GroupView, SnapshotManifest};
 
+use super::Recoveries;
 use crate::blocking::{blocking, spawn_detached};
 use crate::corruption::CorruptionTracker;
 use crate::error::Error;
@@ -24,6 +25,8 @@ pub(crate) struct Source {
     invalid: AtomicBool,
     /// Tracks corruption in the source state.
     corruption: CorruptionTracker,
+    /// The recovering members of the source group.
+    recoveries: Arc<Recoveries>,
 }
 
 /// Progress in writing the files. A step that fails leaves it as it was.
@@ -66,29 +69,39 @@ impl std::fmt::Debug for Source {
 
 impl SnapshotData {
     /// A snapshot of the current state, whose files will be written under `path`.
-    pub(super) fn from_state(state: &GroupState, path: &Path, corruption: &CorruptionTracker) -> Self {
+    pub(super) fn from_state(
+        state: &GroupState,
+        path: &Path,
+        corruption: &CorruptionTracker,
+        recoveries: &Arc<Recoveries>,
+    ) -> Self {
         let progress = ExportProgress::Pending {
             view: state.read(),
             state: state.clone(),
             path: path.to_owned(),
         };
-        Self::new(progress, corruption.clone())
+        Self::new(progress, corruption.clone(), Arc::clone(recoveries))
     }
 
     /// A snapshot whose files exist.
     pub(crate) fn from_files(files: SnapshotFiles) -> Self {
-        Self::new(ExportProgress::Complete(files), CorruptionTracker::default())
+        Self::new(
+            ExportProgress::Complete(files),
+            CorruptionTracker::default(),
+            Arc::default(),
+        )
     }
 
     pub(super) fn from_source(source: Arc<Source>) -> Self {
         Self(source)
     }
 
-    fn new(progress: ExportProgress, corruption: CorruptionTracker) -> Self {
+    fn new(progress: ExportProgress, corruption: CorruptionTracker, recoveries: Arc<Recoveries>) -> Self {
         Self(Arc::new(Source {
             progress: Mutex::new(progress),
             invalid: AtomicBool::new(false),
             corruption,
+            recoveries,
         }))
     }
 
@@ -96,27 +109,39 @@ impl SnapshotData {
         Arc::downgrade(&self.0)
     }
 
+    /// The recovering members of the group.
+    pub(crate) fn recoveries(&self) -> &Recoveries {
+        &self.0.recoveries
+    }
+
     /// Returns the files; writes them first, at `bytes_per_second` or less, if they do not exist. If a caller gives up waiting,
-    /// the next one continues from there.
-    pub(crate) async fn files(&self, bytes_per_second: u64) -> Result<SnapshotFiles, Error> {
+    /// the next one continues from there. Reports the size of each written file.
+    pub(crate) async fn files(
+        &self,
+        bytes_per_second: u64,
+        on_written: impl Fn(u64) + Send,
+    ) -> Result<SnapshotFiles, Error> {
         let mut throttle = ByteThrottle::new(bytes_per_second);
         loop {
             let source = Arc::clone(&self.0);
             let step = blocking(move || source.step()).await;
             let step = step.map_err(|panic| Error::decode("snapshot", panic))?;
             match step.inspect_err(|error| self.0.corruption.record_cause(error))? {
-                Step::Written(bytes) => throttle.consume(bytes).await,
+                Step::Written(bytes) => {
+                    on_written(bytes);
+                    throttle.consume(bytes).await;
+                }
                 Step::Complete(files) => return Ok(files),
             }
         }
     }
 
-    /// Records that a file is corrupt, so that the snapshot is not sent again.
+    /// Records that a file is corrupt or the log after the snapshot is gone, so that it is not sent again.
     pub(crate) fn invalidate(&self) {
         self.0.invalid.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a file was found corrupt.
+    /// Whether it must not be sent again.
     pub(crate) fn is_invalid(&self) -> bool {
         self.0.invalid.load(Ordering::Relaxed)
     }

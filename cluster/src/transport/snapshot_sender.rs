@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use covey_proto::peer::v1 as wire;
@@ -14,19 +16,23 @@ use covey_storage::SnapshotFile;
 use openraft::type_config::alias::SnapshotOf;
 use sha2::Digest as _;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::Transport;
 use crate::blocking::blocking;
 use crate::codec;
-use crate::consensus::{TypeConfig, Vote};
+use crate::consensus::{SnapshotMeta, TypeConfig, Vote};
 use crate::error::Error;
-use crate::snapshot::{SnapshotData, SnapshotFiles, encode_manifest};
+use crate::snapshot::{SnapshotData, SnapshotFiles, encode_manifest, progress_timeout};
 use crate::throttle::ByteThrottle;
 
 /// Chunks buffered between the disk and the connection.
 const CHUNK_BUFFER: usize = 4;
+
+/// How often a transfer checks that it is advancing and still useful.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a snapshot transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +48,50 @@ pub(crate) enum SendError {
         /// The receiver's reason.
         reason: String,
     },
+    /// The transfer made no progress.
+    #[error("the snapshot transfer made no progress for {0:?}")]
+    Stalled(Duration),
+    /// The member could not continue from the snapshot.
+    #[error("the log entries after the snapshot were purged")]
+    Outdated,
+}
+
+/// One attempt to send a snapshot.
+struct Attempt<'a> {
+    to: NodeId,
+    data: &'a SnapshotData,
+    /// The last entry in the snapshot.
+    index: u64,
+    /// Bytes exported plus bytes that the receiver has been sent.
+    work: AtomicU64,
+}
+
+impl Attempt<'_> {
+    fn add_work(&self, bytes: u64) {
+        self.set_work(self.work.load(Ordering::Relaxed) + bytes);
+    }
+
+    fn set_work(&self, work: u64) {
+        self.work.store(work, Ordering::Relaxed);
+        self.data.recoveries().advance(self.to, work, Instant::now());
+    }
+
+    /// Returns when the attempt should be given up. A transfer that advances has no time limit.
+    async fn supervise(&self, timeout: Duration) -> SendError {
+        let (mut work, mut since) = (0, Instant::now());
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+        while !self.data.recoveries().is_outdated(self.index) {
+            ticks.tick().await;
+            let current = self.work.load(Ordering::Relaxed);
+            if current != work {
+                (work, since) = (current, Instant::now());
+            } else if since.elapsed() >= progress_timeout(timeout, work) {
+                return SendError::Stalled(since.elapsed());
+            }
+        }
+        self.data.invalidate();
+        SendError::Outdated
+    }
 }
 
 impl Transport {
@@ -58,28 +108,80 @@ impl Transport {
             .acquire()
             .await
             .expect("the semaphore is never closed");
-        let data = snapshot.snapshot;
+        let (meta, data) = (snapshot.meta, snapshot.snapshot);
         let sending = self.retry_cache.begin_transfer(group, data.clone());
-        let files = data.files(self.config.snapshot_bytes_per_second).await?;
-        let record = codec::snapshot_record(&snapshot.meta, encode_manifest(&files.manifest));
+        let attempt = Attempt {
+            to,
+            data: &data,
+            index: meta.last_log_id.map_or(0, |last| last.index),
+            work: AtomicU64::new(0),
+        };
+        let vote = tokio::select! {
+            biased;
+            error = attempt.supervise(self.config.snapshot_timeout) => return Err(error),
+            vote = self.export_and_transfer(&attempt, group, vote, &meta) => vote?,
+        };
+        data.recoveries().installed(to, Instant::now());
+        sending.complete();
+        self.metrics.snapshots_sent.inc();
+        Ok(codec::vote_from(vote))
+    }
+
+    async fn export_and_transfer(
+        &self,
+        attempt: &Attempt<'_>,
+        group: GroupId,
+        vote: Vote,
+        meta: &SnapshotMeta,
+    ) -> Result<wire::Vote, SendError> {
+        let (to, data) = (attempt.to, attempt.data);
+        self.probe(to, group).await?;
+        let timeout = self.config.snapshot_timeout;
+        data.recoveries()
+            .begin(to, attempt.index, timeout, Instant::now());
+        let rate = self.config.snapshot_bytes_per_second;
+        let files = data.files(rate, |bytes| attempt.add_work(bytes)).await?;
+        let record = codec::snapshot_record(meta, encode_manifest(&files.manifest));
         let header = wire::SnapshotHeader {
             group: group.get(),
             vote: Some(codec::vote(&vote)),
             record: Some(record),
         };
         let bytes = files.manifest.bytes();
-        tracing::info!(%group, %to, bytes, last = ?snapshot.meta.last_log_id, "sending a snapshot");
-        let vote = self.transfer(to, header, (&data, &files)).await?;
-        sending.complete();
-        self.metrics.snapshots_sent.inc();
-        Ok(codec::vote_from(vote))
+        tracing::info!(%group, %to, bytes, last = ?meta.last_log_id, "sending a snapshot");
+        self.transfer(to, header, (attempt, &files)).await
+    }
+
+    /// Checks that a member could receive a snapshot now, so that nothing is exported or retained for one that is down or busy.
+    /// Every release checks its capacity and the group before it rejects a header without a record as invalid.
+    async fn probe(&self, to: NodeId, group: GroupId) -> Result<(), SendError> {
+        let header = wire::SnapshotHeader {
+            group: group.get(),
+            vote: None,
+            record: None,
+        };
+        let part = wire::SnapshotPart {
+            part: Some(Part::Header(header)),
+        };
+        let mut client = self.transfer_client(to)?;
+        let outcome = match client.install_snapshot(tokio_stream::once(part)).await {
+            Ok(replies) => reply(&mut replies.into_inner()).await,
+            Err(status) => Err(status),
+        };
+        match outcome {
+            Err(status) if status.code() != Code::InvalidArgument => Err(SendError::Remote {
+                to,
+                reason: status.message().to_owned(),
+            }),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     async fn transfer(
         &self,
         to: NodeId,
         header: wire::SnapshotHeader,
-        snapshot: (&SnapshotData, &SnapshotFiles),
+        snapshot: (&Attempt<'_>, &SnapshotFiles),
     ) -> Result<wire::Vote, SendError> {
         let remote_error = |status: Status| SendError::Remote {
             to,
@@ -121,7 +223,7 @@ impl Transport {
     async fn read_parts(
         &self,
         progress: wire::SnapshotProgress,
-        (data, exported): (&SnapshotData, &SnapshotFiles),
+        (attempt, exported): (&Attempt<'_>, &SnapshotFiles),
         parts: mpsc::Sender<wire::SnapshotPart>,
     ) -> Result<(), Error> {
         let completed: BTreeSet<&str> = progress.held.iter().map(String::as_str).collect();
@@ -132,6 +234,12 @@ impl Transport {
         // The partly received file comes first, because the receiver handles one file at a time.
         let is_partial = |file: &&SnapshotFile| file.name == progress.file;
         let (first, rest): (Vec<_>, Vec<_>) = missing.partition(is_partial);
+        let lacking: u64 = first.iter().chain(&rest).map(|file| file.bytes).sum();
+        attempt.set_work(
+            (2 * exported.manifest.bytes())
+                .saturating_sub(lacking)
+                .saturating_add(progress.offset),
+        );
         let mut throttle = ByteThrottle::new(self.config.snapshot_bytes_per_second);
         for file in first.into_iter().chain(rest) {
             let path = exported.path().join(&file.name);
@@ -144,7 +252,7 @@ impl Transport {
                     hasher.update(&bytes);
                 }
                 if offset + length >= file.bytes {
-                    check(file, &path, hasher.take()).inspect_err(|_| data.invalidate())?;
+                    check(file, &path, hasher.take()).inspect_err(|_| attempt.data.invalidate())?;
                 }
                 let chunk = wire::SnapshotChunk {
                     file: file.name.clone(),
@@ -161,6 +269,7 @@ impl Transport {
                     return Ok(());
                 }
                 self.metrics.snapshot_bytes_sent.inc_by(length);
+                attempt.add_work(length);
             }
         }
         Ok(())

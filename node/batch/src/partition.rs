@@ -6,9 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use arrow_array::RecordBatch;
-use covey_cluster::Consistency;
 use covey_features::consistency::Freshness;
-use covey_features::group::{self, Bounds, Query};
 use covey_features::plan;
 use covey_files::chunks::ParquetChunkWriter;
 use covey_registry::registry::external;
@@ -21,7 +19,6 @@ use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, ReplicaTable
 use covey_state::GroupId;
 use covey_state::job::{BatchPrediction, Job};
 use covey_state::registry::VersionId;
-use futures::future::try_join_all;
 use tokio::time::Instant;
 
 use super::inputs::{InputColumns, text_bytes};
@@ -185,12 +182,7 @@ impl LoadedJob {
         let caller = &Caller::internal(NAME);
         let plan = plan::resolve(context, caller, service).await?;
         let groups: BTreeSet<GroupId> = plan.views.iter().flat_map(|view| view.view.span.iter()).collect();
-        let points = groups.into_iter().map(async |group| {
-            let bounds = Bounds::fresh(Consistency::Linearizable);
-            let (_, point) = group::run_query(context, caller, group, bounds, Query::Point).await?;
-            Ok::<_, Failure>((group, point.index))
-        });
-        let points = try_join_all(points).await?;
+        let points = covey_features::snapshot::pin(context, caller, groups).await?;
         Ok(Freshness::AtLeast(points.into_iter().collect()))
     }
 }

@@ -13,7 +13,6 @@ use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
 use covey_state::dead_letter::{LetterCounts, LetterOrigin, Receipt};
 use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, Timestamp, Value, ViewId};
-use futures::future::try_join_all;
 
 pub(crate) use self::paging::retain;
 pub use self::paging::{Selection, discard};
@@ -63,11 +62,16 @@ pub async fn list(
         true => Query::LetterDetails(LetterQuery::Newest(view.id, limit)),
         false => Query::Letters { view: view.id, limit },
     };
-    let groups = view.span.iter();
-    let found = try_join_all(groups.map(|group| query_group(ctx, caller, group, query.clone()))).await?;
+    let bounds = Bounds::fresh(Consistency::Linearizable);
+    let queries = view
+        .span
+        .iter()
+        .map(|group| (group, bounds, query.clone()))
+        .collect();
+    let found = group::run_queries(ctx, caller, queries).await?;
     let mut letters = Vec::new();
-    for (group, entries) in view.span.iter().zip(found) {
-        letters.extend(entries.into_iter().map(|entry| (group, entry)));
+    for (group, (reply, _)) in view.span.iter().zip(found) {
+        letters.extend(entries_of(reply)?.into_iter().map(|entry| (group, entry)));
     }
     letters.sort_by_key(|(group, found)| (found.letter.at, *group, found.place));
     let excess = letters.len().saturating_sub(limit);
@@ -87,14 +91,14 @@ pub async fn counts(
     if ctx.control.current().version() < ClusterVersion::V3 {
         return Ok(None);
     }
-    let key = Key::LetterCounts(view.id);
-    let read = |group| {
-        ctx.groups
-            .get(caller, group, key.clone(), Consistency::Linearizable)
-    };
-    let found = try_join_all(view.span.iter().map(read)).await?;
+    let (groups, keys): (Vec<GroupId>, _) = (view.span.iter().collect(), [Key::LetterCounts(view.id)]);
+    let found = ctx
+        .groups
+        .get_in_groups(caller, &groups, &keys, Consistency::Linearizable)
+        .await?;
     let counts = found
         .into_iter()
+        .flatten()
         .filter_map(|record| LetterCounts::try_from(record?).ok());
     Ok(counts.reduce(sum))
 }
@@ -110,13 +114,13 @@ pub(crate) async fn counts_by_view(
     }
     let groups: BTreeSet<GroupId> = catalog.views.values().flat_map(|view| view.span.iter()).collect();
     let first = Key::LetterCounts(ViewId::new(0));
-    let scan = |group| {
-        ctx.groups
-            .scan_all(caller, group, first.clone(), same_kind, Consistency::Local)
-    };
-    let found = try_join_all(groups.into_iter().map(scan)).await?;
+    let groups = Vec::from_iter(groups);
+    let found = ctx
+        .groups
+        .scan_groups(caller, &groups, (&first, same_kind), Consistency::Local)
+        .await?;
     let names: BTreeMap<ViewId, &String> = catalog.views.iter().map(|(name, view)| (view.id, name)).collect();
-    for entry in found.into_iter().flatten() {
+    for entry in found {
         if let (Key::LetterCounts(view), Record::LetterCounts(counts)) = entry
             && let Some(name) = names.get(&view)
         {
@@ -137,11 +141,12 @@ pub(crate) async fn receipts(
     let now = ctx.clock.now();
     let keys: Vec<Key> = ids.iter().flat_map(|id| Receipt::keys(*id, now)).collect();
     let (keys_per_id, mut receipts) = (keys.len() / ids.len().max(1), Vec::new());
-    for group in view.span.iter() {
-        let records = ctx
-            .groups
-            .get_many(caller, group, keys.clone(), Consistency::Linearizable);
-        for (position, record) in records.await?.into_iter().enumerate() {
+    let groups: Vec<GroupId> = view.span.iter().collect();
+    let found = ctx
+        .groups
+        .get_in_groups(caller, &groups, &keys, Consistency::Linearizable);
+    for records in found.await? {
+        for (position, record) in records.into_iter().enumerate() {
             if let Some(Record::Receipt(receipt)) = record {
                 receipts.push((position / keys_per_id, receipt));
             }
@@ -157,7 +162,11 @@ async fn query_group(
     query: Query,
 ) -> Result<Vec<DeadLetterEntry>, Failure> {
     let bounds = Bounds::fresh(Consistency::Linearizable);
-    match group::run_query(ctx, caller, group, bounds, query).await?.0 {
+    entries_of(group::run_query(ctx, caller, group, bounds, query).await?.0)
+}
+
+fn entries_of(reply: Reply) -> Result<Vec<DeadLetterEntry>, Failure> {
+    match reply {
         Reply::Letters(letters) => Ok(letters),
         Reply::LetterDetails(letters) => Ok(letters.into_entries()),
         _ => Err(Failure::internal(

@@ -4,7 +4,6 @@
 
 pub mod cleanup;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
@@ -18,8 +17,6 @@ use covey_state::output::CommandOutput;
 use covey_state::source::SourceRecord;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
 use futures::future::try_join_all;
-
-use crate::group::{self, Bounds, Query};
 
 /// Opens a load, and returns its id once every group accepts its rows.
 pub async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
@@ -39,12 +36,7 @@ pub async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId,
 /// Replaces a view's rows with those of a load. Returns the schema version that has them.
 pub async fn switch(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<u32, Failure> {
     let span = fetch_view(ctx, caller, name).await?.span;
-    let points = try_join_all(span.iter().map(async |group| {
-        let bounds = Bounds::fresh(Consistency::Linearizable);
-        let (_, point) = group::run_query(ctx, caller, group, bounds, Query::Point).await?;
-        Ok::<_, Failure>((group, point.index))
-    }));
-    let whole_from: BTreeMap<GroupId, u64> = points.await?.into_iter().collect();
+    let whole_from = crate::snapshot::pin(ctx, caller, span.iter().collect()).await?;
     let switch = LoadCommand::Switch(name.to_owned(), load, whole_from);
     let CommandOutput::View(_, version) = commit_step(ctx, caller, switch).await? else {
         return Err(Failure::internal("ending a load", "the response has no version"));

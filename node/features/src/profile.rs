@@ -11,7 +11,6 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::{Column, InstalledView};
 use covey_state::{DataType, Value};
-use futures::future::try_join_all;
 
 use super::group::{self, Bounds, CurrentRows, Query, Reply};
 
@@ -32,18 +31,21 @@ pub async fn compute(
     let catalog = ctx.control.current();
     let installed = catalog.views.get(view);
     let installed = installed.ok_or_else(|| ctx.control.missing("view", view))?;
-    let queries = installed.span.iter().map(async |group| {
+    let queries = installed.span.iter().map(|group| {
         let bounds = Bounds::fresh(Consistency::Local).with_load_of(installed, group);
-        let (reply, _) = group::run_query(ctx, caller, group, bounds, Query::Current(installed.id)).await?;
-        match reply {
-            Reply::Current(rows) => Ok(rows),
-            _ => Err(Failure::internal(
+        (group, bounds, Query::Current(installed.id))
+    });
+    let mut groups = Vec::new();
+    for (reply, _) in group::run_queries(ctx, caller, queries.collect()).await? {
+        let Reply::Current(rows) = reply else {
+            return Err(Failure::internal(
                 "profiling a view",
                 "unexpected reply type from a group",
-            )),
-        }
-    });
-    Ok(profile(installed, &try_join_all(queries).await?, is_hidden))
+            ));
+        };
+        groups.push(rows);
+    }
+    Ok(profile(installed, &groups, is_hidden))
 }
 
 fn profile(

@@ -1,5 +1,8 @@
 //! Nodes compare clocks and exchange disk status. A node transfers leadership if its clock may be wrong, or if its disk is full
 //! while others have free space.
+//!
+//! Each node polls a bounded number of peers per round, in rotation, so the traffic per node does not grow with the cluster. While
+//! a disk is full, it polls all of them, because admitting a write then needs a recent report from each voter.
 
 use std::time::Duration;
 
@@ -14,6 +17,8 @@ use super::Membership;
 
 /// How often peer clocks are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum peers polled per round.
+const PEERS_PER_ROUND: usize = 16;
 /// How long a node may take to respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for transferring leadership; remaining groups are retried on the next pass.
@@ -33,10 +38,17 @@ impl Membership {
         }
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut was_skewed = false;
+        let (mut was_skewed, mut round) = (false, 0);
         loop {
             ticks.tick().await;
-            self.poll_clocks().await;
+            if !self.context.disks.is_any_full() {
+                self.poll_clocks(PEERS_PER_ROUND, round).await;
+            }
+            // This includes a full disk that the poll above has just found.
+            if self.context.disks.is_any_full() {
+                self.poll_clocks(usize::MAX, 0).await;
+            }
+            round += 1;
             let clock = &self.context.clock;
             clock.mark_compared();
             let skew = clock.assessment();
@@ -65,12 +77,16 @@ impl Membership {
         }
     }
 
-    async fn poll_clocks(&self) {
+    async fn poll_clocks(&self, limit: usize, round: usize) {
         let catalog = self.context.control.current();
         let local_id = self.context.groups.node();
         let others = catalog.nodes.values();
         let others = others.filter(|node| node.state != NodeState::Removed && node.id != local_id);
-        let polls = others.map(|node| {
+        let mut others: Vec<_> = others.collect();
+        // Each node begins with its successor, which spreads the calls evenly.
+        others.sort_by_key(|node| node.id < local_id);
+        let polls = rotation(others.len(), limit, round).map(|position| {
+            let node = others[position];
             // Just after a start, the node's address may not be known yet. `keep_addresses` logs an address that is not usable.
             let known = self.context.peers.update_from_catalog(node).is_ok();
             async move {
@@ -95,6 +111,32 @@ impl Membership {
             let peer_time = Timestamp::from_micros(reply.micros);
             self.context.clock.record_sample(node, peer_time, sent_at);
             self.context.disks.record_peer(node, reply.disk_full);
+        }
+    }
+}
+
+/// The positions of up to `limit` of the peers to poll in a round.
+fn rotation(peers: usize, limit: usize, round: usize) -> impl Iterator<Item = usize> {
+    let count = limit.min(peers);
+    (0..count).map(move |offset| (round % peers * count + offset) % peers)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn rounds_are_bounded_and_reach_every_peer() {
+        for peers in [0, 2, 16, 17, 99] {
+            let round = |number| rotation(peers, PEERS_PER_ROUND, number);
+            assert_eq!(
+                round(5).collect::<BTreeSet<_>>().len(),
+                peers.min(PEERS_PER_ROUND)
+            );
+            let rounds = 5..5 + peers.div_ceil(PEERS_PER_ROUND);
+            assert_eq!(rounds.flat_map(round).collect::<BTreeSet<_>>().len(), peers);
         }
     }
 }

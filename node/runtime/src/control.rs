@@ -1,4 +1,4 @@
-//! An in-memory copy of the control group's state (group 0) on this node, which is rebuilt after each change.
+//! An in-memory copy of the control group's state (group 0) on this node, which is updated after each change.
 //!
 //! Every node has at least a learner of group 0, and so this copy. It may lag behind the leader; exact decisions are made by the
 //! state machine. After a restart the copy lags by the time for which the node was down. Until it has caught up, the node does
@@ -6,6 +6,7 @@
 
 mod access;
 mod catch_up;
+mod changes;
 mod state;
 mod updater;
 

@@ -9,6 +9,19 @@ use crate::{files, footprint};
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// Fraction of a memtable used for its bloom filter: about 16 bits per key for 100-byte records.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
+/// Maximum concurrent flushes and compactions.
+const BACKGROUND_JOBS_MAX: u8 = 16;
+/// The smallest target size of level 1, which is RocksDB's default.
+const LEVEL_BASE_BYTES_MIN: u64 = 256 << 20;
+
+/// The number of concurrent flushes and compactions, and of threads per compaction out of level 0. Half of the CPUs are left for
+/// requests.
+fn background_threads(cpus: usize) -> (u8, u8) {
+    let jobs = u8::try_from(cpus / 2)
+        .unwrap_or(u8::MAX)
+        .clamp(2, BACKGROUND_JOBS_MAX);
+    (jobs, (jobs / 4).max(1))
+}
 
 /// Database-wide options.
 ///
@@ -27,7 +40,10 @@ pub(super) fn database_options(config: &StateDbConfig, verify_wal_chain: bool) -
     options.set_paranoid_checks(true);
     options.set_max_total_wal_size(8 * config.memtable_bytes as u64);
     options.set_db_write_buffer_size(4 * config.memtable_bytes);
-    options.set_max_background_jobs(2);
+    let (jobs, subcompactions) =
+        background_threads(std::thread::available_parallelism().map_or(1, usize::from));
+    options.set_max_background_jobs(i32::from(jobs));
+    options.set_max_subcompactions(u32::from(subcompactions));
     files::enable_incremental_sync(&mut options);
     options.set_keep_log_file_num(4);
     options.set_max_open_files(footprint::open_files(config.open_files_max));
@@ -55,9 +71,22 @@ pub(super) fn table_options(config: &StateDbConfig) -> Options {
     files::compress_after_level0(&mut options);
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(3);
+    // Level 1 grows with the memtables, so that one compaction out of level 0 does not overfill it.
+    options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES_MIN.max(8 * config.memtable_bytes as u64));
     // Most lookups during apply miss, since they are for new events, requests and predictions.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     config.encryption.apply_to(&mut options);
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn background_threads_grow_with_the_cpus_up_to_a_limit() {
+        let threads = [1, 4, 8, 16, 32, 1_024].map(background_threads);
+        assert_eq!(threads, [(2, 1), (2, 1), (4, 1), (8, 2), (16, 4), (16, 4)]);
+    }
 }

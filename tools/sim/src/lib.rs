@@ -13,6 +13,7 @@ pub mod run;
 pub mod schedule;
 pub mod shrink;
 pub mod sim_time;
+pub mod traffic;
 
 mod disk;
 mod entropy;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 use covey_sim::run::{Report, Verbosity, run};
-use covey_sim::{Schedule, shrink};
+use covey_sim::{Schedule, shrink, traffic};
 
 /// Number of [`WATCHDOG_INTERVAL`] periods after which a run counts as stuck. A run takes seconds, so by then it must be waiting for
 /// something that the simulation does not advance.
@@ -69,6 +69,12 @@ enum SimCommand {
         #[arg(long, default_value_t = 1_000)]
         seeds: u64,
     },
+    /// Measure the messages and bytes between nodes per operation, for several cluster sizes.
+    Traffic {
+        /// Comma-separated cluster sizes.
+        #[arg(long, value_delimiter = ',', default_value = "3,30,100")]
+        nodes: Vec<usize>,
+    },
     /// Minimize the faults of a failing run.
     Shrink {
         /// Seed of the failing run.
@@ -115,6 +121,7 @@ fn main() -> ExitCode {
         }
         #[cfg(feature = "planted-bugs")]
         SimCommand::Bugs { seeds } => bugs(seeds),
+        SimCommand::Traffic { nodes } => print_traffic(&nodes),
         SimCommand::Shrink { seed } => shrink_seed(seed),
     };
     if passed {
@@ -122,6 +129,22 @@ fn main() -> ExitCode {
     } else {
         ExitCode::FAILURE
     }
+}
+
+/// Prints the cost of each operation as a Markdown table; false if a measurement failed.
+fn print_traffic(sizes: &[usize]) -> bool {
+    println!("| Nodes | Operation | Messages | Bytes |\n|--:|---|--:|--:|");
+    for nodes in sizes {
+        let costs = traffic::measure(*nodes).inspect_err(|error| eprintln!("{error:#}"));
+        let Ok(costs) = costs else { return false };
+        for cost in costs {
+            println!(
+                "| {nodes} | {} | {:.1} | {:.0} |",
+                cost.operation, cost.messages, cost.bytes
+            );
+        }
+    }
+    true
 }
 
 /// Runs one simulation in this process.

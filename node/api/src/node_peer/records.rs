@@ -7,10 +7,16 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{
-    GroupClient, PAGE_RECORDS_MAX, collect, consistency_of, decode, encode, encode_record, same_kind,
+    BATCH_GROUPS_MAX, GroupClient, PAGE_RECORDS_MAX, collect, consistency_of, decode, encode, encode_record,
+    same_kind,
 };
+use covey_runtime::peers::MESSAGE_BYTES_MAX;
 use covey_state::{Fault, GroupId, Key, StateReader};
 use covey_storage::GroupView;
+use futures::future::join_all;
+
+/// An upper bound on the framing of one key, record or reply.
+const FRAMING_BYTES: usize = 64;
 
 /// The records to read.
 enum RecordQuery {
@@ -18,8 +24,36 @@ enum RecordQuery {
     Page(Key, usize),
 }
 
-/// Serves the read from the local replica.
+/// Serves a read, or a batch of them, from the local replicas. In a batch, the reply to a read that fails or that does not fit into
+/// the message is empty.
 pub(super) async fn read(
+    groups: &GroupClient,
+    caller: &Caller,
+    request: node_v1::ReadRecordsRequest,
+) -> Result<node_v1::ReadRecordsReply, Failure> {
+    if request.batch.is_empty() {
+        return read_group(groups, caller, request).await;
+    }
+    let mut reads = Vec::new();
+    for request in request.batch.into_iter().take(BATCH_GROUPS_MAX) {
+        reads.push(read_group(groups, caller, request));
+    }
+    let mut free_bytes = MESSAGE_BYTES_MAX - BATCH_GROUPS_MAX * FRAMING_BYTES;
+    let mut fit = |reply: node_v1::ReadRecordsReply| {
+        let parts = reply.keys.iter().chain(&reply.records);
+        free_bytes = free_bytes.checked_sub(parts.map(|part| part.len() + FRAMING_BYTES).sum())?;
+        Some(reply)
+    };
+    let replies = join_all(reads).await.into_iter();
+    Ok(node_v1::ReadRecordsReply {
+        batch: replies
+            .map(|reply| reply.ok().and_then(&mut fit).unwrap_or_default())
+            .collect(),
+        ..Default::default()
+    })
+}
+
+async fn read_group(
     groups: &GroupClient,
     caller: &Caller,
     request: node_v1::ReadRecordsRequest,
@@ -35,6 +69,7 @@ pub(super) async fn read(
         keys,
         records,
         read_point: Some(wire_point(point)),
+        batch: Vec::new(),
     })
 }
 

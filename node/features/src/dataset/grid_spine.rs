@@ -23,12 +23,12 @@ use futures::future::try_join_all;
 
 use super::assembly::BuildMemory;
 use super::examples::{Census, ExampleColumn, ExampleSchema, ends};
-use super::inputs::{self, Build};
+use super::inputs::Build;
 use super::with_step_deadline;
 use crate::group::bulk::{BulkQuery, BulkReply, GridQuery, GridSeries};
 use crate::group::{self, Bounds, Query, READING, Reply};
 use crate::push::EVENT_TIME;
-use crate::{arrays, schema};
+use crate::{arrays, schema, snapshot};
 
 /// The target number of cells in a chunk. A chunk has at least one origin.
 const CHUNK_CELLS: u64 = 1 << 19;
@@ -68,7 +68,7 @@ pub async fn grid_rows(
     as_of: Timestamp,
 ) -> Result<Vec<RecordBatch>, Failure> {
     let view = schema::usable(ctx, caller, &grid.view).await?;
-    let log_indexes = inputs::log_indexes(ctx, caller, view.span.iter().collect()).await?;
+    let log_indexes = snapshot::pin(ctx, caller, view.span.iter().collect()).await?;
     let grid = grid.at_origin(grid.latest_origin(as_of));
     let mut examples = GridExamples::new(&grid, &view, None, &log_indexes)?;
     examples.read_chunk(ctx, caller).await?;

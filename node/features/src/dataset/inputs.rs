@@ -1,9 +1,8 @@
 //! The fixed inputs of a build: pinned once, and resolved again on each node that computes a part.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -15,11 +14,10 @@ use covey_state::labels::LabelRule;
 use covey_state::read::Cutoff;
 use covey_state::revision::ServiceRef;
 use covey_state::{ClusterVersion, GroupId, Rejection};
-use futures::future::try_join_all;
 
 use super::{MaskPredicate, grid_spine, with_step_deadline};
 use crate::group::{self, Bounds, Query, Reply};
-use crate::{retention, schema};
+use crate::{retention, schema, snapshot};
 
 /// The number of marks in a part of a requested size, which determines how closely that size is met.
 const MARKS_PER_PART_MIN: u64 = 64;
@@ -100,7 +98,7 @@ impl BuildInputs {
             labels =
                 (policy.is_some() && spec.label.is_some()).then(|| LabelRule::new(policy, ctx.clock.now()));
         }
-        let log_indexes = log_indexes(ctx, caller, groups).await?;
+        let log_indexes = snapshot::pin(ctx, caller, groups).await?;
         let pinned = PinnedInputs {
             log_indexes,
             view_versions: schemas
@@ -183,20 +181,6 @@ pub(super) async fn definitions(
         selection.features = definitions.views[&selection.view].definition.feature_names();
     }
     Ok((service, schemas))
-}
-
-/// The current log index of each group.
-pub(super) async fn log_indexes(
-    ctx: &Context,
-    caller: &Caller,
-    groups: BTreeSet<GroupId>,
-) -> Result<BTreeMap<GroupId, u64>, Failure> {
-    let points = try_join_all(groups.into_iter().map(async |group| {
-        let bounds = Bounds::fresh(Consistency::Linearizable);
-        let (_, point) = group::run_query(ctx, caller, group, bounds, Query::Point).await?;
-        Ok::<_, Failure>((group, point.index))
-    }));
-    Ok(points.await?.into_iter().collect())
 }
 
 fn check_sampling(spec: &DatasetSpec, version: ClusterVersion) -> Result<(), Failure> {

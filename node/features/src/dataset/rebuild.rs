@@ -15,10 +15,10 @@ use covey_state::{Digest, Rejection};
 
 use super::assembly::{BuildSummary, build_part, examples_vanished};
 use super::destination::HashingSink;
-use super::inputs::{BuildInputs, definitions, log_indexes};
+use super::inputs::{BuildInputs, definitions};
 use super::parts::{self, DatasetPlan};
 use super::with_step_deadline;
-use crate::retention;
+use crate::{retention, snapshot};
 
 /// Rebuilds a version from its manifest and returns the digest of the bytes.
 pub async fn rebuild(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<Digest, Failure> {
@@ -61,7 +61,7 @@ pub async fn for_model(
     let others = groups
         .filter(|group| !dataset.log_indexes.contains_key(group))
         .collect();
-    let others = log_indexes(ctx, caller, others).await?;
+    let others = snapshot::pin(ctx, caller, others).await?;
     inputs.pinned.log_indexes.extend(others);
     let plan = parts::plan(ctx, caller, (&dataset.spec, &inputs)).await?;
     let (output, built) = store(ctx, caller, (&dataset.spec, &inputs), &plan).await?;

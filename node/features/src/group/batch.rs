@@ -1,4 +1,4 @@
-//! Online reads of several remote groups, with one call to each node. Requires cluster version 3.
+//! Reads of several remote groups, with one call to each node. Requires cluster version 3.
 //!
 //! Invariant: a batch never fails a read. Each group without a reply is queried again on its own, on the other replicas first.
 
@@ -34,8 +34,13 @@ pub(super) async fn query_nodes(
     // The positions of the queries for each nearest node. Those under `None` are sent separately.
     let mut by_node: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
     for (position, (group, bounds, query)) in queries.iter().enumerate() {
-        let is_online = matches!(**query, Query::Vectors(_)) && bounds.through.is_none();
-        let node = match can_batch && is_online {
+        // Pages and the reads of jobs are large, and gain nothing from sharing a message.
+        let is_page = matches!(
+            **query,
+            Query::Spine(_) | Query::History(..) | Query::Newest(_) | Query::Bulk(_)
+        );
+        let is_small = !is_page && bounds.through.is_none();
+        let node = match can_batch && is_small {
             true => ctx.groups.nearest(*group, bounds.consistency).first().copied(),
             false => None,
         };

@@ -107,7 +107,8 @@ impl ControlState {
             .map_or(ClusterVersion::V1, |cluster| cluster.version)
     }
 
-    fn insert(&mut self, key: Key, record: Record) {
+    /// Adds the object at a key.
+    pub(super) fn insert(&mut self, key: Key, record: Record) {
         match (key, record) {
             (Key::Cluster, Record::Cluster(cluster)) => self.cluster = Some(cluster),
             (Key::Node(id), Record::Node(node)) => drop(self.nodes.insert(id, node)),

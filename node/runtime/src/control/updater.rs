@@ -1,4 +1,4 @@
-//! Updates the copy: reads this node's replica of group 0 each time it has applied entries.
+//! Updates the copy: reads the changes in this node's replica of group 0 each time it has applied entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::ControlState;
+use super::changes::Copies;
 use crate::error::{Failure, chain};
 
 /// How often to check for a replica of group 0, while this node has none.
@@ -20,7 +21,7 @@ const SLOW_READ_THRESHOLD: Duration = Duration::from_millis(5);
 
 /// Updates `snapshots` as long as it has receivers. While the replica is being rebuilt, the last copy stays in place.
 pub async fn run_updater(host: Host, statedb: StateDb, snapshots: watch::Sender<Arc<ControlState>>) {
-    let mut newest = 0;
+    let (mut newest, mut copies) = (0, None);
     while !snapshots.is_closed() {
         // A replica stopped by a fault still exists, but no longer applies entries.
         let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();
@@ -34,7 +35,7 @@ pub async fn run_updater(host: Host, statedb: StateDb, snapshots: watch::Sender<
             // A replica that is rebuilt goes through old states again, which must not replace a newer copy.
             if index >= newest {
                 let started = Instant::now();
-                update_once(&statedb, index, &snapshots).await;
+                copies = update_once(&statedb, copies, index, &snapshots).await;
                 newest = index;
                 if started.elapsed() > SLOW_READ_THRESHOLD {
                     // sleep: while a large catalog is declared, repeated copying must leave CPU time for other work.
@@ -48,21 +49,29 @@ pub async fn run_updater(host: Host, statedb: StateDb, snapshots: watch::Sender<
     }
 }
 
-async fn update_once(statedb: &StateDb, index: u64, snapshots: &watch::Sender<Arc<ControlState>>) {
+/// Publishes the current state. `index` was applied before, so the copy is at least that new. Returns `None` after a failure, so
+/// that the next update reads everything.
+async fn update_once(
+    statedb: &StateDb,
+    previous: Option<Copies>,
+    index: u64,
+    snapshots: &watch::Sender<Arc<ControlState>>,
+) -> Option<Copies> {
     let statedb = statedb.clone();
-    let read = tokio::task::spawn_blocking(move || read(&statedb, index)).await;
-    match read {
-        Ok(Ok(snapshot)) => drop(snapshots.send_replace(Arc::new(snapshot))),
+    let read = tokio::task::spawn_blocking(move || {
+        let (view, changed) = statedb.control_changes();
+        Copies::advance(previous, &view, changed, index).map_err(Failure::from)
+    });
+    match read.await {
+        Ok(Ok(copies)) => {
+            snapshots.send_replace(Arc::clone(&copies.current));
+            return Some(copies);
+        }
         Ok(Err(failure)) => {
             let failure = chain(&failure);
             tracing::error!(failure, "failed to read the catalog; keeping the previous copy");
         }
         Err(error) => tracing::error!(%error, "failed to read the catalog; keeping the previous copy"),
     }
-}
-
-/// Reads the current state. `index` was applied before, so the copy is at least that new.
-fn read(statedb: &StateDb, index: u64) -> Result<ControlState, Failure> {
-    let view = statedb.group(GroupId::CONTROL).read();
-    Ok(ControlState::read(&view, index)?)
+    None
 }
