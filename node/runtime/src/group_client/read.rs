@@ -124,8 +124,8 @@ impl GroupClient {
         consistency: Consistency,
     ) -> Result<Vec<(Key, Record)>, Failure> {
         if self.serves(group, consistency) {
-            let (in_range, limit) = (scan.in_range, scan.limit);
-            let (local, start) = (self.view(group, consistency, caller.deadline), scan.from.clone());
+            let (from, in_range, limit) = (scan.from.clone(), scan.in_range, scan.limit);
+            let (local, start) = (self.view(group, consistency, caller.deadline), from.clone());
             let read = async {
                 read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await
             };
