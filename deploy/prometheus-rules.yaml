@@ -166,6 +166,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The newest backup is {{ $value | humanizeDuration }} old"
+      - alert: CoveyBackupFailed
+        expr: max by (cluster, namespace, job, schedule) (covey_backup_failed) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last attempt of backup schedule {{ $labels.schedule }} failed"
+      - alert: CoveyBackupOverdue
+        expr: max by (cluster, namespace, job, schedule) (covey_backup_overdue) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A backup of schedule {{ $labels.schedule }} is overdue"
       - alert: CoveyMirrorBehind
         expr: max by (cluster, namespace, job) (covey_mirror_lag_seconds) > 300
         for: 5m

@@ -9,6 +9,9 @@ nodes: 3
 # The name of a new cluster, which the first node creates. Remove it once the cluster is running: otherwise, a first node that has
 # lost its volume creates another cluster.
 init: ""
+# Its number of data groups (shards), a power of two, and of replicas per group. They apply only with `init`.
+groups: 8
+replicationFactor: 3
 
 # The Secret with ca.crt, and with a certificate and a key for each pod, named like it: covey-0.crt, covey-0.key and so on.
 tlsSecret: ""
@@ -30,6 +33,53 @@ resources:
 
 # Additional environment variables for `covey start`, as in a container's `env`.
 env: []
+# The same from Secrets and ConfigMaps, as in a container's `envFrom`.
+envFrom: []
+
+# Additional volumes of every pod, and their mounts.
+extraVolumes: []
+extraVolumeMounts: []
 
 nodeSelector: {}
 tolerations: []
+podAnnotations: {}
+podLabels: {}
+
+serviceAccount:
+  create: false
+  # Empty: the release's name if it is created, and otherwise the namespace's default.
+  name: ""
+  annotations: {}
+
+# The Services for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Requires the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+  # With authentication: the Secret whose key `token` is a token of the `viewer` role.
+  tokenSecret: ""
+
+# For `covey backup schedule`.
+backup:
+  # The permitted destinations: s3://BUCKET/PREFIX, or the mount path of a volume that all pods share.
+  allow: []
+  # The Secret whose key `backup.key` encrypts the backups.
+  keySecret: ""
+
+# Serve-only nodes, which hold model replicas but no feature data. Their pods are named covey-serving-0 and so on.
+serving:
+  nodes: 0
+  # For the catalog and model files.
+  storage:
+    size: 10Gi
+    className: ""
+  resources:
+    requests: {cpu: "2", memory: 4Gi}
+    limits: {memory: 4Gi}
+  nodeSelector: {}
+  tolerations: []

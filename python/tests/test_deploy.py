@@ -50,6 +50,59 @@ def test_the_chart_requires_an_image_and_a_tls_setting(shell: Shell) -> None:
     assert "HTTPS" not in shell.run(f"{CHART} --set image.repository=covey,insecure=true")
 
 
+@needs_helm
+def test_the_schema_rejects_misspelled_and_invalid_values(shell: Shell) -> None:
+    chart = f"{CHART} --set image.repository=covey,insecure=true"
+    for key, value in [("node", "5"), ("groups", "12"), ("replicationFactor", "2"), ("serving.nodes", "x")]:
+        error = shell.run(f"{chart},{key}={value}", code=1)
+        assert "schema" in error
+        assert key.split(".")[-1] in error
+
+
+@needs_helm
+def test_optional_values_reach_both_pools(shell: Shell) -> None:
+    values = {
+        "image": {"repository": "covey"},
+        "tlsSecret": "tls",
+        "init": "fraud",
+        "groups": 16,
+        "serving": {"nodes": 2},
+        "serviceAccount": {"create": True},
+        "serviceMonitor": {"enabled": True},
+        "podAnnotations": {"team": "risk"},
+        "podLabels": {"tier": "ml"},
+        "backup": {"allow": ["/backups", "s3://lake/b"], "keySecret": "key"},
+        "extraVolumes": [{"name": "shared", "emptyDir": {}}],
+        "extraVolumeMounts": [{"name": "shared", "mountPath": "/backups"}],
+    }
+    shell.write("values.yaml", yaml.safe_dump(values))
+    rendered = filter(None, yaml.safe_load_all(shell.run(f"{CHART} --values values.yaml")))
+    objects = {(each["kind"], each["metadata"]["name"]): each for each in rendered}
+    for name, variable, value in [("covey", "INIT_GROUPS", "16"), ("covey-serving", "SERVE_ONLY", "true")]:
+        pod = objects["StatefulSet", name]["spec"]["template"]
+        (container,) = pod["spec"]["containers"]
+        variables = {each["name"]: each.get("value") for each in container["env"]}
+        assert variables[f"COVEY_{variable}"] == value
+        assert variables["COVEY_ALLOW_BACKUP"] == "/backups s3://lake/b"
+        assert variables["JOIN"].startswith("covey-0.covey-nodes.")
+        volumes = {"data", *(each["name"] for each in pod["spec"]["volumes"])}
+        assert {each["name"] for each in container["volumeMounts"]} == volumes >= {"shared", "backup-key"}
+        assert ("ServiceAccount", pod["spec"]["serviceAccountName"]) in objects
+        assert pod["metadata"]["annotations"] == {"team": "risk"}
+        labels = pod["metadata"]["labels"].items()
+        service = objects["Service", f"{name}-nodes"]
+        assert service["spec"]["selector"].items() <= labels
+        scraped = objects["ServiceMonitor", "covey"]["spec"]["selector"]["matchLabels"]
+        assert scraped.items() <= service["metadata"]["labels"].items()
+        budgeted = objects["PodDisruptionBudget", "covey"]["spec"]["selector"]["matchLabels"]
+        assert (budgeted.items() <= labels) == (name == "covey")
+
+
+def test_the_unit_allows_the_system_calls_that_limit_a_job() -> None:
+    filters = re.findall(r"^SystemCallFilter=(.*)", (ROOT / "deploy/covey.service").read_text(), re.M)
+    assert {"setpriority", "sched_setaffinity", "setrlimit"} <= set(filters[-1].split())
+
+
 def start_pod(shell: Shell, container: dict[str, Any], number: int) -> None:
     """Runs a container's command as Kubernetes would, mapping pod DNS names to local ports."""
     pod = f"covey-{number}"
