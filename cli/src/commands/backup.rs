@@ -1,29 +1,21 @@
 //! `covey backup`: creates and manages cluster backups in a directory or bucket.
 
-mod artifacts;
-mod group_file;
-mod logs;
 mod replacement;
+mod schedule;
+mod source;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use covey_backup::encryption::{KeyFile, Keys};
-use covey_backup::shelf::{self, BackupBlobs};
-use covey_backup::store::Store;
-use covey_backup::{Backup, FORMAT, Group, Manifest, describe_missing};
+use covey_backup::create::LogHistory;
+use covey_backup::encryption::KeyFile;
+use covey_backup::{Backup, Manifest, describe_missing, shelf};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json};
 use covey_cli_core::progress;
-use covey_client::Client;
-use covey_files::format_timestamp;
-use covey_proto::v1;
-use covey_proto::v1::backup_part::Part;
 
 use crate::access::Access;
-use artifacts::References;
-use group_file::IncomingGroupFile;
 pub(super) use replacement::Replacement;
+use source::create;
 
 /// Subcommands of `covey backup`.
 #[derive(Debug, clap::Subcommand)]
@@ -71,6 +63,14 @@ pub enum BackupCommand {
         /// Path of the backup to delete
         backup: PathBuf,
     },
+    /// Manage the backups that the cluster takes on a schedule
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        covey backup schedule set nightly s3://backups/fraud --cron '0 3 * * *'\n  \
+        covey backup schedule list"
+    )]
+    Schedule(schedule::ScheduleCommand),
 }
 
 impl BackupCommand {
@@ -84,8 +84,7 @@ impl BackupCommand {
                 let keys = key.read()?;
                 let client = access.connect().await?;
                 let begun_at = covey_cli_core::clock::now().micros();
-                let name = create(&client, (&folder, &keys), LogHistory::Included).await?;
-                let backup = Backup::open(&folder.join(name))?;
+                let backup = create(&client, (&folder, &keys), LogHistory::Included).await?;
                 card(&backup).print(access.output);
                 report_missing(&backup, allow_missing)?;
                 let as_of = backup.manifest.cut_micros.unwrap_or(begun_at);
@@ -107,6 +106,7 @@ impl BackupCommand {
                 report_missing(&backup, allow_missing)
             }
             Self::Remove { backup } => remove(&backup),
+            Self::Schedule(command) => command.run(access).await,
         }
     }
 }
@@ -211,166 +211,4 @@ fn remove(path: &Path) -> Result<(), CliError> {
         backup.name
     ));
     Ok(())
-}
-
-/// Whether a backup includes the logs since the previous one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LogHistory {
-    Included,
-    Omitted,
-}
-
-/// Writes a backup and returns its name.
-async fn create(
-    client: &Client,
-    (root, keys): (&Path, &Keys),
-    history: LogHistory,
-) -> Result<String, CliError> {
-    let begun_at = format_timestamp(covey_cli_core::clock::now().micros());
-    // Some file systems do not allow colons in names.
-    let name = begun_at
-        .split('.')
-        .next()
-        .unwrap_or_default()
-        .trim_end_matches('Z')
-        .replace(':', "-")
-        + "Z";
-    let (store, path) = (Store::for_path(root)?, root.join(&name));
-    if Backup::exists_at(&store, &path)? {
-        let message = format!("backup `{name}` already exists for this second");
-        return Err(CliError::unavailable(message, "retry the command"));
-    }
-    store.begin(&path)?;
-    let blobs = BackupBlobs::new(&store, root, keys);
-    let mut writer = BackupWriter::new(&blobs);
-    let catalog = writer.copy_all_groups(client).await?;
-    let cut_micros = writer.cut(client).await?;
-    let current = writer.artifacts.digests();
-    if cut_micros.is_none() {
-        print_notice(
-            "a log could not be read to its end, so the groups in this backup are from different points in time",
-        );
-    }
-    let is_predecessor = |earlier: &Backup| {
-        earlier.manifest.cluster.0 == catalog.cluster_id && earlier.manifest.cut_micros.is_some()
-    };
-    let mut continues = None;
-    // An earlier backup that cannot be read must not prevent this one.
-    if let Some(earlier) = Backup::all(root).into_iter().flatten().rfind(is_predecessor)
-        && history == LogHistory::Included
-        && cut_micros.is_some()
-    {
-        match writer.continue_from(client, &earlier).await? {
-            true => continues = Some(earlier.name),
-            false => print_notice(
-                "the logs do not reach back to the previous backup, so point-in-time restore between the two is not possible",
-            ),
-        }
-    }
-    let downloaded = writer.artifacts.download(client, &blobs, &current).await?;
-    let manifest = Manifest {
-        format: FORMAT,
-        cluster: (catalog.cluster_id, catalog.cluster_name),
-        cluster_version: catalog.cluster_version,
-        begun_at,
-        groups: writer.groups,
-        files: downloaded.files,
-        missing: downloaded.missing,
-        key: keys.current_id(),
-        added: downloaded.added + writer.added.values().sum::<u64>(),
-        cut_micros,
-        continues,
-    };
-    store.complete(&path, &manifest)?;
-    Ok(name)
-}
-
-/// A backup in progress.
-struct BackupWriter<'a> {
-    blobs: &'a BackupBlobs<'a>,
-    /// The bytes of each group that earlier backups did not have.
-    added: BTreeMap<u64, u64>,
-    groups: BTreeMap<u64, Group>,
-    artifacts: References,
-}
-
-impl<'a> BackupWriter<'a> {
-    fn new(blobs: &'a BackupBlobs<'a>) -> Self {
-        Self {
-            blobs,
-            added: BTreeMap::new(),
-            groups: BTreeMap::new(),
-            artifacts: References::default(),
-        }
-    }
-
-    /// Copies every group. The control group goes last, so that it contains everything that the others refer to. It lists the
-    /// groups, and is copied again if new ones have appeared.
-    async fn copy_all_groups(&mut self, client: &Client) -> Result<v1::BackupEnd, CliError> {
-        const CONTROL: u64 = 0;
-        let request = v1::ListGroupsRequest { all_nodes: true };
-        let replicas = client.cluster().list_groups(request).await?.into_inner().replicas;
-        let known = replicas.iter().map(|replica| replica.group);
-        let mut missing: BTreeSet<u64> = known.filter(|group| *group != CONTROL).collect();
-        loop {
-            for group in missing {
-                self.copy_group(client, group).await?;
-            }
-            let catalog = self.copy_group(client, CONTROL).await?;
-            let current = catalog.groups.iter().copied();
-            missing = current.filter(|group| !self.groups.contains_key(group)).collect();
-            if missing.is_empty() {
-                return Ok(catalog);
-            }
-        }
-    }
-
-    /// Copies a group, replacing any earlier copy.
-    async fn copy_group(&mut self, client: &Client, group: u64) -> Result<v1::BackupEnd, CliError> {
-        let operation = format!("copying group g{group}");
-        let bar = progress::counter(&operation);
-        let request = v1::BackupGroupRequest { group };
-        let mut parts = client.cluster().backup_group(request).await?.into_inner();
-        let (mut files, mut open) = (Vec::new(), None::<IncomingGroupFile<'_>>);
-        loop {
-            let part = parts.message().await;
-            let part = part.map_err(|status| CliError::from(status).during(&operation))?;
-            let part = part.unwrap_or_default();
-            match part.part {
-                Some(Part::Data(data)) => {
-                    let Some(open) = &mut open else {
-                        return Err(truncated_stream(&operation));
-                    };
-                    open.write(&data)?;
-                    bar.inc(data.len() as u64);
-                }
-                Some(Part::File(file)) => {
-                    files.extend(open.take().map(IncomingGroupFile::finish).transpose()?);
-                    open = Some(IncomingGroupFile::begin(self.blobs, file));
-                }
-                Some(Part::Artifact(artifact)) => self.artifacts.add(artifact, part.artifact_owner),
-                Some(Part::End(end)) => {
-                    files.extend(open.take().map(IncomingGroupFile::finish).transpose()?);
-                    let (files, added): (Vec<_>, Vec<u64>) = files.into_iter().unzip();
-                    self.added.insert(group, added.iter().sum());
-                    let copy = Group {
-                        index: end.index,
-                        applied: hex::encode(&end.applied),
-                        files,
-                        ..Group::default()
-                    };
-                    self.groups.insert(group, copy);
-                    return Ok(end);
-                }
-                None => return Err(truncated_stream(&operation)),
-            }
-        }
-    }
-}
-
-fn truncated_stream(operation: &str) -> CliError {
-    CliError::unavailable(
-        format!("{operation}: the node closed the stream early"),
-        "retry the command",
-    )
 }

@@ -5,6 +5,9 @@
 //! only one file is on disk at a time, and the next is written once the caller has read it.
 
 pub mod log;
+pub mod scheduler;
+pub mod schedules;
+mod source;
 
 use std::collections::BTreeSet;
 use std::fs;

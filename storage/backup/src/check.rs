@@ -12,9 +12,17 @@ const READ_BYTES: usize = 1 << 20;
 impl Backup {
     /// Describes each missing or corrupt file. Calls `on_progress` with the size of each read.
     pub fn find_problems(&self, on_progress: &dyn Fn(u64)) -> Vec<String> {
+        self.check_files(on_progress).flatten().collect()
+    }
+
+    /// Reads one file per step, and yields its problem if it has one.
+    pub(crate) fn check_files<'a>(
+        &'a self,
+        on_progress: &'a dyn Fn(u64),
+    ) -> impl Iterator<Item = Option<String>> + 'a {
         let groups = self.manifest.groups.iter();
-        let group_problems = groups.flat_map(|(group, snapshot)| {
-            snapshot.files.iter().filter_map(move |file| {
+        let group_problems = groups.flat_map(move |(group, snapshot)| {
+            snapshot.files.iter().map(move |file| {
                 let content = self.read_group_file(*group, file);
                 let fault = check_content(content, (file.bytes, &file.sha256), on_progress)?;
                 Some(format!("`{}` of group g{group} {fault}", file.name))
@@ -22,12 +30,12 @@ impl Backup {
         });
         let pages = self.manifest.pages().map(|page| (&page.sha256, &page.bytes));
         let files = self.manifest.files.iter().chain(pages);
-        let file_problems = files.filter_map(|(sha256, bytes)| {
+        let file_problems = files.map(move |(sha256, bytes)| {
             let content = self.read(&self.stored_file(sha256));
             let fault = check_content(content, (*bytes, sha256), on_progress)?;
             Some(format!("file `{sha256}` {fault}"))
         });
-        group_problems.chain(file_problems).collect()
+        group_problems.chain(file_problems)
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -38,11 +38,17 @@ pub struct KeyFile {
 impl KeyFile {
     /// Reads the keys. Returns an empty set if no file was specified.
     pub fn read(&self) -> Result<Keys, BackupError> {
-        let Some(path) = &self.backup_key_file else {
-            return Ok(Keys::default());
-        };
+        self.backup_key_file
+            .as_deref()
+            .map_or_else(|| Ok(Keys::default()), Keys::read)
+    }
+}
+
+impl Keys {
+    /// Reads a key file, which must hold at least one key.
+    pub fn read(path: &Path) -> Result<Self, BackupError> {
         let text = fs::read_to_string(path).map_err(|error| BackupError::file(path, &error))?;
-        Keys::parse(&text).map_err(|reason| {
+        Self::parse(&text).map_err(|reason| {
             let message = format!("`{}` holds no key: {reason}", path.display());
             BackupError::rejected(message, "generate one with `openssl rand -hex 32`")
         })

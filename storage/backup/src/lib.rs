@@ -1,4 +1,5 @@
-//! The backup layout, on disk or in an S3-compatible store. Written by `covey backup` and read by `covey restore`.
+//! The backup layout, on disk or in an S3-compatible store. Written by `covey backup` and by backup schedules, and
+//! read by `covey restore`.
 //!
 //! ```text
 //! DIRECTORY/
@@ -7,15 +8,18 @@
 //!   2026-12-20T21-40-16Z/         one backup
 //!     backup.json                 its [`Manifest`]
 //!     g0/000000-records.sst …     format 1 only: the files of each group
+//!   2026-12-21T03-00-00Z_nightly/ a backup of the schedule `nightly`
 //! ```
 //!
 //! Invariant: a backup gets its final name only once it is complete and durable. Until then, it has the suffix `.unfinished`.
 
 mod check;
 pub mod chunker;
+pub mod create;
 pub mod encryption;
 mod error;
 mod restore_point;
+pub mod retention;
 pub mod shelf;
 pub mod store;
 
@@ -69,6 +73,18 @@ pub struct Manifest {
     /// The earlier backup that the logs continue from, if they reach back that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continues: Option<String>,
+    /// The run of a schedule that wrote it. `None` for a manual backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled: Option<Occurrence>,
+}
+
+/// One due time of a backup schedule. All attempts to take its backup share it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Occurrence {
+    /// The name of the schedule.
+    pub schedule: String,
+    /// When the backup was due, in Unix microseconds.
+    pub due_micros: i64,
 }
 
 /// The backup of one group.
@@ -125,6 +141,12 @@ impl Manifest {
             .chain(pages)
             .chain(self.files.values().copied())
             .sum()
+    }
+
+    /// When it was due, if this schedule of this cluster wrote it.
+    pub fn due_micros(&self, cluster_id: &str, schedule: &str) -> Option<i64> {
+        let occurrence = self.scheduled.as_ref()?;
+        (self.cluster.0 == cluster_id && occurrence.schedule == schedule).then_some(occurrence.due_micros)
     }
 
     /// The pages of all logs.

@@ -13,6 +13,9 @@ use super::store::Store;
 use super::{Backup, BackupChunk, FILES, UNFINISHED, stored_file};
 use crate::BackupError;
 
+/// The number of blobs deleted between two checks for a new backup.
+const REMOVAL_BATCH: usize = 64;
+
 /// The blobs in a backup directory that share an encryption key, or are unencrypted.
 pub struct BackupBlobs<'a> {
     store: &'a Store,
@@ -106,7 +109,15 @@ impl Read for ChunkReader<'_> {
 /// Deletes a backup and every blob that no other backup in its directory references, including blobs of abandoned backups.
 /// Returns the bytes freed.
 pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
-    let Backup { store, root, .. } = backup;
+    remove_all(
+        &backup.store,
+        &backup.root,
+        &BTreeSet::from([backup.name.as_str()]),
+    )
+}
+
+/// Like [`remove`], for the backups with these names.
+pub(crate) fn remove_all(store: &Store, root: &Path, names: &BTreeSet<&str>) -> Result<u64, BackupError> {
     let directories = store.directories(root)?;
     for directory in directories.iter().map(|name| root.join(name)) {
         if store.is_unfinished(&directory)? {
@@ -117,17 +128,30 @@ pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
         }
     }
     let others = Backup::all_in(store, root)?;
-    let others = others.iter().filter(|other| other.name != backup.name);
+    let others = others.iter().filter(|other| !names.contains(other.name.as_str()));
     let needed: BTreeSet<PathBuf> = others.flat_map(Backup::shared_paths).collect();
-    store.remove_backup(&root.join(&backup.name))?;
-    let mut freed = 0;
+    for name in names {
+        store.remove_backup(&root.join(name))?;
+    }
+    let mut unused = Vec::new();
     for name in directories.iter().filter(|name| name.starts_with(FILES)) {
         let blob_dir = root.join(name);
-        for (path, bytes) in store.files(&blob_dir)? {
-            if is_blob(&blob_dir, &path) && !needed.contains(&path) {
-                store.remove(&path)?;
-                freed += bytes;
-            }
+        let files = store.files(&blob_dir)?.into_iter();
+        unused.extend(files.filter(|(path, _)| is_blob(&blob_dir, path) && !needed.contains(path)));
+    }
+    let mut freed = 0;
+    for batch in unused.chunks(REMOVAL_BATCH) {
+        // A backup that has begun since may reuse these blobs. The next removal deletes those that it does not.
+        if store
+            .directories(root)?
+            .iter()
+            .any(|name| !directories.contains(name))
+        {
+            break;
+        }
+        for (path, bytes) in batch {
+            store.remove(path)?;
+            freed += bytes;
         }
     }
     Ok(freed)
@@ -136,7 +160,10 @@ pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
 /// Whether this file is a backup blob. A bucket may hold unrelated objects with the same prefix.
 fn is_blob(blob_dir: &Path, path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let sha256 = name.strip_suffix(UNFINISHED).unwrap_or(&name);
+    let sha256 = match name.split_once('.') {
+        Some((sha256, _)) if name.ends_with(UNFINISHED) => sha256,
+        _ => &*name,
+    };
     let is_hash = sha256.len() == 64 && sha256.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_hash && path == blob_dir.join(&sha256[..2]).join(&*name)
 }

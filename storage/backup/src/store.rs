@@ -8,6 +8,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use covey_sources::{Address, Bucket, ObjectWriter, StorageLocation};
+use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::{MANIFEST, Manifest, UNFINISHED};
 use crate::error::{BackupError, chain};
@@ -26,8 +27,8 @@ pub enum Store {
 
 /// A file that does not have its final name yet.
 pub enum PendingFile {
-    /// A temporary file and its final path.
-    File(File, PathBuf),
+    /// A file, its temporary path and its final path.
+    File(File, PathBuf, PathBuf),
     /// An upload to an object store.
     Object(ObjectWriter),
 }
@@ -129,8 +130,10 @@ impl Store {
         match self {
             Self::Disk => {
                 path.parent().map(create_private_dir).transpose()?;
+                let temporary = temporary_path(path)?;
                 Ok(PendingFile::File(
-                    File::create(pending_path(path))?,
+                    File::create(&temporary)?,
+                    temporary,
                     path.to_owned(),
                 ))
             }
@@ -157,6 +160,16 @@ impl Store {
                 .and_then(PendingFile::finish),
         };
         created.map_err(|error| self.io_error(&directory, &error))
+    }
+
+    /// Removes the mark of [`Self::begin`], so that the backup can no longer be completed.
+    pub(crate) fn abandon(&self, backup: &Path) -> Result<(), BackupError> {
+        let directory = pending_path(backup);
+        match self {
+            _ if !self.is_unfinished(&directory)? => Ok(()),
+            Self::Disk => fs::remove_dir_all(&directory).map_err(|error| self.io_error(&directory, &error)),
+            Self::Bucket(..) => self.remove(&directory.join(IN_PROGRESS_MARKER)),
+        }
     }
 
     /// Whether this directory belongs to an incomplete backup. Some object stores keep listing empty prefixes.
@@ -186,7 +199,7 @@ impl Store {
         let failed = |error| self.io_error(backup, &error);
         match self {
             Self::Disk => write_manifest(&directory)
-                .and_then(|()| publish(backup))
+                .and_then(|()| publish(&directory, backup))
                 .map_err(failed),
             Self::Bucket(..) => {
                 write_manifest(backup).map_err(failed)?;
@@ -212,7 +225,7 @@ impl PendingFile {
     /// Makes the file durable under its final name.
     pub fn finish(self) -> io::Result<()> {
         match self {
-            Self::File(file, path) => file.sync_all().and_then(|()| publish(&path)),
+            Self::File(file, temporary, path) => file.sync_all().and_then(|()| publish(&temporary, &path)),
             Self::Object(object) => object.finish(),
         }
     }
@@ -221,7 +234,7 @@ impl PendingFile {
 impl Write for PendingFile {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         match self {
-            Self::File(file, _) => file.write(data),
+            Self::File(file, ..) => file.write(data),
             Self::Object(object) => object.write(data),
         }
     }
@@ -237,16 +250,26 @@ fn key<'a>(root: &Path, path: &'a Path) -> io::Result<&'a str> {
     key.ok_or_else(|| io::Error::other(format!("path is outside `{}`", root.display())))
 }
 
-/// The temporary path used while writing a file or directory.
+/// The temporary path used while writing a backup.
 fn pending_path(path: &Path) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(UNFINISHED);
     path.into()
 }
 
+/// A unique temporary path for a file, because two backups may write the same blob at once.
+fn temporary_path(path: &Path) -> io::Result<PathBuf> {
+    let mut unique = [0; 8];
+    let filled = SystemRandom::new().fill(&mut unique);
+    filled.map_err(|_| io::Error::other("no random numbers are available"))?;
+    let mut path = path.as_os_str().to_owned();
+    path.push(format!(".{}{UNFINISHED}", hex::encode(unique)));
+    Ok(path.into())
+}
+
 /// Durably renames a local file or directory to its final path.
-fn publish(path: &Path) -> io::Result<()> {
-    fs::rename(pending_path(path), path)?;
+fn publish(temporary: &Path, path: &Path) -> io::Result<()> {
+    fs::rename(temporary, path)?;
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 

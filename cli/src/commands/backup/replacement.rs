@@ -33,8 +33,8 @@ impl Replacement {
 
     /// Creates the new backup, deletes the cluster's earlier ones and reports each outcome.
     pub(in crate::commands) async fn run(self, client: &Client) -> Result<(), CliError> {
-        let name = create(client, (&self.directory, &self.keys), LogHistory::Omitted).await?;
-        let new = Backup::open(&self.directory.join(&name))?.with_keys(self.keys)?;
+        let new = create(client, (&self.directory, &self.keys), LogHistory::Omitted).await?;
+        let name = &new.name;
         if let Some(error) = new.find_problems(&|_| {}).first() {
             let message =
                 format!("the new backup `{name}` is corrupt, so the earlier ones were kept: {error}");
@@ -47,9 +47,10 @@ impl Replacement {
         for file in &new.manifest.missing {
             print_notice(&describe_missing(file));
         }
-        let earlier = Backup::all(&self.directory)?
-            .into_iter()
-            .filter(|backup| backup.name < name);
+        // The name of a scheduled backup from the same second has a suffix, so it sorts after the new one.
+        let earlier = Backup::all(&self.directory)?.into_iter().filter(|backup| {
+            backup.name != *name && (backup.name < *name || backup.name.starts_with(name.as_str()))
+        });
         for backup in earlier {
             if backup.manifest.cluster.0 != new.manifest.cluster.0 {
                 print_notice(&format!(

@@ -1,20 +1,21 @@
-//! Computes when a scheduled pipeline was last due. Pure except for the bundled time zone database.
+//! Computes when a schedule was last due. Pure except for the bundled time zone database.
 //!
 //! Invariants: a time skipped by a DST change runs right after the gap, and a repeated time runs once.
 
-use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::schedule::{Cron, Schedule};
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
 
+use crate::error::Failure;
+
 /// Rejects an invalid schedule. The error names the field.
-pub(super) fn check(schedule: &Schedule) -> Result<(), Failure> {
+pub fn check(schedule: &Schedule) -> Result<(), Failure> {
     parse(schedule).map(drop)
 }
 
 /// The last due time at or before `now` and after the schedule was declared; `None` if there is none or the schedule is invalid.
-pub(super) fn last_due(schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
+pub fn last_due(schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
     let (cron, zone) = parse(schedule).ok()?;
     let local = |at: Timestamp| {
         let at = jiff::Timestamp::from_microsecond(at.micros()).ok()?;

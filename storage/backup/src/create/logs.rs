@@ -3,14 +3,13 @@
 //!
 //! Invariant: a backup records a cut or a predecessor only if it has that log range for every group.
 
-use covey_backup::{Backup, BackupChunk};
-use covey_cli_core::error::CliError;
-use covey_client::Client;
 use covey_proto::v1;
 use prost::Message as _;
 use tonic::Code;
 
-use super::BackupWriter;
+use super::writer::BackupWriter;
+use super::{CreateError, Source};
+use crate::{Backup, BackupChunk};
 
 /// How far a log is read.
 #[derive(Clone, Copy)]
@@ -23,18 +22,15 @@ enum LogBound {
 
 impl BackupWriter<'_> {
     /// Stores the logs after the group copies and returns the timestamp of the cut, or `None` if a log is unavailable.
-    pub(super) async fn cut(&mut self, client: &Client) -> Result<Option<i64>, CliError> {
+    pub(super) async fn cut(&mut self, source: &impl Source) -> Result<Option<i64>, CreateError> {
         // Fetch only the cluster's time and groups, without entries.
-        let now = match client
-            .cluster()
-            .read_log(v1::ReadLogRequest {
-                group: 0,
-                first: u64::MAX,
-            })
-            .await
-        {
+        let request = v1::ReadLogRequest {
+            group: 0,
+            first: u64::MAX,
+        };
+        let now = match source.read_log(request).await {
             Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-            reply => reply?.into_inner(),
+            reply => reply?,
         };
         if !now.groups.iter().all(|group| self.groups.contains_key(group)) {
             return Ok(None);
@@ -42,7 +38,7 @@ impl BackupWriter<'_> {
         let mut groups = self.groups.clone();
         for (group, copy) in &mut groups {
             let end = LogBound::Time(now.complete_until_micros);
-            let Some(pages) = self.copy_log(client, (*group, copy.index + 1), end).await? else {
+            let Some(pages) = self.copy_log(source, (*group, copy.index + 1), end).await? else {
                 return Ok(None);
             };
             copy.log_after = pages;
@@ -54,9 +50,9 @@ impl BackupWriter<'_> {
     /// Stores the logs between an earlier backup's group copies and these. Returns false if a log was truncated.
     pub(super) async fn continue_from(
         &mut self,
-        client: &Client,
+        source: &impl Source,
         earlier: &Backup,
-    ) -> Result<bool, CliError> {
+    ) -> Result<bool, CreateError> {
         let mut groups = self.groups.clone();
         for (group, copy) in &mut groups {
             let first = earlier
@@ -65,7 +61,7 @@ impl BackupWriter<'_> {
                 .get(group)
                 .map_or(0, |previous| previous.index + 1);
             let Some(pages) = self
-                .copy_log(client, (*group, first), LogBound::Index(copy.index))
+                .copy_log(source, (*group, first), LogBound::Index(copy.index))
                 .await?
             else {
                 return Ok(false);
@@ -79,22 +75,21 @@ impl BackupWriter<'_> {
     /// Stores a group's log pages starting at `first`. Returns `None` if those entries were truncated.
     async fn copy_log(
         &mut self,
-        client: &Client,
+        source: &impl Source,
         (group, mut first): (u64, u64),
         end: LogBound,
-    ) -> Result<Option<Vec<BackupChunk>>, CliError> {
+    ) -> Result<Option<Vec<BackupChunk>>, CreateError> {
         let mut pages = Vec::new();
         loop {
-            let page = match client
-                .cluster()
-                .read_log(v1::ReadLogRequest { group, first })
-                .await
-            {
+            let page = match source.read_log(v1::ReadLogRequest { group, first }).await {
                 Err(status) if status.code() == Code::Unimplemented => return Ok(None),
                 Err(status) => {
-                    return Err(CliError::from(status).during(&format!("reading the log of g{group}")));
+                    return Err(CreateError::Interrupted(
+                        format!("reading the log of g{group}"),
+                        status,
+                    ));
                 }
-                Ok(page) => page.into_inner(),
+                Ok(page) => page,
             };
             if page.cut {
                 return Ok(None);

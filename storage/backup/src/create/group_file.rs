@@ -1,12 +1,13 @@
 //! Receives a group's file, splits it into chunks and stores those that the backup directory lacks.
 
-use covey_backup::chunker::ContentChunker;
-use covey_backup::shelf::BackupBlobs;
-use covey_backup::{BackupChunk, GroupFile};
-use covey_cli_core::error::CliError;
 use covey_proto::v1;
 use covey_state::Digest;
 use sha2::{Digest as _, Sha256};
+
+use super::CreateError;
+use crate::chunker::ContentChunker;
+use crate::shelf::BackupBlobs;
+use crate::{BackupChunk, GroupFile};
 
 /// A partially received file.
 pub(super) struct IncomingGroupFile<'a> {
@@ -32,7 +33,7 @@ impl<'a> IncomingGroupFile<'a> {
         }
     }
 
-    pub(super) fn write(&mut self, data: &[u8]) -> Result<(), CliError> {
+    pub(super) fn write(&mut self, data: &[u8]) -> Result<(), CreateError> {
         self.hasher.update(data);
         self.bytes += data.len() as u64;
         let (blobs, chunks, added) = (self.blobs, &mut self.chunks, &mut self.added);
@@ -42,7 +43,7 @@ impl<'a> IncomingGroupFile<'a> {
     }
 
     /// Verifies the size and digest, then stores the last chunk. Also returns the number of new bytes.
-    pub(super) fn finish(mut self) -> Result<(GroupFile, u64), CliError> {
+    pub(super) fn finish(mut self) -> Result<(GroupFile, u64), CreateError> {
         let found = Digest::new(self.hasher.finalize().into()).to_string();
         let v1::BackupFile {
             name,
@@ -54,7 +55,7 @@ impl<'a> IncomingGroupFile<'a> {
         if (self.bytes, &found) != (bytes, &sha256) {
             let received = self.bytes;
             let message = format!("`{name}` has {received} bytes that hash to {found}, expected {sha256}");
-            return Err(CliError::unavailable(message, "retry the command"));
+            return Err(CreateError::Transfer(message));
         }
         if let Some(last) = self.chunker.finish() {
             store_chunk(self.blobs, &last, (&mut self.chunks, &mut self.added))?;
@@ -75,7 +76,7 @@ fn store_chunk(
     blobs: &BackupBlobs<'_>,
     content: &[u8],
     (chunks, added): (&mut Vec<BackupChunk>, &mut u64),
-) -> Result<(), CliError> {
+) -> Result<(), CreateError> {
     let (chunk, new) = blobs.put(content)?;
     chunks.push(chunk);
     *added += new;

@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
-use covey_backup::shelf::BackupBlobs;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::print_notice;
-use covey_cli_core::progress;
-use covey_client::Client;
-use covey_client::with_long_timeout;
 use covey_proto::{metadata, v1};
 use covey_state::Digest;
+use futures::StreamExt as _;
 use sha2::{Digest as _, Sha256};
+
+use super::{CreateError, Source};
+use crate::shelf::BackupBlobs;
 
 /// The artifacts that a backup references, by SHA-256, with the objects that own them.
 #[derive(Default)]
@@ -46,14 +44,14 @@ impl References {
     /// their absence does not make the backup incomplete.
     pub(super) async fn download(
         self,
-        client: &Client,
+        source: &impl Source,
         blobs: &BackupBlobs<'_>,
         current: &BTreeSet<String>,
-    ) -> Result<Downloaded, CliError> {
+    ) -> Result<Downloaded, CreateError> {
         let mut downloaded = Downloaded::default();
         for (sha256, (artifact, owners)) in self.0 {
             let name = &artifact.name;
-            if let Some(added) = fetch(client, blobs, &artifact).await? {
+            if let Some(added) = fetch(source, blobs, &artifact).await? {
                 downloaded.added += added;
                 downloaded.files.insert(sha256, artifact.bytes);
             } else if current.contains(&sha256) {
@@ -63,7 +61,7 @@ impl References {
                 };
                 downloaded.missing.insert(sha256, description);
             } else {
-                print_notice(&format!(
+                source.notice(&format!(
                     "`{name}` was deleted or erased since the previous backup; a point-in-time restore will lack it"
                 ));
             }
@@ -74,38 +72,31 @@ impl References {
 
 /// Downloads a file unless an earlier backup has it. Returns the number of new bytes, or `None` if no reachable node has it.
 async fn fetch(
-    client: &Client,
+    source: &impl Source,
     blobs: &BackupBlobs<'_>,
     artifact: &v1::Artifact,
-) -> Result<Option<u64>, CliError> {
+) -> Result<Option<u64>, CreateError> {
     let v1::Artifact { name, sha256, .. } = artifact;
     let Some(mut target) = blobs.begin(sha256)? else {
         return Ok(Some(0));
     };
     let write_error = |error: std::io::Error| blobs.write_error(sha256, &error);
-    let request = with_long_timeout(v1::DownloadArtifactRequest {
-        artifact: Some(artifact.clone()),
-    });
-    let bar = progress::bar(artifact.bytes, "downloading");
-    let mut parts = client.registry().download_artifact(request).await?.into_inner();
+    let mut parts = source.download(artifact).await?;
     let (mut hasher, mut bytes) = (Sha256::new(), 0);
-    loop {
-        let part = match parts.message().await {
-            Ok(Some(part)) => part,
-            Ok(None) => break,
+    while let Some(part) = parts.next().await {
+        let data = match part {
+            Ok(data) => data,
             Err(status) if status.metadata().contains_key(metadata::MISSING_ARTIFACT) => return Ok(None),
             Err(status) => return Err(status.into()),
         };
-        hasher.update(&part.data);
-        bytes += part.data.len() as u64;
-        target.write_all(&part.data).map_err(write_error)?;
-        bar.inc(part.data.len() as u64);
+        hasher.update(&data);
+        bytes += data.len() as u64;
+        target.write_all(&data).map_err(write_error)?;
     }
-    bar.finish_and_clear();
     let found = Digest::new(hasher.finalize().into()).to_string();
     if (bytes, &found) != (artifact.bytes, sha256) {
         let message = format!("`{name}` has {bytes} bytes that hash to {found}, expected {sha256}");
-        return Err(CliError::unavailable(message, "retry the command"));
+        return Err(CreateError::Transfer(message));
     }
     target.finish().map_err(write_error)?;
     Ok(Some(bytes))

@@ -1,0 +1,223 @@
+//! Takes scheduled backups on the control group's leader, one at a time.
+//!
+//! An attempt is recorded in the log before it writes anything, and stops when it is superseded or its node loses leadership. The
+//! next attempt adopts the backup if it was published, and otherwise reuses the data that was stored.
+//!
+//! Invariant: expired backups are deleted only after a new one is verified and published.
+
+use std::path::Path;
+use std::time::Duration;
+
+use covey_backup::create::{LogHistory, Request, Source as _, abandon, create};
+use covey_backup::retention::{Retention, prune};
+use covey_backup::{Backup, Occurrence};
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_state::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published};
+use covey_state::{GroupId, Timestamp};
+use tokio::runtime::Handle;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::schedules::{all, pending, propose, resolve};
+use super::source::{NodeSource, caller};
+use crate::admin::fresh_catalog;
+
+/// How often due times and leadership are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum number of characters stored of a problem.
+const PROBLEM_CHARS_MAX: usize = 500;
+
+/// Takes the backups that are due while this node leads the control group.
+pub async fn run(context: Context) {
+    let mut ticks = interval(CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some((name, attempt)) = next_attempt(&context) else {
+            continue;
+        };
+        if let Err(failure) = run_attempt(&context, &name, attempt).await {
+            let reason = chain(&failure);
+            tracing::warn!(
+                schedule = name,
+                reason,
+                "failed to record a scheduled backup; retrying"
+            );
+        }
+        // Lets the cached catalog catch up with the result.
+        ticks.reset();
+    }
+}
+
+/// The schedule that has waited longest since its last backup, so that a slow one does not starve the others.
+fn next_attempt(context: &Context) -> Option<(String, Attempt)> {
+    let (catalog, now) = (context.control.current(), context.clock.now());
+    // A fenced cluster cannot record an attempt.
+    if catalog.is_fenced || !context.groups.leads(GroupId::CONTROL) {
+        return None;
+    }
+    let ready = all(&catalog).filter(|state| state.not_before <= now);
+    let due = ready.filter_map(|state| Some((state, pending(state, now)?)));
+    let (state, due) = due.min_by_key(|(state, _)| state.newest.as_ref().map(|(_, backup)| backup.as_of))?;
+    let attempt = Attempt {
+        // An interrupted attempt may have published its backup, which is found by its due time.
+        due: state.running.map_or(due, |interrupted| interrupted.due),
+        node: context.groups.node(),
+        started_at: now,
+    };
+    Some((state.spec.name.clone(), attempt))
+}
+
+async fn run_attempt(context: &Context, name: &str, attempt: Attempt) -> Result<(), Failure> {
+    propose(context, &caller(), BackupCommand::Begin(name.to_owned(), attempt)).await?;
+    let Some(mut cluster) = fresh_catalog(context, &caller()).await?.cluster else {
+        return Ok(());
+    };
+    let state = cluster.backup_schedules.remove(name);
+    let Some(state) = state.filter(|state| state.running == Some(attempt)) else {
+        return Ok(());
+    };
+    let job = Job {
+        source: NodeSource {
+            context: context.clone(),
+            cancelled: CancellationToken::new(),
+        },
+        cluster_id: Uuid::from_u128(cluster.id).to_string(),
+        spec: state.spec,
+        attempt,
+    };
+    // The node drops this future when it stops.
+    let _cancel = job.source.cancelled.clone().drop_guard();
+    let runtime = Handle::current();
+    let work = tokio::task::spawn_blocking(move || job.run(&runtime));
+    let result = tokio::select! {
+        result = work => result.unwrap_or_else(|error| failed(&error.to_string())),
+        () = superseded(context, name, attempt) => return Ok(()),
+    };
+    match (&result.problem, &result.published) {
+        (Some(reason), _) => tracing::warn!(schedule = name, reason, "a scheduled backup failed"),
+        (None, Some(backup)) => {
+            tracing::info!(schedule = name, backup = backup.name, "took a scheduled backup")
+        }
+        (None, None) => {}
+    }
+    propose(
+        context,
+        &caller(),
+        BackupCommand::Finish(name.to_owned(), attempt, result),
+    )
+    .await
+}
+
+/// Completes once the attempt must stop.
+async fn superseded(context: &Context, name: &str, attempt: Attempt) {
+    let (mut ticks, mut was_seen) = (interval(CHECK_INTERVAL), false);
+    loop {
+        ticks.tick().await;
+        let catalog = context.control.current();
+        let state = all(&catalog).find(|state| state.spec.name == name);
+        let is_current = state.is_some_and(|state| state.running == Some(attempt));
+        // The cached catalog may not have the attempt yet.
+        if (was_seen && !is_current) || !context.groups.leads(GroupId::CONTROL) {
+            return;
+        }
+        was_seen = is_current;
+    }
+}
+
+/// The work of one attempt. It blocks on the destination.
+struct Job {
+    source: NodeSource,
+    cluster_id: String,
+    spec: BackupSchedule,
+    attempt: Attempt,
+}
+
+impl Job {
+    fn run(&self, runtime: &Handle) -> AttemptResult {
+        let (root, keys) = match resolve(&self.source.context, &self.spec) {
+            Ok(resolved) => resolved,
+            Err(failure) => return failed(&chain(&failure)),
+        };
+        let occurrence = Occurrence {
+            schedule: self.spec.name.clone(),
+            due_micros: self.attempt.due.micros(),
+        };
+        let request = Request {
+            root: &root,
+            keys: &keys,
+            history: LogHistory::Included,
+            begun_at: self.attempt.started_at,
+            scheduled: Some((self.cluster_id.clone(), occurrence)),
+        };
+        let creation = self
+            .source
+            .cancelled
+            .run_until_cancelled(create(&self.source, &request));
+        match runtime.block_on(creation) {
+            Some(Ok(backup)) => self.published(&root, backup),
+            Some(Err(error)) => failed(&error.to_string()),
+            None => match abandon(&request) {
+                Ok(()) => failed("the attempt was superseded"),
+                Err(error) => failed(&error.to_string()),
+            },
+        }
+    }
+
+    fn published(&self, root: &Path, backup: Backup) -> AttemptResult {
+        let (name, missing) = (backup.name, backup.manifest.missing.len());
+        let not_pruned = self.delete_expired(root).err();
+        let problem = match missing {
+            0 => not_pruned.map(|reason| format!("expired backups were not deleted: {reason}")),
+            _ => Some(format!(
+                "backup `{name}` lacks {missing} artifacts that no reachable node had; `covey verify` lists them"
+            )),
+        };
+        let published = Published {
+            name,
+            as_of: backup
+                .manifest
+                .cut_micros
+                .map_or(self.attempt.due, Timestamp::from_micros),
+            is_complete: missing == 0,
+        };
+        AttemptResult {
+            published: Some(published),
+            problem: problem.as_deref().map(truncate),
+        }
+    }
+
+    fn delete_expired(&self, root: &Path) -> Result<(), String> {
+        self.source
+            .check_cancelled()
+            .map_err(|status| status.message().to_owned())?;
+        // The retention may have been extended during the backup.
+        let catalog = self.source.context.control.current();
+        let current = all(&catalog).find(|state| state.spec.name == self.spec.name);
+        let current = current.map_or(&self.spec, |state| &state.spec);
+        let keep_for_micros = self.spec.keep_for_micros.max(current.keep_for_micros);
+        let retention = Retention {
+            cluster_id: &self.cluster_id,
+            schedule: &self.spec.name,
+            keep: self.spec.keep.max(current.keep) as usize,
+            keep_after: self.attempt.started_at.plus_micros(-keep_for_micros),
+        };
+        for backup in prune(root, &retention).map_err(|error| error.to_string())? {
+            tracing::info!(schedule = self.spec.name, backup, "deleted an expired backup");
+        }
+        Ok(())
+    }
+}
+
+fn failed(reason: &str) -> AttemptResult {
+    AttemptResult {
+        published: None,
+        problem: Some(truncate(reason)),
+    }
+}
+
+fn truncate(problem: &str) -> String {
+    problem.chars().take(PROBLEM_CHARS_MAX).collect()
+}

@@ -1,0 +1,98 @@
+"""Backups that the cluster takes on a schedule."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from manual import Shell
+from test_backups import KEY, list_backups
+from test_sources import VIEW, start
+
+STATUS = "covey backup schedule list"
+# Each test requests its backups, so the cron expression must not add any.
+RARELY = "--cron '0 0 29 2 *'"
+
+
+def finished(shell: Shell, state: str = "ok") -> Any:
+    """Waits for the state of the only schedule, and returns its status."""
+    shell.wait_for(f"{STATUS} --output json || true", f'"state": "{state}"')
+    (status,) = shell.json(STATUS)
+    return status
+
+
+def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:
+    root = shell.directory / "vault"
+    shell.run("openssl rand -hex 32 > backup.key")
+    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root} {KEY}")
+    shell.write("all.yaml", VIEW)
+    shell.run("covey apply -f all.yaml")
+    shell.run(f"covey backup schedule set nightly {root} {RARELY} --keep 1")
+    names = [finished(shell)["newest"]]
+    for _ in range(2):
+        shell.run("covey backup schedule run nightly")
+        names.append(finished(shell)["newest"])
+    # The newest backup's point-in-time range starts at the one before.
+    assert list_backups(shell, str(root)) == names[1:]
+    assert "--backup-key-file" in shell.run(f"covey backup verify {root}", code=1)
+    assert shell.json(f"covey backup verify {root}/{names[1]} {KEY}")["intact"]
+    shell.run("covey backup schedule remove nightly")
+    assert shell.json(STATUS) == []
+    shell.run(f"covey restore {root} --data-dir restored {KEY}")
+
+
+def test_invalid_declarations_are_rejected_and_failures_reported(shell: Shell) -> None:
+    root = shell.directory / "vault"
+    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
+    for arguments, expected in [
+        (f"{root}-other {RARELY} --plaintext", "--allow-backup"),
+        (f"{root}/../other {RARELY} --plaintext", "destination"),
+        (f"{root} {RARELY}", "--backup-key-file"),
+        (f"{root} --cron '0 25 * * *' --plaintext", "`25`"),
+        (f"{root} {RARELY} --plaintext --keep 0", "keep is invalid"),
+    ]:
+        assert expected in shell.run(f"! covey backup schedule set nightly {arguments} 2>&1")
+    assert shell.json(STATUS) == []
+
+    shell.write("rule.yaml", "{kind: AlertRule, name: backups, watch: backup, above: 26h}")
+    shell.run("covey apply -f rule.yaml")
+    root.write_text("not a directory")
+    shell.run(f"covey backup schedule set nightly {root} {RARELY} --plaintext --overdue-after 1s")
+    shell.wait_for("covey doctor || true", "is overdue; the last attempt failed")
+    shell.wait_for("covey alert list --output json", "backup_schedule/nightly")
+    shell.wait_for("curl -s 127.0.0.1:7400/metrics", 'covey_backup_failed{schedule="nightly"} 1')
+
+    root.unlink()
+    shell.run("covey backup schedule run nightly")
+    assert finished(shell)["problem"] == ""
+    assert "backup_schedule" not in shell.run("covey doctor || true")
+
+
+def test_published_backup_is_adopted_and_unfinished_one_discarded(shell: Shell) -> None:
+    root = shell.directory / "vault"
+    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
+    shell.run(f"covey backup schedule set nightly {root} {RARELY} --plaintext")
+    first = finished(shell)["newest"]
+
+    # What a leader leaves if it fails during an attempt, and what a manual backup in progress looks like.
+    abandoned, manual = (root / f"2020-01-01T00-00-00Z{suffix}.unfinished" for suffix in ("_nightly", ""))
+    abandoned.mkdir()
+    manual.mkdir()
+    # A backup's snapshot has its own attempt in progress, like the state after a leader fails just before it
+    # records the result. Only the cluster ID differs after a restore.
+    shell.kill(0)
+    shell.run(f"covey restore {root} --data-dir n1")
+    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
+    shell.run(f"covey start --data-dir n1 {listen} &")
+    assert "--allow-backup" in finished(shell, "failed")["problem"]
+    other = shell.directory / "other" / shell.json("covey backup create other")["backup"]
+    manifest = json.loads((root / first / "backup.json").read_text())
+    manifest["cluster"] = json.loads((other / "backup.json").read_text())["cluster"]
+    (root / first / "backup.json").write_text(json.dumps(manifest))
+    shell.kill(1)
+
+    shell.run(f"covey start --data-dir n1 {listen} --allow-backup {root} &")
+    shell.wait_for(f"covey backup schedule set nightly {root} {RARELY} --plaintext 2>&1 || true", "is set")
+    assert finished(shell)["newest"] == first
+    assert list_backups(shell, str(root)) == [first]
+    assert (abandoned.exists(), manual.exists()) == (False, True)

@@ -1,0 +1,98 @@
+//! Copies the snapshots of all groups into a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_proto::v1;
+use covey_proto::v1::backup_part::Part;
+use futures::StreamExt as _;
+
+use super::artifacts::References;
+use super::group_file::IncomingGroupFile;
+use super::{CreateError, Source};
+use crate::Group;
+use crate::shelf::BackupBlobs;
+
+/// A backup in progress.
+pub(super) struct BackupWriter<'a> {
+    pub(super) blobs: &'a BackupBlobs<'a>,
+    /// The bytes of each group that earlier backups did not have.
+    pub(super) added: BTreeMap<u64, u64>,
+    pub(super) groups: BTreeMap<u64, Group>,
+    pub(super) artifacts: References,
+}
+
+impl<'a> BackupWriter<'a> {
+    pub(super) fn new(blobs: &'a BackupBlobs<'a>) -> Self {
+        Self {
+            blobs,
+            added: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            artifacts: References::default(),
+        }
+    }
+
+    /// Copies every group. The control group goes last, so that it contains everything that the others refer to. It lists the
+    /// groups, and is copied again if new ones have appeared.
+    pub(super) async fn copy_all_groups(
+        &mut self,
+        source: &impl Source,
+    ) -> Result<v1::BackupEnd, CreateError> {
+        const CONTROL: u64 = 0;
+        let mut missing: BTreeSet<u64> = source.groups().await?;
+        missing.remove(&CONTROL);
+        loop {
+            for group in missing {
+                self.copy_group(source, group).await?;
+            }
+            let catalog = self.copy_group(source, CONTROL).await?;
+            let current = catalog.groups.iter().copied();
+            missing = current.filter(|group| !self.groups.contains_key(group)).collect();
+            if missing.is_empty() {
+                return Ok(catalog);
+            }
+        }
+    }
+
+    /// Copies a group, replacing any earlier copy.
+    async fn copy_group(&mut self, source: &impl Source, group: u64) -> Result<v1::BackupEnd, CreateError> {
+        let operation = format!("copying group g{group}");
+        let mut parts = source.export(group).await?;
+        let (mut files, mut open) = (Vec::new(), None::<IncomingGroupFile<'_>>);
+        loop {
+            let part = parts.next().await.transpose();
+            let part = part.map_err(|status| CreateError::Interrupted(operation.clone(), status))?;
+            let part = part.unwrap_or_default();
+            match part.part {
+                Some(Part::Data(data)) => {
+                    let Some(open) = &mut open else {
+                        return Err(truncated_stream(&operation));
+                    };
+                    open.write(&data)?;
+                }
+                Some(Part::File(file)) => {
+                    files.extend(open.take().map(IncomingGroupFile::finish).transpose()?);
+                    open = Some(IncomingGroupFile::begin(self.blobs, file));
+                }
+                Some(Part::Artifact(artifact)) => self.artifacts.add(artifact, part.artifact_owner),
+                Some(Part::End(end)) => {
+                    files.extend(open.take().map(IncomingGroupFile::finish).transpose()?);
+                    let (files, added): (Vec<_>, Vec<u64>) = files.into_iter().unzip();
+                    self.added.insert(group, added.iter().sum());
+                    let copy = Group {
+                        index: end.index,
+                        applied: hex::encode(&end.applied),
+                        files,
+                        ..Group::default()
+                    };
+                    self.groups.insert(group, copy);
+                    return Ok(end);
+                }
+                None => return Err(truncated_stream(&operation)),
+            }
+        }
+    }
+}
+
+fn truncated_stream(operation: &str) -> CreateError {
+    CreateError::Transfer(format!("{operation}: the node closed the stream early"))
+}
