@@ -111,7 +111,10 @@ pub async fn create(source: &impl Source, request: &Request<'_>) -> Result<Backu
     }
     store.begin(&path)?;
     let written = write(source, request, &store).await;
-    // A mark that remains would block all removals. If this fails too, the first error is the more useful one.
+    if request.scheduled.is_none() {
+        return written;
+    }
+    // No operator is there to delete the mark, which blocks all removals. If this fails too, the first error is more useful.
     let unmarked = store.abandon(&path);
     let backup = written?;
     unmarked?;
