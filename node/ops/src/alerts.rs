@@ -9,6 +9,7 @@ mod load;
 mod measure;
 mod message;
 mod notification;
+mod outage;
 
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use self::notification::{Notification, Notifier};
 
 pub use self::delivery::run_alertmanager_refresh;
 pub use self::diagnosis::{ineffective_settings, receivers_by_node, unknown_receivers};
+pub use self::outage::run_outage_alerts;
 
 /// How often the rules are checked.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(2);
@@ -144,17 +146,13 @@ pub async fn run_alerting(context: Context) {
                 }
             }
             Some(Ok((notification, outcome))) = alert_loop.deliveries.join_next() => {
-                let now = Instant::now();
-                if let Outcome::Failed(Some(pause)) = outcome {
-                    alert_loop.notifier.pause(&notification.receiver, now + pause);
-                }
-                alert_loop.notifier.record_result(notification, outcome == Outcome::Delivered, now);
+                alert_loop.record_delivery(notification, outcome);
             }
         }
     }
 }
 
-/// The leader's state between evaluations.
+/// The state between evaluations.
 struct AlertLoop {
     context: Context,
     measures: Measurements,
@@ -231,6 +229,15 @@ impl AlertLoop {
                 }
             }
         }
+    }
+
+    fn record_delivery(&mut self, notification: Notification, outcome: Outcome) {
+        let now = Instant::now();
+        if let Outcome::Failed(Some(pause)) = outcome {
+            self.notifier.pause(&notification.receiver, now + pause);
+        }
+        self.notifier
+            .record_result(notification, outcome == Outcome::Delivered, now);
     }
 
     fn send(&mut self, rules: &[AlertRuleState]) {

@@ -6,6 +6,7 @@ mod diagnostics;
 mod fence;
 mod groups;
 mod machines;
+mod quorum;
 mod settings;
 
 use std::collections::BTreeSet;
@@ -74,16 +75,23 @@ pub async fn examine(
     counts: ArtifactCounts,
 ) -> Result<Vec<v1::Finding>, Failure> {
     let catalog = fresh_catalog(context, caller).await?;
+    let is_local_state = caller.has_fallen_back();
     let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
     let mut facts = Facts::from_reports(&catalog, &reports, context.clock.now());
+    // Without a quorum, a recount would wait for the lost nodes and could exceed the caller's deadline.
     if counts == ArtifactCounts::Fresh
+        && !is_local_state
         && let Ok(Ok(health)) =
             timeout(RECOUNT_TIMEOUT, recount(context, &reports.unreachable(&catalog))).await
     {
         facts.artifacts = health;
     }
-    Ok(fence::examine(&catalog)
+    let (node, degraded) = (context.groups.node(), context.groups.degraded());
+    let is_isolated = degraded.is_some_and(|it| it.is_isolated);
+    let local_state = is_local_state.then(|| quorum::examine(node, is_isolated));
+    Ok(local_state
         .into_iter()
+        .chain(fence::examine(&catalog))
         .chain(findings(&facts))
         .collect())
 }
@@ -180,7 +188,7 @@ fn finding(
 }
 
 /// The first names, and how many more there are.
-fn summarize_names(names: &[String]) -> String {
+pub(crate) fn summarize_names(names: &[String]) -> String {
     let first = names[..names.len().min(NAMES_MAX)].join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => first,

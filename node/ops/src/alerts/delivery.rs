@@ -145,7 +145,7 @@ async fn refresh(context: &Context, managers: &[&str]) -> Result<(), Failure> {
 }
 
 /// The rules in this node's replica, however old it is.
-async fn local_rules(context: &Context) -> Result<Vec<AlertRuleState>, Failure> {
+pub(super) async fn local_rules(context: &Context) -> Result<Vec<AlertRuleState>, Failure> {
     let state = context.groups.statedb().group(GroupId::CONTROL);
     let read = move || {
         collect(

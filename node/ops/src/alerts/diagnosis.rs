@@ -20,11 +20,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn receivers_by_node(context: &Context, caller: &Caller) -> BTreeMap<NodeId, BTreeSet<String>> {
     let catalog = context.control.current();
     let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
-    let known = catalog.nodes.keys().filter_map(|node| {
-        let names = reports.machine(*node)?.settings.get("alert-receivers")?;
-        Some((*node, names.split_whitespace().map(str::to_owned).collect()))
-    });
-    known.collect()
+    let known = |node: &NodeId| Some((*node, receivers_of(&reports, *node)?));
+    catalog.nodes.keys().filter_map(known).collect()
+}
+
+/// The names of a node's receivers, if it has reported them.
+pub(super) fn receivers_of(reports: &Reports, node: NodeId) -> Option<BTreeSet<String>> {
+    let names = reports.machine(node)?.settings.get("alert-receivers")?;
+    Some(names.split_whitespace().map(str::to_owned).collect())
 }
 
 /// Describes each receiver of a rule that some node does not know.

@@ -1,0 +1,203 @@
+//! Alerts about the loss of the control group's quorum, which no leader can raise through the log.
+//!
+//! Invariant: the node that raises such an alert also resolves it, even if it restarts in between.
+
+mod record;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_membership::report::Reports;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal};
+use covey_state::topology::NodeState;
+use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use self::record::{Outage, SUBJECT};
+use super::delivery::local_rules;
+use super::{AlertLoop, EVALUATION_INTERVAL};
+use crate::doctor::summarize_names;
+
+/// The quorum counts as lost if the replica is this stale, and a linearizable read then takes this long.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a node may take to report before it counts as unreachable.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Raises an alert for each `node` and `replicas` rule while the control group has no quorum, and resolves it afterwards.
+pub async fn run_outage_alerts(context: Context) {
+    let mut ticks = interval(EVALUATION_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut outage = Outage::load(&context.config.data_dir).await;
+    let mut alerts = AlertLoop::new(context);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {
+                if let Err(failure) = evaluate(&mut alerts, &mut outage).await {
+                    tracing::warn!(reason = chain(&failure), "failed to check for a quorum; retrying");
+                }
+            }
+            Some(Ok((notification, outcome))) = alerts.deliveries.join_next() => {
+                alerts.record_delivery(notification, outcome);
+            }
+        }
+    }
+}
+
+/// Updates the outage once and sends its due notifications.
+async fn evaluate(alerts: &mut AlertLoop, outage: &mut Option<Outage>) -> Result<(), Failure> {
+    let context = alerts.context.clone();
+    let mut rules = local_rules(&context).await?;
+    rules.retain(|it| matches!(it.rule.watch, AlertSignal::Node | AlertSignal::Replicas));
+    let has_receivers = context.config.receivers.names().next().is_some();
+    if outage.is_none() && (rules.is_empty() || !has_receivers) {
+        return Ok(());
+    }
+    let (before, checked_at) = (outage.clone(), context.clock.now());
+    match has_quorum(&context).await {
+        Some(true) => {
+            if let Some(outage) = outage.as_mut() {
+                outage.ended.get_or_insert(context.clock.now());
+            }
+        }
+        Some(false) => {
+            let outage = outage.get_or_insert_with(|| Outage::new(checked_at));
+            // An outage whose resolution is not delivered yet resumes under the same id.
+            outage.ended = None;
+            let survivors = Survivors::find(&context).await;
+            survivors.raise(outage, &rules, context.clock.now());
+        }
+        None => {}
+    }
+    let raised = outage.as_ref().map(|it| it.alerts(&rules)).unwrap_or_default();
+    let is_known = |name: &str| context.config.receivers.get(name).is_some();
+    let is_settled = |it: &AlertRuleState| !alerts.notifier.settled(it, is_known, checked_at).is_empty();
+    if outage.as_ref().is_some_and(|it| it.ended.is_some()) && raised.iter().all(is_settled) {
+        *outage = None;
+    }
+    if *outage != before {
+        Outage::store(outage.as_ref(), &context.config.data_dir).await;
+    }
+    let raised = if outage.is_some() { raised } else { Vec::new() };
+    alerts.notifier.prune(&raised);
+    alerts.send(&raised);
+    Ok(())
+}
+
+/// Whether the control group has a quorum, with or without this node; `None` if the local replica cannot determine that.
+async fn has_quorum(context: &Context) -> Option<bool> {
+    let (host, deadline) = (context.groups.host(), Instant::now() + QUORUM_TIMEOUT);
+    let recent = Consistency::Bounded(QUORUM_TIMEOUT);
+    match host.read(GroupId::CONTROL, recent, deadline).await {
+        Ok(_) => Some(true),
+        Err(covey_cluster::Error::Deadline { .. }) => {
+            // The leader reports an isolated node.
+            Some(context.groups.degraded().is_some_and(|it| it.is_isolated))
+        }
+        Err(_) => None,
+    }
+}
+
+/// The cluster as one survivor sees it.
+#[derive(Debug)]
+struct Survivors {
+    local: NodeId,
+    /// The receivers of each reachable node that sends these alerts, including this one.
+    receivers: BTreeMap<NodeId, BTreeSet<String>>,
+    unreachable: Vec<String>,
+}
+
+impl Survivors {
+    async fn find(context: &Context) -> Self {
+        let (catalog, caller) = (context.control.current(), Caller::internal("alerts"));
+        let reports = Reports::gather(context, &caller, &catalog, REPORT_TIMEOUT).await;
+        let (mut receivers, mut unreachable) = (BTreeMap::new(), Vec::new());
+        for node in catalog.nodes.values().filter(|it| it.state != NodeState::Removed) {
+            if !reports.has_responded(node.id) {
+                unreachable.push(node.id.to_string());
+            } else if ClusterVersion::of_binary(&node.binary) >= ClusterVersion::V3 {
+                let names = super::diagnosis::receivers_of(&reports, node.id);
+                receivers.insert(node.id, names.unwrap_or_default());
+            }
+        }
+        let local = context.groups.node();
+        let own = context.config.receivers.names().map(str::to_owned);
+        receivers.insert(local, own.collect());
+        Self {
+            local,
+            receivers,
+            unreachable,
+        }
+    }
+
+    /// Adds the alerts that are due and that this node has to send.
+    fn raise(&self, outage: &mut Outage, rules: &[AlertRuleState], now: Timestamp) {
+        let mut what = format!("{} cannot reach a quorum of the control group", self.local);
+        if !self.unreachable.is_empty() {
+            what = format!("{what}; unreachable: {}", summarize_names(&self.unreachable));
+        }
+        outage.what = what;
+        for rule_state in rules {
+            let rule = &rule_state.rule;
+            let is_due = outage.since.plus_micros(rule.lasts_micros) <= now;
+            if is_due && self.concerns(rule) && self.is_sender(rule) && outage.raise(rule_state) {
+                let (rule, what) = (&rule.name, &outage.what);
+                tracing::warn!(rule, subject = SUBJECT, what, "an alert is raised");
+            }
+        }
+    }
+
+    fn concerns(&self, rule: &AlertRule) -> bool {
+        match rule.watch == AlertSignal::Node {
+            true => self.unreachable.iter().any(|node| rule.applies_to(node)),
+            false => rule.applies_to("cluster"),
+        }
+    }
+
+    /// Whether this node is the reachable node with the lowest id for one of the rule's receivers.
+    fn is_sender(&self, rule: &AlertRule) -> bool {
+        rule.receivers.iter().any(|name| {
+            let first = self.receivers.iter().find(|(_, known)| known.contains(name));
+            first.is_some_and(|(node, _)| *node == self.local)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::window::SECOND;
+
+    use super::*;
+    use crate::alerts::evaluator::tests::rule_with_alerts;
+
+    /// The number of alerts that n2 raises after `seconds`, if n1 knows the receiver `of_n1` and n3 is unreachable.
+    fn raised(of_n1: &str, (watch, of): (AlertSignal, &str), seconds: i64) -> usize {
+        let known = |node, name: &str| (NodeId::new(node), BTreeSet::from([name.to_owned()]));
+        let survivors = Survivors {
+            local: NodeId::new(2),
+            receivers: [known(1, of_n1), known(2, "oncall")].into(),
+            unreachable: vec!["n3".to_owned()],
+        };
+        let mut rules = [rule_with_alerts(&[])];
+        (rules[0].rule.watch, rules[0].rule.of) = (watch, of.to_owned());
+        let mut outage = Outage::new(Timestamp::default());
+        survivors.raise(&mut outage, &rules, Timestamp::from_micros(seconds * SECOND));
+        outage.alerts(&rules).len()
+    }
+
+    #[test]
+    fn only_the_first_survivor_that_knows_the_receiver_sends() {
+        assert_eq!(raised("oncall", (AlertSignal::Replicas, ""), 10), 0);
+        assert_eq!(raised("other", (AlertSignal::Replicas, ""), 10), 1);
+    }
+
+    #[test]
+    fn duration_and_scope_of_the_rule_apply() {
+        assert_eq!(raised("other", (AlertSignal::Node, "n3"), 9), 0);
+        assert_eq!(raised("other", (AlertSignal::Node, "n3"), 10), 1);
+        assert_eq!(raised("other", (AlertSignal::Node, "n1"), 10), 0);
+    }
+}
