@@ -1,10 +1,11 @@
 //! The options that every client command shares: which cluster to connect to, and how to print results.
 
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 use covey_cli_core::error::{CliError, chain};
-use covey_cli_core::output::Output;
+use covey_cli_core::output::{Output, print_notice};
 use covey_client::{Builder, Client, ConnectError, Files, Identity};
 use covey_state::TimeSpan;
 use tokio::time::{Instant, sleep};
@@ -80,6 +81,9 @@ pub struct Access {
         default_value = "table"
     )]
     pub output: Output,
+    /// Whether the subcommand may use a node's local state while there is no quorum.
+    #[arg(skip)]
+    pub(crate) allows_stale: bool,
 }
 
 impl Access {
@@ -136,6 +140,9 @@ impl Access {
             .timeout(self.timeout.duration())
             .user(user.as_deref().unwrap_or("cli"))
             .without_retries();
+        if self.allows_stale {
+            client = client.allow_stale_reads().on_stale_response(warn_stale);
+        }
         if let Some(token) = &context.token {
             client = client.token(token);
         }
@@ -152,6 +159,20 @@ impl Access {
         }
         Ok(connect_with_retry(client, &context.endpoint).await?)
     }
+}
+
+/// Reports the first stale response of a subcommand.
+fn warn_stale(staleness: Option<Duration>) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        let age = match staleness {
+            Some(age) => format!("up to {} s old", age.as_secs().saturating_add(1)),
+            None => "of unknown age".to_owned(),
+        };
+        print_notice(&format!(
+            "warning: no quorum has confirmed this node's state: the result uses local state, which is {age}"
+        ));
+    });
 }
 
 /// Connects, waiting up to [`STARTUP_TIMEOUT`] for a local node to start listening.

@@ -32,6 +32,7 @@ pub(crate) mod performance;
 pub(crate) mod pipeline;
 pub(crate) mod predict;
 pub(crate) mod predictions;
+mod read_only;
 pub(crate) mod rebalance;
 pub(crate) mod replication;
 pub(crate) mod rollout;
@@ -287,6 +288,10 @@ pub enum ClientCommand {
 impl ClientCommand {
     /// Runs the subcommand and prints its result.
     pub async fn run(self, access: &Access) -> Result<(), CliError> {
+        let access = &Access {
+            allows_stale: self.is_read_only(),
+            ..access.clone()
+        };
         match self {
             Self::Status(command) => command.run(access).await,
             Self::Top(command) => command.run(access).await,

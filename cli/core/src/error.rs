@@ -128,6 +128,13 @@ impl From<Status> for CliError {
             return Self::unavailable(what, next);
         }
         let missing = status.metadata().get(metadata::MISSING_ARTIFACT);
+        if missing.is_none()
+            && matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+            && status.metadata().contains_key(metadata::DEGRADED)
+        {
+            let next = "`covey doctor` names the unreachable nodes; a write may still take effect when they return, so check before retrying";
+            return Self::unavailable(format!("the node has no quorum: {what}"), next);
+        }
         match status.code() {
             Code::Unavailable if missing.is_some_and(|value| value == metadata::ARTIFACT_LOST) => {
                 Self::unavailable(what, "upload the same content again, or restore a backup")

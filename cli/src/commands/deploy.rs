@@ -118,6 +118,14 @@ enum DeployCommand {
 }
 
 impl Deploy {
+    /// Whether the subcommand only displays deployments.
+    pub(super) const fn is_read_only(&self) -> bool {
+        matches!(
+            self.subcommand,
+            Some(DeployCommand::List | DeployCommand::Show { .. })
+        )
+    }
+
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         match self.subcommand {
             Some(DeployCommand::Apply { file }) => return Apply::for_path(file).run(access).await,

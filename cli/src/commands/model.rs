@@ -1,6 +1,6 @@
 //! `covey model`: shows models, their immutable versions, and the aliases that point to versions.
 
-mod alias;
+pub(super) mod alias;
 mod copy;
 mod evaluate;
 mod export;

@@ -157,6 +157,13 @@ impl Predict {
         results.print(access.output)
     }
 
+    /// Whether it neither records events nor submits a job.
+    pub(super) const fn is_read_only(&self) -> bool {
+        let is_batch =
+            self.no_wait || self.export_to.is_some() || self.to.is_some() || self.to_view.is_some();
+        !is_batch && self.record.is_none()
+    }
+
     /// The options of a batch prediction.
     fn batch(self) -> Result<BatchPrediction, CliError> {
         let rows = match (self.dataset, self.rows.file) {

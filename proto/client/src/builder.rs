@@ -57,6 +57,8 @@ pub struct Builder {
     token: Option<HeaderValue>,
     tls: Option<Identity>,
     retries: bool,
+    allows_stale: bool,
+    on_stale: Option<fn(Option<Duration>)>,
 }
 
 impl Builder {
@@ -68,6 +70,8 @@ impl Builder {
             token: None,
             tls: None,
             retries: true,
+            allows_stale: false,
+            on_stale: None,
         }
     }
 
@@ -111,6 +115,19 @@ impl Builder {
     /// Returns every error immediately instead of retrying, for callers that have a retry policy of their own.
     pub fn without_retries(mut self) -> Self {
         self.retries = false;
+        self
+    }
+
+    /// Lets calls that list or describe objects return a node's local state while it has no quorum. Do not base a change on
+    /// what such a client reads.
+    pub fn allow_stale_reads(mut self) -> Self {
+        self.allows_stale = true;
+        self
+    }
+
+    /// Calls `on_stale` for each response that a node marks as stale, with the maximum age of its state if that is known.
+    pub fn on_stale_response(mut self, on_stale: fn(Option<Duration>)) -> Self {
+        self.on_stale = Some(on_stale);
         self
     }
 
@@ -166,6 +183,8 @@ impl Builder {
             user: self.user,
             token: self.token,
             retries: self.retries,
+            allows_stale: self.allows_stale,
+            on_stale: self.on_stale,
         };
         Client {
             transport: Transport::new(nodes, preferred, settings),

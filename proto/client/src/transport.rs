@@ -42,6 +42,8 @@ pub(crate) struct Settings {
     /// The value of the header `authorization`.
     pub(crate) token: Option<HeaderValue>,
     pub(crate) retries: bool,
+    pub(crate) allows_stale: bool,
+    pub(crate) on_stale: Option<fn(Option<Duration>)>,
 }
 
 /// The connections to the nodes, used by all generated clients. Clones share them.
@@ -92,7 +94,11 @@ impl Service<Request<Body>> for Transport {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.send(request).await })
+        Box::pin(async move {
+            let response = shared.send(request).await?;
+            shared.report_staleness(response.headers());
+            Ok(response)
+        })
     }
 }
 
@@ -125,6 +131,15 @@ impl Shared {
         }
     }
 
+    fn report_staleness(&self, headers: &HeaderMap) {
+        if let Some(on_stale) = self.settings.on_stale
+            && let Some(value) = headers.get(metadata::STALENESS)
+        {
+            let millis = value.to_str().ok().and_then(|text| text.parse().ok());
+            on_stale(millis.map(Duration::from_millis));
+        }
+    }
+
     /// Adds the request id, the user, the token and the timeout, unless the request sets them itself.
     fn complete(&self, headers: &mut HeaderMap, streams: bool) {
         headers.entry(metadata::REQUEST_ID).or_insert_with(|| {
@@ -136,6 +151,10 @@ impl Shared {
         }
         if let Some(token) = &self.settings.token {
             headers.entry(AUTHORIZATION).or_insert_with(|| token.clone());
+        }
+        if self.settings.allows_stale {
+            let allowed = HeaderValue::from_static("true");
+            headers.entry(metadata::ALLOW_STALE).or_insert(allowed);
         }
         let timeout = if streams {
             STREAM_TIMEOUT

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import grpc
 import grpc.aio
 
-from . import errors, retry
+from . import errors, retry, stale_reads
 from .access import Access
 from .effects import Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
@@ -96,7 +96,8 @@ class AsyncConnection:
                 rpc.method.path
             )
             try:
-                reply = await call(rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata)
+                pending = call(rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata)
+                reply = await pending
             except grpc.aio.AioRpcError as error:
                 delay = attempts.next_delay(error)
                 if delay is None:
@@ -104,6 +105,7 @@ class AsyncConnection:
                 self._node = attempts.node
                 await asyncio.sleep(delay)
             else:
+                stale_reads.warn_if_stale(await pending.initial_metadata())
                 return rpc.method.decode(reply)
 
     async def _call_each(self, batch: CallEach[T], intercept: Intercept | None) -> None:

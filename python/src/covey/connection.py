@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import grpc
 
-from . import errors, retry
+from . import errors, retry, stale_reads
 from .access import Access
 from .effects import Call, CallEach, GetAccess, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
@@ -98,7 +98,9 @@ class Connection:
                 rpc.method.path
             )
             try:
-                reply = call(rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata)
+                reply, done = call.with_call(
+                    rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata
+                )
             except grpc.RpcError as error:
                 delay = attempts.next_delay(error)
                 if delay is None:
@@ -106,6 +108,7 @@ class Connection:
                 self._node = attempts.node
                 time.sleep(delay)
             else:
+                stale_reads.warn_if_stale(done.initial_metadata())
                 return rpc.method.decode(reply)
 
     def _call_each(self, batch: CallEach[T], intercept: Intercept | None) -> None:

@@ -49,6 +49,8 @@ class Call(Generic[R]):
     is_long: bool = False
     # Whether this is the client's first request, for which unreachable nodes are tried only once.
     is_first: bool = False
+    # Whether a node without a quorum may respond from its local state.
+    allows_stale: bool = False
 
 
 @dataclass(frozen=True)

@@ -64,6 +64,14 @@ class UnsupportedError(Error):
     """The node runs a release that does not support the call."""
 
 
+class StaleReadWarning(UserWarning):
+    """A result uses a node's local state. `staleness` is its maximum age in seconds; infinite if unknown."""
+
+    def __init__(self, text: str, staleness: float = float("inf")) -> None:
+        super().__init__(text)
+        self.staleness = staleness
+
+
 _NOT_FOUND_HINT = "check the name, for example with `Client.list`"
 _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
     grpc.StatusCode.INVALID_ARGUMENT: (InvalidError, "nothing has changed; correct the value and retry"),
@@ -96,7 +104,7 @@ _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
 }
 
 
-def warn(text: str) -> None:
+def warn(text: str | Warning) -> None:
     """Emits a warning attributed to the caller of this package."""
     level, frame = 1, inspect.currentframe()
     while frame and frame.f_globals.get("__name__", "").startswith("covey."):

@@ -21,6 +21,7 @@ import grpc.aio
 from . import api, errors, retry, store
 from .access import Access
 from .effects import Call
+from .stale_reads import read_only
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _STATUSES = {status.value[0]: status for status in grpc.StatusCode}
+_read_features = read_only(store.read_features)
 
 
 class FeatureStream:
@@ -50,7 +52,7 @@ class FeatureStream:
         self, service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
     ) -> Features:
         """Reads a feature service, like `Client.features`."""
-        plan = store.read_features(service, entities, as_of=as_of, consistency=consistency)
+        plan = _read_features(service, entities, as_of=as_of, consistency=consistency)
         return self._connection.run(plan, self._call)
 
     def _call(self, rpc: Call[T]) -> T | None:
@@ -97,7 +99,7 @@ class AsyncFeatureStream:
         self, service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
     ) -> Features:
         """Reads a feature service, like `AsyncClient.features`."""
-        plan = store.read_features(service, entities, as_of=as_of, consistency=consistency)
+        plan = _read_features(service, entities, as_of=as_of, consistency=consistency)
         return await self._connection.run(plan, self._call)
 
     async def _call(self, rpc: Call[T]) -> T | None:

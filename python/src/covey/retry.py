@@ -23,6 +23,7 @@ from .effects import Call
 # The deadline of calls that may take hours.
 LONG_TIMEOUT = 6 * 3_600.0
 _BACKOFF, _BACKOFF_MAX = 0.05, 1.0
+_ALLOW_STALE = (("covey-allow-stale", "true"),)
 
 Metadata = tuple[tuple[str, str], ...]
 Trailers = Sequence[tuple[str, str | bytes]]
@@ -32,7 +33,7 @@ class Attempts:
     """The attempts of one request."""
 
     def __init__(self, access: Access, first: int, call: Call[Any]) -> None:
-        self.metadata = metadata(access)
+        self.metadata = metadata(access) + (_ALLOW_STALE if call.allows_stale else ())
         self.node = first
         self._nodes = len(access.endpoints)
         self._deadline = time.monotonic() + (LONG_TIMEOUT if call.is_long else access.timeout)
@@ -81,7 +82,17 @@ def trailers_of(error: grpc.RpcError) -> Trailers:
 
 def convert_error(error: grpc.RpcError) -> errors.Error:
     """Converts an RPC error to a Covey exception."""
-    return errors.from_status(error.code(), error.details() or "", code_of(trailers_of(error)))
+    trailers = trailers_of(error)
+    converted = errors.from_status(error.code(), error.details() or "", code_of(trailers))
+    if not any(name == "covey-degraded" for name, _ in trailers):
+        return converted
+    if error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+        next_step = "`covey doctor` names the unreachable nodes; a write may take effect when they return"
+        return type(converted)(f"the node has no quorum: {converted.reason}", next_step, converted.code)
+    if isinstance(converted, errors.NotFoundError):
+        next_step = "check the name; the node has no quorum, so its state may be outdated"
+        return errors.NotFoundError(converted.reason, next_step, converted.code)
+    return converted
 
 
 @contextmanager

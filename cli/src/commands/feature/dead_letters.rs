@@ -33,6 +33,11 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
+    /// Whether it only lists the dead letters.
+    pub(crate) const fn is_read_only(&self) -> bool {
+        !(self.replay || self.discard)
+    }
+
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
         match (self.replay, self.discard) {
             (true, _) => self.replay_all(client).await?.print(output),

@@ -20,6 +20,9 @@ export class ApiError extends Error {
 /** Denied requests. They are not retried, because every denial adds an audit record. */
 const denied = new Set();
 
+/** The newest response that the node marked as stale: when it arrived, and its state's maximum age (`NaN` if unknown). */
+export const stale = { at: -Infinity, milliseconds: NaN };
+
 export const token = {
   get: () => sessionStorage.getItem(TOKEN_KEY) ?? '',
   /** @param {string} text Empty: none. */
@@ -41,6 +44,8 @@ export async function send(path, request = {}) {
   const response = await fetch(path, { ...request, headers }).catch(() => {
     throw new ApiError('unavailable', 'The node is not responding.');
   });
+  const staleness = response.headers.get('covey-staleness-ms');
+  if (staleness !== null) Object.assign(stale, { at: performance.now(), milliseconds: Number(staleness) });
   if (response.ok) return response;
   const { code, message } = await response.json().catch(() => ({}));
   throw new ApiError(code ?? 'internal', message ?? `The node returned HTTP ${response.status}.`);
@@ -53,7 +58,8 @@ export async function send(path, request = {}) {
  * @returns {Promise<Reply>}
  */
 export async function call(method, request = {}) {
-  const headers = { 'content-type': 'application/json' };
+  // The web UI changes nothing, so local state is better than an error.
+  const headers = { 'content-type': 'application/json', 'covey-allow-stale': 'true' };
   const response = await send(`covey.v1.${method}`, { method: 'POST', headers, body: JSON.stringify(request) });
   return response.json().catch(() => {
     throw new ApiError('unavailable', 'The response is incomplete.');
@@ -102,7 +108,12 @@ export function cachedCall(method) {
   if (entry && entry.at > Date.now() - CACHE_TTL_MS) return entry.reply;
   const reply = tryCall(method);
   cache.set(method, { at: Date.now(), reply });
-  reply.catch(() => cache.delete(method));
+  const started = performance.now();
+  // A cached stale response would be shown without its warning.
+  reply.then(
+    () => stale.at >= started && cache.delete(method),
+    () => cache.delete(method),
+  );
   return reply;
 }
 

@@ -1,6 +1,6 @@
 // Web UI entry point: routing, polling and sign-in.
 
-import { ApiError, call, token, tryCall } from './api.js';
+import { ApiError, call, stale, token, tryCall } from './api.js';
 import { audit } from './audit.js';
 import { cluster } from './cluster.js';
 import { datasets } from './datasets.js';
@@ -54,6 +54,7 @@ async function refresh() {
   const { path, query } = route();
   const section = SECTIONS.get(path[0]);
   const address = location.hash;
+  const started = performance.now();
   if (address !== shown) content.setAttribute('aria-busy', 'true');
   // Live charts also cover the time spent on other pages, which do not depend on this call.
   if (!section?.isLive) sample().catch(() => null);
@@ -62,7 +63,7 @@ async function refresh() {
     : [head('Page not found', 'This URL does not match any section.'), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
   if (address !== location.hash) return;
   if (pathOf(address) !== pathOf(shown)) content.replaceChildren();
-  show(content, found);
+  show(content, [stale.at >= started && staleBanner(), found]);
   content.removeAttribute('aria-busy');
   shown = address;
   document.title = [...path.filter(Boolean).reverse(), session.name, 'Covey'].filter(Boolean).join(' · ');
@@ -71,6 +72,19 @@ async function refresh() {
   if (content.querySelector('.denied')) return;
   const seconds = section?.isLive && needsSecondSample() ? 1 : (section?.every ?? 60);
   next = setTimeout(() => document.hidden || refresh(), seconds * 1e3);
+}
+
+/** The warning above a page that shows the node's local state. */
+function staleBanner() {
+  const seconds = Math.ceil(stale.milliseconds / 1e3);
+  const age = Number.isNaN(seconds) ? 'of unknown age' : `up to ${seconds} s old`;
+  return h(
+    'p.failure',
+    { role: 'status' },
+    `No quorum has confirmed this node's state. This page shows local state, which is ${age}. `,
+    h('code', 'covey doctor'),
+    ' names the unreachable nodes.',
+  );
 }
 
 /**
