@@ -1,0 +1,244 @@
+//! The host's split tasks (ADR 0062). One starts the children of cuts, and the other copies and purges data, so that a long copy
+//! delays no child.
+//!
+//! Invariant: a child runs only after its state, its log and the parent's settled index are durable, in this order.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use covey_proto::peer::v1 as wire;
+use covey_state::GroupId;
+use covey_state::split::Cut;
+use covey_storage::{Error as StorageError, GroupState};
+use openraft::storage::RaftLogStorage as _;
+
+use super::{Host, Inner, groups};
+use crate::blocking::blocking;
+use crate::codec;
+use crate::corruption::{CorruptionTracker, is_replica_corruption};
+use crate::error::{Error, chain};
+use crate::log_store::LogStore;
+use crate::replica::Replica;
+use crate::split_watch::{GroupQueue, horizon};
+use crate::throttle::ByteThrottle;
+
+/// The first pause between a child's campaigns. The other members may need a few to apply the cut.
+const CAMPAIGN_PAUSE: Duration = Duration::from_millis(25);
+
+impl Host {
+    /// The child of a pending split for which the local replica has copied all data. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub fn copied_child(&self, parent: GroupId) -> Result<Option<GroupId>, Error> {
+        let copied = self.inner.stores.statedb.group(parent).copied_child();
+        copied.map_err(Error::storage("read the split progress", parent))
+    }
+
+    /// Whether the local replica of a cut's parent may still start the child. Blocks on disk I/O.
+    pub fn awaits_cut(&self, cut: &Cut) -> bool {
+        let stores = &self.inner.stores;
+        let (state, log) = (stores.statedb.group(cut.parent), stores.raftdb.group(cut.parent));
+        self.inner.hosted(cut.parent).is_ok()
+            && horizon(&state, &log).is_ok_and(|horizon| horizon < cut.index)
+    }
+
+    /// Whether the group has a replica here, after any that is being opened.
+    pub(crate) async fn has_replica(&self, group: GroupId) -> bool {
+        let _guard = self.inner.lifecycle_lock.lock().await;
+        !is_absent(&self.inner, group)
+    }
+}
+
+/// Gives the children of cuts that were applied just before a crash their logs, so that they are opened like all other groups.
+pub(super) async fn recover(inner: &Inner) -> Result<(), Error> {
+    let parents = inner.stores.raftdb.groups();
+    for parent in parents.map_err(Error::storage("list the logs", GroupId::CONTROL))? {
+        if let Err(error) = settle(inner, parent).await {
+            tracing::warn!(group = %parent, reason = chain(&error), "failed to recover the splits of this group");
+        }
+    }
+    Ok(())
+}
+
+/// Starts both tasks, which end when the host shuts down.
+pub(super) fn start(inner: &Arc<Inner>) {
+    let (changed, copies) = (Arc::clone(&inner.shard_changes), GroupQueue::default());
+    let throttle = ByteThrottle::new(inner.config.snapshot_bytes_per_second);
+    let (mut closing, inner) = (inner.closing(), Arc::downgrade(inner));
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            _ = closing.wait_for(|closing| *closing) => {}
+            () = run_starts(&inner, &changed, &copies) => {}
+            () = run_copies(&inner, &copies, throttle) => {}
+        }
+    });
+}
+
+async fn run_starts(inner: &Weak<Inner>, changed: &GroupQueue, copies: &GroupQueue) {
+    loop {
+        let parent = changed.pop().await;
+        let Some(inner) = inner.upgrade() else { return };
+        if let Err(error) = start_children(&inner, parent).await {
+            tracing::warn!(group = %parent, reason = chain(&error), "failed to start the children of this group");
+        }
+        copies.push(parent);
+    }
+}
+
+/// Works on the groups in turn, one chunk at a time. A snapshot install interrupts a group's work, and queues it again at its end.
+async fn run_copies(inner: &Weak<Inner>, copies: &GroupQueue, mut throttle: ByteThrottle) {
+    loop {
+        let group = copies.pop().await;
+        let Some(inner) = inner.upgrade() else { return };
+        let Some(replica) = inner.replica(group) else {
+            continue;
+        };
+        let step = on_state(&inner, group, |state| state.split_step()).await;
+        drop(inner);
+        match step {
+            Ok(None) => {}
+            Ok(Some(bytes)) => {
+                drop(replica);
+                copies.push(group);
+                throttle.consume(bytes).await;
+            }
+            Err(Error::Storage { source, .. }) if is_replica_corruption(&source) => {
+                replica.mark_corrupt(&chain(&source));
+            }
+            Err(error) => {
+                tracing::warn!(%group, reason = chain(&error), "a split's copy or purge was interrupted")
+            }
+        }
+    }
+}
+
+async fn start_children(inner: &Arc<Inner>, group: GroupId) -> Result<(), Error> {
+    let _guard = inner.lifecycle_lock.lock().await;
+    let Some(parent) = inner.replica(group) else {
+        return Ok(());
+    };
+    for child in settle(inner, group).await? {
+        groups::put(inner, child, Replica::open(inner, child).await);
+        tracing::info!(parent = %group, %child, "started a group after a split");
+        if let Some(replica) = inner.replica(child)
+            && parent.leader() == Some(inner.identity.node)
+        {
+            tokio::spawn(campaign(Arc::downgrade(&replica), inner.config.election_min));
+        }
+    }
+    Ok(())
+}
+
+/// Prepares the children of a group's cuts past its horizon, and returns those that can be opened.
+async fn settle(inner: &Inner, parent: GroupId) -> Result<Vec<GroupId>, Error> {
+    let log = inner.stores.raftdb.group(parent);
+    let unsettled = on_state(inner, parent, move |state| {
+        let mut cuts = state
+            .shard_state()?
+            .map(|state| state.children)
+            .unwrap_or_default();
+        if !cuts.is_empty() {
+            let horizon = horizon(state, &log)?;
+            cuts.retain(|cut| cut.index > horizon);
+        }
+        Ok(cuts)
+    });
+    let (cuts, mut children) = (unsettled.await?, Vec::new());
+    let Some(last) = cuts.last().map(|cut| cut.index) else {
+        return Ok(children);
+    };
+    for cut in cuts {
+        if is_absent(inner, cut.child) && prepare_log(inner, cut).await? {
+            children.push(cut.child);
+        }
+    }
+    crash_point!("split::log_prepared");
+    on_state(inner, parent, move |state| state.settle_through(last)).await?;
+    inner
+        .flush
+        .flush()
+        .await
+        .map_err(|error| stopped(parent, &error))?;
+    crash_point!("split::settled");
+    Ok(children)
+}
+
+/// Writes a child's first log, unless it has one. The log continues after the cut, or is empty if this node lacks the child's
+/// state. Returns whether the child has a log.
+async fn prepare_log(inner: &Inner, cut: Cut) -> Result<bool, Error> {
+    let (child, log) = (cut.child, inner.stores.raftdb.group(cut.child));
+    let vote = log.vote().map_err(Error::storage("read the vote", child))?;
+    let probation = log
+        .probation()
+        .map_err(Error::storage("read the probation", child))?;
+    if vote.is_some() || probation.is_some() {
+        return Ok(true);
+    }
+    let applied = on_state(inner, child, |state| state.applied()).await?;
+    let (last, _) = codec::load_applied(applied.as_ref())?;
+    // Any other state is left over from an interrupted erasure.
+    if last.is_some_and(|last| last.index != cut.index) {
+        return Ok(false);
+    }
+    let (flush, append_bytes_max) = (inner.flush.clone(), inner.config.append_bytes_max);
+    let mut store = LogStore::new(log, flush, CorruptionTracker::default(), append_bytes_max);
+    if let Some(last) = last {
+        // This flushes the state first.
+        store.purge(last).await.map_err(|error| stopped(child, &error))?;
+    }
+    // Every leader of the child has a higher term than the cut.
+    let vote = codec::vote_from(wire::Vote {
+        term: last.map_or(0, |last| last.leader_id.term),
+        node: last.map_or(0, |last| last.leader_id.node_id),
+        committed: false,
+    });
+    store
+        .save_vote(&vote)
+        .await
+        .map_err(|error| stopped(child, &error))?;
+    Ok(true)
+}
+
+/// Campaigns until the child has a leader or its election timer takes over.
+async fn campaign(child: Weak<Replica>, election_min: Duration) {
+    const PRE_VOTE: bool = true;
+    let mut pause = CAMPAIGN_PAUSE;
+    while pause < election_min {
+        let is_needed = |replica: &Arc<Replica>| replica.leader().is_none() && replica.may_vote();
+        let Some(replica) = child.upgrade().filter(is_needed) else {
+            return;
+        };
+        if replica.raft.trigger().elect(PRE_VOTE).await.is_err() {
+            return;
+        }
+        drop(replica);
+        // sleep: the other members need time to start their replicas and to vote.
+        tokio::time::sleep(pause).await;
+        pause += pause / 2;
+    }
+}
+
+fn is_absent(inner: &Inner, group: GroupId) -> bool {
+    matches!(inner.hosted(group), Err(Error::NotHosted { .. }))
+}
+
+/// Works with a group's state on a thread that may block.
+async fn on_state<T: Send + 'static>(
+    inner: &Inner,
+    group: GroupId,
+    work: impl FnOnce(&GroupState) -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, Error> {
+    let state = inner.stores.statedb.group(group);
+    let result = blocking(move || work(&state)).await;
+    let result = result.map_err(|panic| stopped(group, &panic))?;
+    result.map_err(Error::storage("split the state", group))
+}
+
+fn stopped(group: GroupId, error: &impl ToString) -> Error {
+    Error::Stopped {
+        group,
+        reason: error.to_string(),
+    }
+}

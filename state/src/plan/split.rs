@@ -1,0 +1,193 @@
+//! Handles the steps of a split, and rejects rows for slots that a group has given away. See [`crate::split`].
+
+use crate::catalog::InstalledView;
+use crate::id::GroupId;
+use crate::key::Key;
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{check_limit, conflict, ensure, invalid, wrong_state};
+use crate::plan::{namespace, topology};
+use crate::rejection::Rejection;
+use crate::row::IncomingRow;
+use crate::slot::SLOTS;
+use crate::split::{Cut, Shard, ShardState, SlotTable, SplitCommand, slot_of_key};
+use crate::state_reader::Fault;
+use crate::topology::{Cluster, Pins, Placement, Weight};
+
+/// Handles a step of a split.
+pub(super) fn decide(draft: &mut Draft<'_>, command: SplitCommand) -> PlanResult {
+    match command {
+        SplitCommand::Reserve(parent, shard) => reserve(draft, parent, shard),
+        SplitCommand::Begin(child, shard) => begin(draft, child, shard),
+        SplitCommand::Cut(child) => cut(draft, child),
+        SplitCommand::Publish(cut) => publish(draft, cut),
+    }
+}
+
+/// Rejects a push that has a row of another group. Returns the group's shard if it has been split.
+pub(super) fn check_owned(
+    draft: &Draft<'_>,
+    schema: &InstalledView,
+    rows: &[IncomingRow],
+) -> Result<Option<Shard>, PlanError> {
+    let state = ShardState::read(draft.view())?.filter(ShardState::is_split);
+    let Some(ShardState { shard, .. }) = state else {
+        return Ok(None);
+    };
+    let entities = rows.chunk_by(|one, next| one.has_same_key(next));
+    let mut slots = entities.filter_map(|rows| slot_of_key(&rows[0].key, &schema.join_keys));
+    match slots.all(|slot| shard.contains(slot)) {
+        true => Ok(Some(shard)),
+        false => Err(Rejection::Moved(draft.position.group).into()),
+    }
+}
+
+/// Whether this group's history includes an entry, so that its index can be compared with this group's.
+pub(super) fn shares_entry(draft: &Draft<'_>, group: GroupId, index: u64) -> Result<bool, Fault> {
+    if group == draft.position.group {
+        return Ok(true);
+    }
+    let state = ShardState::read(draft.view())?;
+    Ok(state.is_some_and(|state| state.descends_from(group, index)))
+}
+
+/// The control group's slot table.
+pub(super) fn table(draft: &Draft<'_>) -> Result<SlotTable, Fault> {
+    Ok(draft.get(&Key::SlotTable)?.unwrap_or_default())
+}
+
+fn reserve(draft: &mut Draft<'_>, parent: GroupId, expected: Shard) -> PlanResult {
+    let (cluster, mut table) = (topology::cluster(draft)?, table(draft)?);
+    check_shard(parent, expected, listed_shard(draft, &table, parent)?)?;
+    if let Some(child) = table.pending.get(&parent) {
+        return Ok(CommandOutput::Number(child.get()));
+    }
+    if !placement(draft, parent)?.is_created() {
+        return Err(wrong_state("group", &parent.to_string(), "being created", "try again shortly").into());
+    }
+    let child = cluster.next_group;
+    let groups = usize::try_from(child).unwrap_or(usize::MAX);
+    check_limit(groups, usize::from(SLOTS), "data groups of all namespaces")?;
+    table.pending.insert(parent, GroupId::new(child));
+    let next_group = child + 1;
+    draft.put(
+        Key::Cluster,
+        Cluster {
+            next_group,
+            ..cluster
+        },
+    );
+    draft.put(Key::SlotTable, table);
+    Ok(CommandOutput::Number(child))
+}
+
+fn begin(draft: &mut Draft<'_>, child: GroupId, shard: Shard) -> PlanResult {
+    let parent = draft.position.group;
+    ensure(parent != GroupId::CONTROL && child > parent, "child", || {
+        format!("{child} cannot be split from {parent}")
+    })?;
+    let mut state = ShardState::read(draft.view())?.unwrap_or(ShardState {
+        shard,
+        pending: None,
+        children: Vec::new(),
+        lineage: Vec::new(),
+    });
+    if state.pending == Some(child) || state.children.iter().any(|cut| cut.child == child) {
+        return Ok(CommandOutput::Done);
+    }
+    if let Some(other) = state.pending {
+        let (state, hint) = (
+            format!("being split into {other}"),
+            "wait until that has finished",
+        );
+        return Err(wrong_state("group", &parent.to_string(), state, hint).into());
+    }
+    check_shard(parent, shard, state.shard)?;
+    state.pending = Some(child);
+    draft.put(Key::Shard, state);
+    Ok(CommandOutput::Done)
+}
+
+fn cut(draft: &mut Draft<'_>, child: GroupId) -> PlanResult {
+    let (parent, index) = (draft.position.group, draft.position.index);
+    let not_begun = || invalid("child", format!("no split of {parent} into {child} has begun"));
+    let mut state = ShardState::read(draft.view())?.ok_or_else(not_begun)?;
+    if let Some(earlier) = state.children.iter().find(|cut| cut.child == child) {
+        return Ok(CommandOutput::Number(earlier.index));
+    }
+    let halves = state.shard.halves().filter(|_| state.pending == Some(child));
+    let (kept, shard) = halves.ok_or_else(not_begun)?;
+    (state.shard, state.pending) = (kept, None);
+    state.children.push(Cut {
+        parent,
+        child,
+        shard,
+        index,
+    });
+    draft.put(Key::Shard, state);
+    Ok(CommandOutput::Number(index))
+}
+
+fn publish(draft: &mut Draft<'_>, cut: Cut) -> PlanResult {
+    let (Cut { parent, child, .. }, mut table) = (cut, table(draft)?);
+    if table.cuts_of(parent).contains(&cut) {
+        return Ok(CommandOutput::Number(table.epoch));
+    }
+    ensure(table.pending.get(&parent) == Some(&child), "child", || {
+        format!("{child} is not reserved for a split of {parent}")
+    })?;
+    let halves = listed_shard(draft, &table, parent)?.halves();
+    ensure(
+        halves.is_some_and(|(_, upper)| upper == cut.shard),
+        "shard",
+        || format!("slots {} are not the upper half of {parent}", cut.shard),
+    )?;
+    let mut placement = placement(draft, parent)?;
+    let Weight { bytes, load } = placement.weight;
+    placement.weight = Weight {
+        bytes: bytes / 2,
+        load: load / 2,
+    };
+    placement.revision += 1;
+    let inherited = Placement {
+        revision: 1,
+        pins: Pins::default(),
+        absent_leader: None,
+        ..placement.clone()
+    };
+    draft.put(Key::Placement(parent), placement);
+    draft.put(Key::Placement(child), inherited);
+    table.pending.remove(&parent);
+    table.cuts.entry(parent).or_default().push(cut);
+    table.epoch += 1;
+    let epoch = table.epoch;
+    draft.put(Key::SlotTable, table);
+    Ok(CommandOutput::Number(epoch))
+}
+
+fn placement(draft: &Draft<'_>, group: GroupId) -> Result<Placement, PlanError> {
+    draft.require(&Key::Placement(group), "group", &group.to_string())
+}
+
+/// A data group's shard according to the table.
+fn listed_shard(draft: &Draft<'_>, table: &SlotTable, group: GroupId) -> Result<Shard, PlanError> {
+    let namespaces = namespace::all(draft)?;
+    let shard = namespaces.iter().find_map(|it| table.shard(it.span, group));
+    Ok(shard.ok_or_else(|| invalid("group", format!("{group} is not a data group")))?)
+}
+
+/// Rejects a split of a shard that has changed or cannot be halved.
+fn check_shard(group: GroupId, expected: Shard, found: Shard) -> Result<(), Rejection> {
+    if expected != found {
+        let name = group.to_string();
+        return Err(conflict(
+            "shard of group",
+            &name,
+            expected.to_string(),
+            found.to_string(),
+        ));
+    }
+    ensure(found.halves().is_some(), "group", || {
+        format!("{group} owns slots {found}, which cannot be halved")
+    })
+}
