@@ -102,6 +102,16 @@ pub struct SubmittedLabel {
     pub outcome_window: Option<Timestamp>,
 }
 
+impl SubmittedLabel {
+    /// Whether it differs from a stored label. Names take precedence, because a class's index depends on the version.
+    pub(crate) fn differs(&self, number: f64, class: Option<&String>) -> bool {
+        match (&self.class, class) {
+            (Some(name), Some(stored)) => name != stored,
+            (_, _) => self.number != number,
+        }
+    }
+}
+
 impl LabelRule {
     /// The rule of a deployment without a policy.
     pub const NONE: Self = Self {

@@ -1,9 +1,14 @@
 //! The prediction log. For each prediction id, it stores the request's join keys, the features as scored, and the label.
 //!
 //! The predictions of one flush for one day of event time are stored together, column by column. In addition, each id has a small
-//! record of its own, which its label is joined to.
+//! record of its own, which its label is joined to. From cluster version 3, a flush is divided among groups by id (ADR 0064).
 //!
 //! Invariant: the predictions of one flush expire together, so deleting them costs as little as storing them.
+
+pub(crate) mod encoding;
+mod layout;
+mod parts;
+mod sample;
 
 use std::collections::BTreeMap;
 
@@ -11,12 +16,16 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::labels::LabelSource;
+use crate::labels::{LabelSource, SubmittedLabel};
 use crate::monitor::Outcome;
 use crate::outputs::parse_logged_name;
 use crate::registry::VersionId;
 use crate::value::{DataType, Value};
 use crate::window::DAY;
+
+pub use self::layout::{LOG_SLOTS, LogLayout, slot_of_prediction};
+pub use self::parts::{FlushPart, LogBatch, LogCommand, LogSpread, LogTable};
+pub use self::sample::{LogSample, SAMPLE_COLUMN};
 
 /// Default prediction log retention, in microseconds. Outcomes such as chargebacks take months.
 pub const PREDICTION_LOG_RETENTION_MICROS: i64 = 400 * DAY;
@@ -54,6 +63,9 @@ pub struct ServedRows {
     /// The features as the model scored them, including those that the caller supplied, and then the deployment's outputs under
     /// their [logged names](crate::outputs::logged_name).
     pub features: Vec<ServedColumn>,
+    /// Set if these are one group's rows of a flush. Such rows are encoded in column blocks.
+    #[serde(skip)]
+    pub part: Option<Box<FlushPart>>,
 }
 
 /// The predictions that a flush adds to the prediction log.
@@ -173,6 +185,12 @@ impl ServedPrediction {
             && self.score.to_bits() == outcome.score.to_bits()
     }
 
+    /// Whether this correction would exceed [`CORRECTIONS_MAX`].
+    pub fn rejects_correction(&self, correction: &SubmittedLabel) -> bool {
+        let differs = |label: &JoinedLabel| correction.differs(label.label, label.class.as_ref());
+        self.replaced.len() >= CORRECTIONS_MAX && self.label.as_ref().is_some_and(differs)
+    }
+
     /// Its label as it was after the log entry `through`.
     pub fn label_as_of(&self, through: u64) -> Option<(&JoinedLabel, LabelSource)> {
         let history = self.replaced.iter().chain(&self.label).enumerate();
@@ -257,6 +275,7 @@ impl ServedRows {
             scores: Vec::new(),
             keys: keys.iter().map(empty).collect(),
             features: features.iter().map(empty).collect(),
+            part: None,
         }
     }
 
@@ -283,6 +302,7 @@ impl ServedRows {
         let day = self.day();
         lengths
             .chain([self.at.len(), self.scores.len()])
+            .chain(self.part.iter().map(|part| part.positions.len()))
             .all(|length| length == rows)
             && self.at.iter().all(|at| Some(at.floor_to(DAY)) == day)
     }
@@ -295,6 +315,12 @@ impl ServedRows {
         first.ids.extend(self.ids.drain(..rows));
         first.at.extend(self.at.drain(..rows));
         first.scores.extend(self.scores.drain(..rows));
+        first.part = self.part.as_mut().map(|part| {
+            Box::new(FlushPart {
+                log_index: part.log_index,
+                positions: part.positions.drain(..rows).collect(),
+            })
+        });
         let taken = first.keys.iter_mut().chain(&mut first.features);
         let remaining = self.keys.iter_mut().chain(&mut self.features);
         for (taken, remaining) in taken.zip(remaining) {
@@ -308,6 +334,9 @@ impl ServedRows {
         retain(&mut self.ids, mask);
         retain(&mut self.at, mask);
         retain(&mut self.scores, mask);
+        if let Some(part) = &mut self.part {
+            retain(&mut part.positions, mask);
+        }
         for column in self.keys.iter_mut().chain(&mut self.features) {
             retain(&mut column.values, mask);
         }
@@ -323,7 +352,7 @@ fn retain<T>(values: &mut Vec<T>, mask: &[bool]) {
 mod tests {
     use super::*;
 
-    fn rows(count: i64) -> ServedRows {
+    pub(super) fn rows(count: i64) -> ServedRows {
         let column = |name: &str| ServedColumn {
             name: name.to_owned(),
             data_type: DataType::Int64,
@@ -336,6 +365,7 @@ mod tests {
             scores: vec![0.5; usize::try_from(count).unwrap_or(0)],
             keys: vec![column("card")],
             features: vec![column("amount")],
+            part: None,
         }
     }
 

@@ -1,28 +1,22 @@
-//! An actor that writes this node's counters to the log as numbered deltas, with one in flight per deployment.
+//! An actor that schedules the flushes of this node's counters and predictions.
 //!
-//! Invariant: a delta's number and content are fixed until it is committed, so retries count once.
+//! Invariant: each deployment is flushed by its own task, so a busy deployment or a slow group delays no other.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::monitor::FlushSource;
-use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
-use covey_state::{ClusterVersion, Command};
+use futures::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
 
 use super::Tallies;
-use super::tally::Delta;
+use super::flush_queue::FlushQueue;
 
 /// How often counters are flushed.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
-/// How long one command may take; after that it is sent again with the next flush.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The actor.
 pub(super) struct Flusher;
@@ -37,29 +31,35 @@ pub(super) enum Message {
     FlushAndReply(Option<String>, RpcReplyPort<Result<u64, Failure>>),
 }
 
-/// The state of the flusher. It outlives the actor, because sequence numbers must not be reused.
-pub(super) struct FlusherState {
+/// A deployment's queue. The task that holds the lock flushes it, and waiting tasks get it in order.
+type SharedQueue = Arc<tokio::sync::Mutex<FlushQueue>>;
+
+/// The queues of all deployments. They outlive the actor, because sequence numbers must not be reused.
+pub(super) struct Queues {
     context: Context,
     tallies: Tallies,
-    source: FlushSource,
-    /// The last sequence number per deployment.
-    sequences: BTreeMap<String, u64>,
-    /// Numbered deltas that are not yet known to be in the log, per deployment.
-    pending: BTreeMap<String, (u64, Delta)>,
+    queues: Mutex<BTreeMap<String, SharedQueue>>,
+}
+
+/// The state of the actor. Its tasks end with it.
+pub(super) struct FlusherState {
+    queues: Arc<Queues>,
+    tasks: JoinSet<()>,
 }
 
 impl Actor for Flusher {
     type Msg = Message;
-    type State = Arc<Mutex<FlusherState>>;
-    type Arguments = Arc<Mutex<FlusherState>>;
+    type State = FlusherState;
+    type Arguments = Arc<Queues>;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
-        state: Arc<Mutex<FlusherState>>,
+        queues: Arc<Queues>,
     ) -> Result<Self::State, ActorProcessingErr> {
         myself.send_after(FLUSH_INTERVAL, || Message::FlushAll);
-        Ok(state)
+        let tasks = JoinSet::new();
+        Ok(FlusherState { queues, tasks })
     }
 
     async fn handle(
@@ -68,148 +68,94 @@ impl Actor for Flusher {
         message: Message,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        let mut state = state.lock().await;
+        while let Some(finished) = state.tasks.try_join_next() {
+            if let Err(error) = finished {
+                tracing::error!(%error, "a flush of drift counters failed");
+            }
+        }
         match message {
             Message::FlushAll => {
-                state.flush_or_warn(None).await;
-                // Scheduled only now: flushes that take longer than their interval would pile up and delay other messages.
+                // A queue that is being flushed is skipped: tasks would pile up behind a group that does not respond.
+                for queue in state.queues.select(None) {
+                    if let Ok(mut queue) = queue.try_lock_owned() {
+                        state
+                            .tasks
+                            .spawn(async move { warn_if_failed(queue.flush().await) });
+                    }
+                }
                 myself.send_after(FLUSH_INTERVAL, || Message::FlushAll);
             }
-            Message::Flush(deployment) => state.flush_or_warn(Some(&deployment)).await,
+            // A tally sends this once, until its contents have been taken.
+            Message::Flush(deployment) => {
+                let queues = state.queues.select(Some(&deployment));
+                state
+                    .tasks
+                    .spawn(async move { warn_if_failed(flush_all(queues).await) });
+            }
             Message::FlushAndReply(deployment, reply) => {
-                let rows = state.flush(deployment.as_deref()).await;
-                // An error means that the caller has stopped waiting.
-                let _ = reply.send(rows);
+                let queues = state.queues.select(deployment.as_deref());
+                state.tasks.spawn(async move {
+                    // An error means that the caller has stopped waiting.
+                    let _ = reply.send(flush_all(queues).await);
+                });
             }
         }
         Ok(())
     }
 }
 
-impl FlusherState {
-    /// The state of a node that has flushed nothing since its start.
-    pub(super) fn shared(context: Context, tallies: Tallies) -> Arc<Mutex<Self>> {
-        let source = FlushSource {
-            node: context.groups.node(),
-            incarnation: context.incarnation,
-        };
-        Arc::new(Mutex::new(Self {
+impl Queues {
+    /// The queues of a node that has flushed nothing since its start.
+    pub(super) fn shared(context: Context, tallies: Tallies) -> Arc<Self> {
+        Arc::new(Self {
             context,
             tallies,
-            source,
-            sequences: BTreeMap::new(),
-            pending: BTreeMap::new(),
-        }))
+            queues: Mutex::default(),
+        })
     }
 
-    async fn flush_or_warn(&mut self, only: Option<&str>) {
-        if let Err(error) = self.flush(only).await {
-            tracing::warn!(error = chain(&error), "drift counters not flushed; retrying");
+    /// The queue of one deployment, or all without a name. Also reports the rows that tallies have dropped.
+    fn select(&self, only: Option<&str>) -> Vec<SharedQueue> {
+        let mut queues = self.lock();
+        for (name, tally) in self.tallies.all() {
+            let lost = tally.take_lost();
+            if lost > 0 {
+                tracing::error!(
+                    deployment = name,
+                    lost,
+                    "served rows not counted: the counters were full"
+                );
+                let dropped = &self.context.metrics.serving.drift_dropped;
+                dropped.with_label_values(&[&name]).inc_by(lost);
+            }
+            queues.entry(name).or_insert_with_key(|name| {
+                let queue = FlushQueue::new(self.context.clone(), self.tallies.clone(), name.clone());
+                Arc::new(tokio::sync::Mutex::new(queue))
+            });
         }
-    }
-
-    /// Flushes one deployment, or all without a name; if some fail, returns the first failure after all have been tried.
-    async fn flush(&mut self, only: Option<&str>) -> Result<u64, Failure> {
-        let tallies = self.tallies.all();
-        let candidates = tallies
+        let selected = queues
             .iter()
-            .map(|(name, _)| name.clone())
-            .chain(self.pending.keys().cloned());
-        let names: BTreeSet<String> = candidates
-            .filter(|name| only.is_none_or(|only| only == name))
-            .collect();
-        let (mut rows, mut failed) = (0, None);
-        for name in names {
-            for (_, tally) in tallies.iter().filter(|(served, _)| *served == name) {
-                let lost = tally.take_lost();
-                if lost > 0 {
-                    tracing::error!(
-                        deployment = name,
-                        lost,
-                        "served rows not counted: the counters were full"
-                    );
-                    self.context
-                        .metrics
-                        .serving
-                        .drift_dropped
-                        .with_label_values(&[&name])
-                        .inc_by(lost);
-                }
-            }
-            let version = self.context.control.current().version();
-            let next = || {
-                tallies
-                    .iter()
-                    .filter(|(served, _)| *served == name)
-                    .find_map(|(_, tally)| tally.take(version))
-            };
-            match self.flush_one(&name, next).await {
-                Ok(flushed) => rows += flushed,
-                Err(failure) => failed = failed.or(Some(failure)),
-            }
-        }
-        failed.map_or(Ok(rows), Err)
+            .filter(|(name, _)| only.is_none_or(|only| only == name.as_str()));
+        selected.map(|(_, queue)| Arc::clone(queue)).collect()
     }
 
-    /// Sends the pending delta, then what has been counted since.
-    async fn flush_one(&mut self, name: &str, next: impl Fn() -> Option<Delta>) -> Result<u64, Failure> {
-        let mut rows = 0;
-        loop {
-            if !self.pending.contains_key(name) {
-                let Some(delta) = next() else { return Ok(rows) };
-                let sequence = self.sequences.entry(name.to_owned()).or_default();
-                *sequence += 1;
-                self.pending.insert(name.to_owned(), (*sequence, delta));
-            }
-            rows += self.send(name).await?;
-        }
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, SharedQueue>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    /// Sends the pending delta. It stays pending until the log has accepted it or permanently rejected it.
-    async fn send(&mut self, name: &str) -> Result<u64, Failure> {
-        let Some((sequence, delta)) = self.pending.get(name) else {
-            return Ok(0);
-        };
-        let rows = delta.rows;
-        let catalog = self.context.control.current();
-        let is_recorded = catalog.version() >= ClusterVersion::V2;
-        let retention = catalog.deployments.get(name);
-        let retention = retention.and_then(|deployment| deployment.spec.log_retention_micros);
-        let served = ServedBatch {
-            kept_micros: retention.unwrap_or(PREDICTION_LOG_RETENTION_MICROS),
-            rows: delta.served.clone(),
-        };
-        let command = Command::FlushDrift {
-            deployment: name.to_owned(),
-            source: self.source,
-            sequence: *sequence,
-            windows: delta.windows.clone(),
-            predictions: if is_recorded { Vec::new() } else { delta.logged() },
-            served: Some(served).filter(|served| is_recorded && !served.rows.is_empty()),
-            details: delta.details.clone(),
-        };
-        let caller = Caller::internal("drift").with_deadline(Instant::now() + COMMAND_TIMEOUT);
-        let groups = &self.context.groups;
-        match groups
-            .propose_unique(&caller, groups.group_of_name(name), command)
-            .await
-        {
-            Ok(_) => {
-                self.pending.remove(name);
-                Ok(rows)
-            }
-            Err(Failure::Rejected(rejection)) => {
-                self.pending.remove(name);
-                tracing::error!(deployment = name, rows, %rejection, "drift counters rejected; they are lost");
-                self.context
-                    .metrics
-                    .serving
-                    .drift_dropped
-                    .with_label_values(&[name])
-                    .inc_by(rows);
-                Ok(0)
-            }
-            Err(failure) => Err(failure),
-        }
+/// Flushes queues concurrently. If some fail, returns the first failure after all have been tried.
+async fn flush_all(queues: Vec<SharedQueue>) -> Result<u64, Failure> {
+    let flushes: Vec<_> = queues.into_iter().map(flush_one).collect();
+    join_all(flushes).await.into_iter().sum()
+}
+
+async fn flush_one(queue: SharedQueue) -> Result<u64, Failure> {
+    queue.lock_owned().await.flush().await
+}
+
+fn warn_if_failed(result: Result<u64, Failure>) {
+    if let Err(error) = result {
+        tracing::warn!(error = chain(&error), "drift counters not flushed; retrying");
     }
 }

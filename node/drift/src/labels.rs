@@ -3,6 +3,8 @@
 mod classes;
 mod corrections;
 
+use std::collections::BTreeMap;
+
 use covey_cluster::Consistency;
 use covey_features::prediction_log::{VersionClasses, prediction_records};
 use covey_proto::v1;
@@ -13,19 +15,11 @@ use covey_state::labels::{EffectiveLabel, LabelBatch, LabelRule, LabelSource, Su
 use covey_state::monitor::PredictionRecord;
 use covey_state::output::CommandOutput;
 use covey_state::plan::LABELS_MAX;
-use covey_state::prediction_log::{JoinedLabel, ServedPrediction};
-use covey_state::{ClusterVersion, Command, Key, Record, RequestId, Timestamp};
+use covey_state::prediction_log::{JoinedLabel, LogSample, ServedPrediction};
+use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, RequestId, Timestamp};
+use futures::future::{join_all, try_join_all};
 
-use super::window_micros_of;
-
-/// A value that differs after a label of the deployment was joined or corrected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct LabelsStamp {
-    /// The number of the last change to labels, from cluster version 3.
-    change: u64,
-    /// The stored outcomes, which count the labels at earlier cluster versions.
-    outcomes: u64,
-}
+use super::{log_routing, window_micros_of};
 
 /// Joins labels to logged predictions, and retains those whose predictions have not arrived yet. An invalid label rejects the
 /// whole request. A retry with the same `request_id` has no effect and gets the same response.
@@ -36,7 +30,7 @@ pub async fn record_labels(
     request_id: u128,
 ) -> Result<v1::RecordLabelsReply, Failure> {
     let (deployment, correct) = (request.deployment, request.correct);
-    // Only the state machine can reject a correction, so the corrections of a request must fit into one command.
+    // All corrections of a request are checked before any is applied.
     if correct && request.labels.len() > LABELS_MAX {
         let count = request.labels.len();
         let reason = format!("{count} corrections are more than the {LABELS_MAX} that a request may have");
@@ -44,7 +38,7 @@ pub async fn record_labels(
     }
     let labels = classes::resolve(context, caller, &deployment, request.labels).await?;
     let window_micros = window_micros_of(&context.control.current(), &deployment);
-    let group = context.groups.group_of_name(&deployment);
+    let is_spread = context.control.current().version() >= ClusterVersion::V3;
     let mut totals = v1::RecordLabelsReply {
         corrected: Some(0),
         ..v1::RecordLabelsReply::default()
@@ -56,15 +50,119 @@ pub async fn record_labels(
             labels: labels.to_vec(),
             correct,
         };
-        if correct {
-            corrections::locate_outcomes(context, caller, &mut batch).await?;
+        let outputs = if is_spread {
+            totals.unsampled += remove_unsampled(context, caller, &mut batch).await?;
+            submit(context, caller, &batch, (request_id, part)).await?
+        } else {
+            vec![submit_to_home(context, caller, batch, RequestId::Unique(request_id, part)).await?]
+        };
+        for output in outputs {
+            add_counts(&mut totals, output)?;
         }
-        let command = command(batch, context.control.current().version());
-        let id = RequestId::Unique(request_id, part);
-        let applied = context.groups.propose(caller, group, id, command).await?;
-        add_counts(&mut totals, applied.response)?;
     }
     Ok(totals)
+}
+
+/// Sends labels to the groups of their ids. Each group's command has a fixed request id, so repeating them all is safe.
+async fn submit(
+    context: &Context,
+    caller: &Caller,
+    batch: &LabelBatch,
+    (request_id, part): (u128, u32),
+) -> Result<Vec<CommandOutput>, Failure> {
+    let ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
+    loop {
+        let groups = log_routing::route(context, caller, &batch.deployment, &ids).await?;
+        let mut batches = divide(batch, &groups);
+        if batch.correct {
+            let mut checks = Vec::new();
+            for (group, batch) in &mut batches {
+                checks.push(corrections::prepare(context, caller, *group, batch));
+            }
+            try_join_all(checks).await?;
+        }
+        let mut proposals = Vec::new();
+        for (group, batch) in batches {
+            // Distinct from the part numbers of earlier cluster versions, and from those whose responses a group inherits in a split.
+            let id = RequestId::Unique(request_id, ((part + 1) << 16) | group.get() as u32);
+            proposals.push(
+                context
+                    .groups
+                    .propose(caller, group, id, Command::SubmitLabels(batch)),
+            );
+        }
+        let applied: Result<Vec<_>, Failure> = join_all(proposals).await.into_iter().collect();
+        match applied {
+            Ok(applied) => return Ok(applied.into_iter().map(|it| it.response).collect()),
+            Err(Failure::Rejected(Rejection::Moved(group))) => {
+                log_routing::await_split(caller, group).await?
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+}
+
+/// Divides a batch, given the group of each label.
+fn divide(batch: &LabelBatch, groups: &[GroupId]) -> BTreeMap<GroupId, LabelBatch> {
+    let mut batches = BTreeMap::new();
+    for (label, group) in batch.labels.iter().zip(groups) {
+        let part = batches.entry(*group).or_insert_with(|| LabelBatch {
+            deployment: batch.deployment.clone(),
+            labels: Vec::new(),
+            ..*batch
+        });
+        part.labels.push(label.clone());
+    }
+    batches
+}
+
+/// Sends labels as cluster versions 1 and 2 do: class names are stored as their indexes, and corrections are rejected.
+async fn submit_to_home(
+    context: &Context,
+    caller: &Caller,
+    batch: LabelBatch,
+    id: RequestId,
+) -> Result<CommandOutput, Failure> {
+    let group = context.groups.group_of_name(&batch.deployment);
+    let pair = |label: SubmittedLabel| (label.id, label.number);
+    let command = match batch.correct {
+        true => Command::SubmitLabels(batch),
+        false => Command::RecordLabels {
+            deployment: batch.deployment,
+            window_micros: batch.window_micros,
+            labels: batch.labels.into_iter().map(pair).collect(),
+        },
+    };
+    match context.groups.propose(caller, group, id, command).await {
+        Err(Failure::Rejected(rejection)) if log_routing::is_already_spread(&rejection) => Err(
+            Failure::unavailable("the prediction log of a cluster that is being upgraded"),
+        ),
+        result => Ok(result?.response),
+    }
+}
+
+/// Removes the labels of predictions that `log_sample` leaves out, which would only wait in vain, and returns their number. A
+/// prediction that was logged under an earlier setting still gets its label.
+async fn remove_unsampled(
+    context: &Context,
+    caller: &Caller,
+    batch: &mut LabelBatch,
+) -> Result<u64, Failure> {
+    let catalog = context.control.current();
+    let record = catalog.deployments.get(&batch.deployment);
+    let Some(sample) = record.and_then(|record| LogSample::of(&record.spec)) else {
+        return Ok(0);
+    };
+    let mut ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
+    ids.retain(|id| !sample.may_contain(id));
+    let mut records = prediction_records(context, caller, &batch.deployment, &ids)
+        .await?
+        .into_iter();
+    let before = batch.labels.len();
+    batch
+        .labels
+        .retain(|label| sample.may_contain(&label.id) || records.next().flatten().is_some());
+    Ok((before - batch.labels.len()) as u64)
 }
 
 /// The effective label of each of these predictions, given by id and event time. `None` if a prediction is not mature, has neither
@@ -107,33 +205,6 @@ pub async fn mature_labels(
     Ok(labels)
 }
 
-/// The current stamp of a deployment's labels. It takes one read.
-pub async fn labels_stamp(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-) -> Result<LabelsStamp, Failure> {
-    let mut keys = vec![Key::DriftBook(deployment.to_owned())];
-    // Older nodes cannot decode this key.
-    if context.control.current().version() >= ClusterVersion::V3 {
-        keys.push(Key::LogChanges(deployment.to_owned()));
-    }
-    let group = context.groups.group_of_name(deployment);
-    let records = context
-        .groups
-        .get_many(caller, group, keys, Consistency::Linearizable)
-        .await?;
-    let mut stamp = LabelsStamp::default();
-    for record in records.into_iter().flatten() {
-        match record {
-            Record::DriftBook(summary) => stamp.outcomes = summary.outcomes,
-            Record::LogChanges(changes) => stamp.change = changes.newest.labels,
-            _ => {}
-        }
-    }
-    Ok(stamp)
-}
-
 /// The deployment's label policy, evaluated now.
 pub(crate) fn label_rule(context: &Context, deployment: &str) -> LabelRule {
     let catalog = context.control.current();
@@ -166,20 +237,6 @@ async fn outcome_label(
         log_index: 0,
         class: None,
     }))
-}
-
-/// The command for a batch. Before cluster version 3, class names are stored as their indexes, and corrections are rejected.
-fn command(batch: LabelBatch, version: ClusterVersion) -> Command {
-    let has_names = batch.labels.iter().any(|label| label.class.is_some());
-    if batch.correct || has_names && version >= ClusterVersion::V3 {
-        return Command::SubmitLabels(batch);
-    }
-    let pair = |label: SubmittedLabel| (label.id, label.number);
-    Command::RecordLabels {
-        deployment: batch.deployment,
-        window_micros: batch.window_micros,
-        labels: batch.labels.into_iter().map(pair).collect(),
-    }
 }
 
 fn add_counts(totals: &mut v1::RecordLabelsReply, output: CommandOutput) -> Result<(), Failure> {

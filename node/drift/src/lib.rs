@@ -9,9 +9,11 @@ mod counts;
 mod diagnosis;
 mod distribution;
 mod evaluation;
+mod flush_queue;
 mod flusher;
 mod labels;
 mod listing;
+mod log_routing;
 mod model_task;
 mod prediction_buffer;
 mod quality;
@@ -43,7 +45,7 @@ use tokio::time::Instant;
 
 pub use diagnosis::{describe_drift, ineffective_drift_settings};
 pub use distribution::distribution;
-pub use labels::{LabelsStamp, labels_stamp, mature_labels, record_labels};
+pub use labels::{mature_labels, record_labels};
 pub use listing::{alerts, reports};
 pub use model_task::{ModelTask, model_task};
 pub use prediction_buffer::LoggedColumns;
@@ -66,7 +68,7 @@ const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts the actors of drift monitoring on this node, which flush the counters in `tallies`.
 pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
-    let flusher_state = flusher::FlusherState::shared(context.clone(), tallies);
+    let flusher_state = flusher::Queues::shared(context.clone(), tallies);
     let starts = vec![
         supervisor::actor_factory(flusher_name(context), || flusher::Flusher, flusher_state),
         supervisor::actor_factory(scorer_name(context), || scorer::Scorer, context.clone()),

@@ -1,7 +1,7 @@
 //! Predictions, with their keys and features, that a node has served and not yet sent through the log.
 //!
-//! Invariants: the rows and bytes that are held, and those of one flush, are bounded; a flush covers only a few days of event
-//! time, so that the state can delete its records as quickly as it has added them.
+//! Invariants: the rows and bytes of one flush are bounded; a flush covers only a few days of event time, so that the state can
+//! delete its records as quickly as it has added them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,9 @@ use covey_state::{Timestamp, Value};
 const ROWS_PER_FLUSH_MAX: usize = 2_000;
 /// The maximum in-memory size of a flush. A larger prediction is dropped.
 const BYTES_PER_FLUSH_MAX: usize = 4 << 20;
-/// The maximum number of buffered predictions. Further ones are dropped.
+/// The maximum number of buffered predictions while the log cannot be written. New requests wait from half of it.
 const BUFFERED_ROWS_MAX: usize = 50_000;
-/// The maximum size of the buffered predictions.
+/// The same limit for the size of the buffered predictions.
 const BUFFERED_BYTES_MAX: usize = 64 << 20;
 
 /// The keys and features behind a request's predictions, one row for each.
@@ -51,12 +51,11 @@ pub(super) struct PredictionBuffer {
 }
 
 impl PredictionBuffer {
-    /// Adds a prediction. False if the buffer is full, or if its id is too long for a label.
+    /// Adds a prediction. False if it is too large for a flush, or if its id is too long for a label.
     pub(super) fn add(&mut self, entry: &PredictionEntry<'_>) -> bool {
         let (source, row) = entry.source;
         let bytes = row_bytes(&source.keys, row) + row_bytes(&source.features, row) + entry.id.len();
-        let is_full = self.rows >= BUFFERED_ROWS_MAX || self.bytes + bytes > BUFFERED_BYTES_MAX;
-        if is_full || bytes > BYTES_PER_FLUSH_MAX || entry.id.len() > TEXT_BYTES_MAX {
+        if bytes > BYTES_PER_FLUSH_MAX || entry.id.len() > TEXT_BYTES_MAX {
             return false;
         }
         self.rows += 1;
@@ -90,6 +89,16 @@ impl PredictionBuffer {
     /// Whether there is enough for a flush.
     pub(super) const fn should_flush(&self) -> bool {
         self.rows >= ROWS_PER_FLUSH_MAX || self.bytes >= BYTES_PER_FLUSH_MAX
+    }
+
+    /// Whether new requests must wait for a flush.
+    pub(super) const fn is_congested(&self) -> bool {
+        self.rows >= BUFFERED_ROWS_MAX / 2 || self.bytes >= BUFFERED_BYTES_MAX / 2
+    }
+
+    /// Whether the buffer has reached its limit.
+    pub(super) const fn is_full(&self) -> bool {
+        self.rows >= BUFFERED_ROWS_MAX || self.bytes >= BUFFERED_BYTES_MAX
     }
 
     /// Whether the buffer is empty.
@@ -220,11 +229,16 @@ mod tests {
     }
 
     #[test]
-    fn buffer_memory_is_bounded() {
+    fn buffer_reports_when_its_memory_limits_are_reached() {
         let mut buffer = PredictionBuffer::default();
         let large = amount(&"x".repeat(1 << 20));
-        let taken = (0..100).take_while(|number| add(&mut buffer, *number, 1, &large));
-        assert_eq!(taken.count(), 63);
+        for number in 1..=64 {
+            assert!(add(&mut buffer, number, 1, &large));
+            assert_eq!(
+                (buffer.is_congested(), buffer.is_full()),
+                (number >= 32, number == 64)
+            );
+        }
         assert!(!add(
             &mut PredictionBuffer::default(),
             1,

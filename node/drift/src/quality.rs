@@ -10,13 +10,14 @@ mod rows;
 mod settings;
 mod spans;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::Timestamp;
+use covey_state::{GroupId, Timestamp};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -36,9 +37,9 @@ const THROTTLE_FACTOR: u32 = 10;
 struct CachedSpan {
     /// An encoded `GetPerformanceReply`, which takes far less memory than the message.
     windows: Vec<u8>,
-    /// The number of the last change to the log that they include; `None` if the group does not number changes yet.
-    change: Option<u64>,
-    /// The index of the last erasure that they include.
+    /// For each group that numbers its changes, the last one that they include.
+    changes: BTreeMap<GroupId, u64>,
+    /// The erasures that they include; see [`LogState::erased`].
     erased: u64,
     /// When a default label becomes due or a prediction expires.
     valid_until: Timestamp,
@@ -171,7 +172,7 @@ async fn compute(
     span: Span,
 ) -> Result<CachedSpan, Failure> {
     let started = Instant::now();
-    let rows = rows::read(context, caller, plan, span).await?;
+    let rows = rows::read(context, caller, (&**plan, state), span).await?;
     let (valid_until, plan) = (rows.valid_until, Arc::clone(plan));
     let measure = move || {
         let windows = measure::windows(&plan, &rows);
@@ -182,10 +183,13 @@ async fn compute(
         .encode_to_vec()
     };
     let windows = context.compute.run(measure).await;
-    let cost = started.elapsed();
+    let (cost, mut changes) = (started.elapsed(), BTreeMap::new());
+    for (group, stored) in &state.groups {
+        changes.extend(stored.as_ref().map(|stored| (*group, stored.newest.any)));
+    }
     Ok(CachedSpan {
         windows,
-        change: state.changes.as_ref().map(|changes| changes.newest.any),
+        changes,
         erased: state.erased,
         valid_until,
         throttled_until: Instant::now() + cost * THROTTLE_FACTOR,
@@ -200,16 +204,16 @@ impl CachedSpan {
         if freshness == Freshness::Throttled && Instant::now() < self.throttled_until {
             return true;
         }
-        let (Some(included), Some(changes)) = (self.change, &state.changes) else {
-            return false;
-        };
-        let last = changes.between(span.start, span.end);
         let has_defaults = plan.rule.default_label().is_some() && plan.rule.is_mature(span.start);
         // New predictions do not affect a span without labels, which is the usual state of the current day.
-        let last = match self.windows.is_empty() && !has_defaults {
-            true => last.labels,
-            false => last.any,
-        };
-        last <= included && plan.now < self.valid_until
+        let needs_labels = self.windows.is_empty() && !has_defaults;
+        let is_included = state.groups.iter().all(|(group, changes)| {
+            let (Some(included), Some(changes)) = (self.changes.get(group), changes) else {
+                return false;
+            };
+            let last = changes.between(span.start, span.end);
+            *included >= if needs_labels { last.labels } else { last.any }
+        });
+        is_included && plan.now < self.valid_until
     }
 }

@@ -33,6 +33,13 @@ impl Tallies {
         existing.unwrap_or_else(|| self.open(deployment))
     }
 
+    /// The tallies of one deployment.
+    pub(super) fn of(&self, deployment: &str) -> Vec<Arc<Tally>> {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let named = open.iter().filter(|(name, _)| name == deployment);
+        named.map(|(_, tally)| Arc::clone(tally)).collect()
+    }
+
     /// Every tally with its deployment. Removes those that are empty and that no replica uses any more.
     pub(super) fn all(&self) -> NamedTallies {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);

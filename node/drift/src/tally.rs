@@ -1,19 +1,24 @@
 //! Counts the rows that one node has served for one deployment and has not yet sent through the log.
 //!
 //! Invariants: a served row is counted once, in the window of its event time; counters are removed when they are taken for a
-//! flush; memory is bounded, and what did not fit is counted as lost.
+//! flush; memory is bounded, and what did not fit is counted as lost. While flushes succeed, new requests wait for capacity, and no
+//! prediction of an admitted request is dropped.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use covey_ml::frame::Frame;
 use covey_ml::profile::segments::SegmentCounts;
 use covey_ml::{ProfileCounts, ReferenceProfile};
+use covey_runtime::error::Failure;
 use covey_state::monitor::{LoggedPrediction, WindowCounts, WindowDetails};
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
 use covey_state::{ClusterVersion, Timestamp};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use super::counts::{self, SegmentedCounts};
 use super::prediction_buffer::{LoggedColumns, PredictionBuffer, PredictionEntry};
@@ -26,6 +31,10 @@ const BUFFERED_WINDOWS_MAX: usize = 1_000;
 const SEGMENT_COUNTERS_PER_FLUSH_MAX: usize = 1 << 20;
 /// The maximum number of buffered segment counters. Further rows are counted in their window, but in no segment.
 const BUFFERED_SEGMENT_COUNTERS_MAX: usize = 1 << 24;
+/// How long a request waits for the prediction log before it is rejected as busy.
+const CAPACITY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The pause before a client should retry such a request.
+const BUSY_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Rows that were served together.
 #[derive(Debug, Clone, Copy)]
@@ -80,6 +89,8 @@ impl Delta {
 pub struct Tally {
     state: Mutex<TallyState>,
     is_full: AtomicBool,
+    /// Wakes the requests that wait for capacity.
+    capacity: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +101,8 @@ struct TallyState {
     segment_counters: usize,
     predictions: PredictionBuffer,
     lost: u64,
+    /// Whether the last flush failed. Serving then continues, and predictions beyond the buffer's limit are dropped.
+    is_stalled: bool,
 }
 
 #[derive(Debug)]
@@ -147,10 +160,63 @@ impl Tally {
         full && !self.is_full.swap(true, Ordering::Relaxed)
     }
 
+    /// Waits until the buffer can take the predictions of another request. Fails as busy if that takes too long.
+    pub async fn wait_for_capacity(&self, deployment: &str, deadline: Instant) -> Result<(), Failure> {
+        if self.has_capacity() {
+            return Ok(());
+        }
+        let waiting = async {
+            loop {
+                // It receives notifications from the time of its creation.
+                let freed = self.capacity.notified();
+                if self.has_capacity() {
+                    return;
+                }
+                freed.await;
+            }
+        };
+        let until = deadline.min(Instant::now() + CAPACITY_WAIT_MAX);
+        // Boxed, so that it does not enlarge the future of every prediction.
+        Box::pin(timeout_at(until, waiting))
+            .await
+            .map_err(|_| Failure::Busy {
+                what: format!("the prediction log of `{deployment}`"),
+                retry_after: BUSY_RETRY_AFTER,
+            })
+    }
+
+    fn has_capacity(&self) -> bool {
+        let state = self.lock();
+        state.is_stalled || !state.predictions.is_congested()
+    }
+
+    /// Records whether the last flush failed.
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        self.lock().is_stalled = is_stalled;
+        self.capacity.notify_waiters();
+    }
+
+    /// Moves all counters and predictions to a new tally, so that flushing them ends even if requests keep arriving.
+    pub(super) fn detach(&self) -> Self {
+        let mut state = self.lock();
+        self.is_full.store(false, Ordering::Relaxed);
+        let detached = TallyState {
+            windows: std::mem::take(&mut state.windows),
+            segment_counters: std::mem::take(&mut state.segment_counters),
+            predictions: std::mem::take(&mut state.predictions),
+            ..TallyState::default()
+        };
+        drop(state);
+        self.capacity.notify_waiters();
+        Self {
+            state: Mutex::new(detached),
+            ..Self::default()
+        }
+    }
+
     /// Removes one flush's worth of data for a cluster at `cluster`, if there is any.
     pub(super) fn take(&self, cluster: ClusterVersion) -> Option<Delta> {
         let mut state = self.lock();
-        self.is_full.store(false, Ordering::Relaxed);
         let (mut delta, mut counters) = (Delta::default(), 0);
         while delta.windows.len() < WINDOWS_PER_FLUSH_MAX && counters < SEGMENT_COUNTERS_PER_FLUSH_MAX {
             let Some(((version, start, length), window)) = state.windows.pop_first() else {
@@ -271,7 +337,8 @@ impl TallyState {
                 score: *score,
                 source: (served.columns, row),
             };
-            if !self.predictions.add(&prediction) {
+            let is_dropped = self.is_stalled && self.predictions.is_full();
+            if is_dropped || !self.predictions.add(&prediction) {
                 self.lost += 1;
             }
         }
@@ -409,6 +476,46 @@ mod tests {
             .map(|(version, _, counts)| (version.model.as_str(), counts.rows))
             .collect();
         assert_eq!(found, [("after", 4), ("before", 4)]);
+    }
+
+    /// Logs this many predictions as one request.
+    fn log_rows(tally: &Tally, rows: usize) {
+        let ids: Vec<String> = (0..rows).map(|row| row.to_string()).collect();
+        let served = ScoredBatch {
+            version: &VersionId::default(),
+            profile: None,
+            inputs: &Frame::default(),
+            predictions: &vec![0.5; rows],
+            at: &[at(1)],
+            ids: &ids,
+            columns: &LoggedColumns::default(),
+            window_micros: HOUR,
+        };
+        tally.count(&served, &[]);
+    }
+
+    #[tokio::test]
+    async fn full_buffer_delays_new_requests_and_loses_nothing() {
+        let tally = Tally::default();
+        log_rows(&tally, 60_000);
+        let rejected = tally.wait_for_capacity("d", Instant::now()).await;
+        assert!(matches!(rejected, Err(Failure::Busy { .. })));
+        let later = Instant::now() + Duration::from_secs(60);
+        let (admitted, detached) =
+            tokio::join!(tally.wait_for_capacity("d", later), async { tally.detach() });
+        assert!(admitted.is_ok() && tally.is_empty());
+        let deltas = std::iter::from_fn(|| detached.take(ClusterVersion::V3));
+        let logged: usize = deltas.flat_map(|delta| delta.served).map(|rows| rows.len()).sum();
+        assert_eq!((logged, tally.take_lost()), (60_000, 0));
+    }
+
+    #[tokio::test]
+    async fn serving_continues_and_losses_are_counted_while_the_log_cannot_be_written() {
+        let tally = Tally::default();
+        tally.set_stalled(true);
+        log_rows(&tally, 60_000);
+        assert!(tally.wait_for_capacity("d", Instant::now()).await.is_ok());
+        assert_eq!(tally.take_lost(), 10_000);
     }
 
     #[test]

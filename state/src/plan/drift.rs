@@ -31,7 +31,7 @@ use crate::window::{MINUTE, WINDOW_MICROS_MAX, format_time_span};
 pub use self::labels::{EARLY_LABELS_MAX, LABELS_MAX, RETAINED_OUTCOMES_MAX};
 pub(super) use self::labels::{record_labels, submit_labels};
 pub use self::prediction_log::FLUSH_DAYS_MAX;
-pub(super) use self::prediction_log::check_retention;
+pub(super) use self::prediction_log::{change_log, check_retention};
 pub use self::predictions::RETAINED_PREDICTIONS_MAX;
 
 /// Maximum number of windows per flush.
@@ -96,6 +96,9 @@ pub(super) fn flush(
         return Ok(CommandOutput::Number(last.sequence));
     }
     let mut summary = read_summary(draft, deployment)?;
+    if served.is_some() || !predictions.is_empty() {
+        prediction_log::check_not_spread(deployment, &summary)?;
+    }
     summary.flushes += 1;
     put_windows(draft, deployment, &mut summary, deltas)?;
     predictions::put(draft, deployment, &mut summary, predictions)?;

@@ -1,12 +1,17 @@
 //! The prediction log: features, early labels and expiry.
 
-use covey_state::id::NodeId;
+use covey_state::id::{GroupId, NodeId};
 use covey_state::invariants::violations;
+use covey_state::labels::{LabelBatch, SubmittedLabel};
 use covey_state::monitor::{
     Alert, DriftReport, FlushSource, LoggedPrediction, PredictionRecord, WindowCounts,
 };
 use covey_state::output::CommandOutput;
-use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedColumn, ServedRows};
+use covey_state::prediction_log::{
+    LogBatch, LogCommand, LogTable, PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedColumn, ServedRows,
+    slot_of_prediction,
+};
+use covey_state::split::{Cut, Shard, ShardState};
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, DataType, Key, Record, Rejection, Request, Timestamp, Value};
 
@@ -36,6 +41,7 @@ pub(crate) fn rows(ids: impl IntoIterator<Item = u8>, at: Timestamp) -> ServedRo
             DataType::Float64,
         )],
         ids,
+        part: None,
     }
 }
 
@@ -258,4 +264,123 @@ fn alert_remains_only_while_the_full_window_has_drifted() {
     apply(&mut world, flush(2)).expect("the flush is accepted");
     apply(&mut world, drift_report(10, None, false)).expect("the window has ended");
     assert!(!exists(&world, Key::Alert) && exists(&world, Key::DriftReport));
+}
+
+/// A flush number, which is larger than any log index.
+const FLUSH: u64 = 1 << 50;
+
+/// One group's part of a flush, with these numbers for ids.
+fn append(flush: u64, ids: impl IntoIterator<Item = u8>) -> Command {
+    let (rows, group) = (rows(ids, START), GroupId::new(1));
+    let groups = vec![group; rows.len()];
+    let rows = rows.scatter(&groups).remove(&group).expect("there is a row");
+    Command::Log(LogCommand::Append(LogBatch {
+        deployment: deployment(),
+        kept_micros: DAY,
+        flush,
+        tables: vec![LogTable { ordinal: 7, rows }],
+    }))
+}
+
+/// A label that has been routed by its id.
+fn submit(id: u8) -> Command {
+    Command::SubmitLabels(LabelBatch {
+        deployment: deployment(),
+        window_micros: HOUR,
+        labels: vec![SubmittedLabel {
+            id: format!("q{id}"),
+            number: 1.0,
+            class: None,
+            outcome_window: None,
+        }],
+        correct: false,
+    })
+}
+
+fn spread(world: &mut TestGroup) -> Result<CommandOutput, Rejection> {
+    apply(world, Command::Log(LogCommand::Spread(deployment())))
+}
+
+fn outcomes(world: &TestGroup) -> usize {
+    count(world, |key| matches!(key, Key::Outcome(..)))
+}
+
+#[test]
+fn spreading_reports_whether_the_home_group_holds_earlier_ids() {
+    let mut fresh = TestGroup::default();
+    assert_eq!(spread(&mut fresh), Ok(CommandOutput::Number(0)));
+    apply(&mut fresh, append(FLUSH, [1])).expect("the part is accepted");
+    assert_eq!(spread(&mut fresh), Ok(CommandOutput::Number(0)));
+    let mut logged = TestGroup::after([flush_predictions(1, [1])]);
+    assert_eq!(spread(&mut logged), Ok(CommandOutput::Number(1)));
+    let mut waiting = TestGroup::default();
+    label(&mut waiting, &["q1"]);
+    assert_eq!(spread(&mut waiting), Ok(CommandOutput::Number(1)));
+}
+
+#[test]
+fn spread_log_keeps_its_earlier_ids_and_rejects_commands_that_were_not_routed() {
+    let mut world = TestGroup::after([flush_predictions(1, [1])]);
+    label(&mut world, &["q2"]);
+    spread(&mut world).expect("the log is spread");
+    let unrouted = Command::RecordLabels {
+        deployment: deployment(),
+        window_micros: HOUR,
+        labels: vec![("q1".to_owned(), 1.0)],
+    };
+    for command in [flush_predictions(2, [3]), unrouted] {
+        let outcome = apply(&mut world, command);
+        assert!(matches!(outcome, Err(Rejection::WrongState { kind, .. }) if kind == "prediction log"));
+    }
+    apply(&mut world, append(FLUSH, [1, 2])).expect("the part is accepted");
+    let key = Key::Served(deployment(), START.floor_to(DAY), FLUSH, 7);
+    let Some(Record::Served(stored)) = world.get(&key) else {
+        panic!("the part is stored under its flush number");
+    };
+    let part = stored.part.expect("it is a part");
+    assert_eq!(stored.ids, ["q2"], "the first prediction keeps its id");
+    assert_eq!((part.log_index, part.positions), (world.index, vec![1]));
+    apply(&mut world, submit(1)).expect("the label is accepted");
+    assert_eq!((outcomes(&world), violations(&world.map)), (2, Vec::new()));
+}
+
+#[test]
+fn part_is_never_replaced_and_expires_with_its_ids() {
+    let mut world = TestGroup::after([append(FLUSH, [1, 2]), append(FLUSH, [3])]);
+    let stored = |world: &TestGroup| count(world, |key| matches!(key, Key::Prediction(..) | Key::Served(..)));
+    assert_eq!(stored(&world), 3);
+    wait_until(&mut world, START.plus_micros(3 * DAY));
+    assert_eq!(stored(&world), 0);
+}
+
+#[test]
+fn split_group_keeps_its_ids_and_rejects_new_ones_of_the_other_half() {
+    let (kept, given) = Shard::ALL.halves().expect("there are many slots");
+    let is_given = |id: &u8| given.contains(slot_of_prediction(&deployment(), &format!("q{id}")));
+    let (moved, staying): (Vec<u8>, Vec<u8>) = (0..40).partition(is_given);
+    let mut world = TestGroup::after([append(FLUSH, [moved[0]]), submit(moved[1])]);
+    let cut = Cut {
+        parent: world.next_position().group,
+        child: GroupId::new(9),
+        shard: given,
+        index: world.index,
+    };
+    let state = ShardState {
+        shard: kept,
+        pending: None,
+        children: vec![cut],
+        lineage: Vec::new(),
+    };
+    let entries = world
+        .map
+        .entries()
+        .map(|(key, record)| (key.clone(), record.clone()));
+    world.map = entries.chain([(Key::Shard, state.into())]).collect();
+    for command in [append(FLUSH + 1, [staying[0], moved[2]]), submit(moved[2])] {
+        assert_eq!(apply(&mut world, command), Err(Rejection::Moved(cut.parent)));
+    }
+    for command in [submit(moved[0]), append(FLUSH + 1, [staying[0], moved[1]])] {
+        apply(&mut world, command).expect("the group holds or owns the ids");
+    }
+    assert_eq!(outcomes(&world), 2);
 }

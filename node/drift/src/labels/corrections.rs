@@ -1,38 +1,43 @@
-//! Finds the outcomes that corrections must update, where the state machine cannot derive their keys.
+//! Checks corrections, and finds the outcomes that they must update where the state machine cannot derive their keys.
 //!
 //! An outcome's key has the start of its window, by the window length at the time of its first label. A prediction from cluster
 //! version 1 does not even keep its event time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
-use covey_features::prediction_log::prediction_records;
+use covey_features::prediction_log::records_in;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::labels::LabelBatch;
 use covey_state::monitor::PredictionRecord;
+use covey_state::prediction_log::CORRECTIONS_MAX;
 use covey_state::window::WINDOW_MICROS_MAX;
-use covey_state::{Key, Timestamp};
+use covey_state::{GroupId, Key, Rejection, Timestamp};
 
 /// The earliest and latest possible window start of an outcome, by prediction id.
 type Candidates = BTreeMap<String, (Timestamp, Timestamp)>;
 
-/// Sets `outcome_window` for the labels whose outcome is not stored under the current window length.
-pub(super) async fn locate_outcomes(
+/// Rejects the corrections of a group if one exceeds its prediction's limit, so that no other group applies its own. Sets
+/// `outcome_window` for the labels whose outcome is not stored under the current window length.
+pub(super) async fn prepare(
     context: &Context,
     caller: &Caller,
+    group: GroupId,
     batch: &mut LabelBatch,
 ) -> Result<(), Failure> {
-    let mut missing = misplaced(context, caller, batch).await?;
+    let ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
+    let records = records_in(context, caller, &batch.deployment, &ids, &vec![group; ids.len()]).await?;
+    check_limits(batch, &records)?;
+    let mut missing = misplaced(context, caller, (group, &*batch), records).await?;
     let (Some(first), Some(last)) = (
         missing.values().map(|range| range.0).min(),
         missing.values().map(|range| range.1).max(),
     ) else {
         return Ok(());
     };
-    let group = context.groups.group_of_name(&batch.deployment);
     let from = Key::Outcome(batch.deployment.clone(), first, String::new());
     let mut pages = context
         .groups
@@ -59,12 +64,32 @@ pub(super) async fn locate_outcomes(
     Ok(())
 }
 
+/// Checks the last correction of each id, which is the one that counts.
+fn check_limits(batch: &LabelBatch, records: &[Option<PredictionRecord>]) -> Result<(), Failure> {
+    let mut seen = BTreeSet::new();
+    for (label, record) in batch.labels.iter().zip(records).rev() {
+        if seen.insert(&label.id)
+            && let Some(PredictionRecord::Served(prediction)) = record
+            && prediction.rejects_correction(label)
+        {
+            let what = format!("corrections of prediction `{}`", label.id);
+            let limit = CORRECTIONS_MAX as u64;
+            return Err(Failure::Rejected(Rejection::Limit { what, limit }));
+        }
+    }
+    Ok(())
+}
+
 /// The labeled predictions that have no outcome under the current window length.
-async fn misplaced(context: &Context, caller: &Caller, batch: &LabelBatch) -> Result<Candidates, Failure> {
-    let ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
-    let records = prediction_records(context, caller, &batch.deployment, &ids).await?;
+async fn misplaced(
+    context: &Context,
+    caller: &Caller,
+    (group, batch): (GroupId, &LabelBatch),
+    records: Vec<Option<PredictionRecord>>,
+) -> Result<Candidates, Failure> {
     let (mut missing, mut keys) = (Candidates::new(), Vec::new());
-    for (id, record) in ids.into_iter().zip(records) {
+    for (label, record) in batch.labels.iter().zip(records) {
+        let id = label.id.clone();
         match record {
             Some(PredictionRecord::Served(prediction)) if prediction.label.is_some() => {
                 let start = prediction.at.floor_to(batch.window_micros);
@@ -80,7 +105,6 @@ async fn misplaced(context: &Context, caller: &Caller, batch: &LabelBatch) -> Re
     if keys.is_empty() {
         return Ok(missing);
     }
-    let group = context.groups.group_of_name(&batch.deployment);
     let outcomes = context
         .groups
         .get_many(caller, group, keys.clone(), Consistency::Linearizable)

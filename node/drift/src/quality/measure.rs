@@ -73,6 +73,7 @@ fn window(
         log_loss: metrics::log_loss(&encoded, scores).unwrap_or(f64::NAN),
         // It depends on the time, so it is set when the cache is read.
         mature: false,
+        log_sample: rows.log_sample,
         task: plan.task_name(&task).to_owned(),
         quality: Some(evaluator.summary(&rows.labeled, rows.predictions)),
         breakdowns: columns
@@ -236,6 +237,7 @@ mod tests {
         };
         WindowRows {
             predictions: outcomes.len() as u64,
+            log_sample: None,
             labeled: outcomes.iter().map(row).collect(),
             segments: Vec::new(),
         }

@@ -11,9 +11,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
-use covey_features::prediction_log::{
-    LabelledRows, PAGE_BYTES, PredictionLogRange, Reader, prediction_records,
-};
+use covey_features::prediction_log::{LabelledRows, PAGE_BYTES, PredictionLogRange, Reader, records_in};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -23,10 +21,10 @@ use covey_state::labels::LabelSource;
 use covey_state::monitor::{Outcome, PredictionRecord};
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
-use covey_state::{Key, Record, Timestamp, Value};
+use covey_state::{GroupId, Key, Record, Timestamp, Value};
 
 use super::settings::Plan;
-use super::spans::Span;
+use super::spans::{LogState, Span};
 use crate::model_task::{ModelTask, model_task};
 
 /// The purpose of the reserved memory, for error messages.
@@ -65,6 +63,8 @@ pub(super) struct SpanRows {
 pub(super) struct WindowRows {
     /// The number of predictions, with or without a label.
     pub(super) predictions: u64,
+    /// The lowest share at which one of them was sampled; `None` if none was.
+    pub(super) log_sample: Option<f64>,
     pub(super) labeled: Vec<LabeledRow>,
     /// One per segment column.
     pub(super) segments: Vec<SegmentColumn>,
@@ -97,7 +97,7 @@ pub(super) struct SegmentColumn {
 pub(super) async fn read(
     context: &Context,
     caller: &Caller,
-    plan: &Plan,
+    (plan, state): (&Plan, &LogState),
     span: Span,
 ) -> Result<SpanRows, Failure> {
     let mut rows = SpanRows {
@@ -114,13 +114,15 @@ pub(super) async fn read(
         deployment: plan.deployment.clone(),
         from: span.start,
         until: span.end,
-        through: u64::MAX,
+        through: state.groups.keys().map(|group| (*group, u64::MAX)).collect(),
         rule: plan.rule.clone(),
     });
     while let Some(batch) = reader.next_labelled(context, caller).await? {
         rows.add_logged(plan, &batch)?;
     }
-    rows.add_outcomes(context, caller, plan, span).await?;
+    for group in state.groups.keys() {
+        rows.add_outcomes(context, caller, (plan, *group), span).await?;
+    }
     rows.windows.retain(|_, window| !window.labeled.is_empty());
     for (key, ids) in std::mem::take(&mut rows.ids) {
         if let Some(window) = rows.windows.get_mut(&key) {
@@ -164,6 +166,9 @@ impl SpanRows {
             key.0 = at.floor_to(plan.window_micros);
             let window = window(&mut self.windows, &key, plan);
             window.predictions += 1;
+            if let Some(share) = rows.sample_share(row) {
+                window.log_sample = Some(window.log_sample.map_or(share, |lowest| lowest.min(share)));
+            }
             for (segments, values) in window.segments.iter_mut().zip(&segments) {
                 segments.is_logged |= values.is_some();
                 let segment = segments.segment_of(values.map(|values| &values[row]), &mut bytes);
@@ -189,10 +194,9 @@ impl SpanRows {
         &mut self,
         context: &Context,
         caller: &Caller,
-        plan: &Plan,
+        (plan, group): (&Plan, GroupId),
         span: Span,
     ) -> Result<(), Failure> {
-        let group = context.groups.group_of_name(&plan.deployment);
         let from = Key::Outcome(plan.deployment.clone(), span.start, String::new());
         let mut pages = context
             .groups
@@ -207,7 +211,8 @@ impl SpanRows {
                     outcomes.push((start, outcome));
                 }
             }
-            let records = prediction_records(context, caller, &plan.deployment, &ids).await?;
+            let groups = vec![group; ids.len()];
+            let records = records_in(context, caller, &plan.deployment, &ids, &groups).await?;
             let found_ids = ids.len();
             for (((start, outcome), record), id) in outcomes.into_iter().zip(records).zip(ids) {
                 match record {
@@ -303,6 +308,7 @@ fn window<'a>(
 ) -> &'a mut WindowRows {
     windows.entry(key.clone()).or_insert_with(|| WindowRows {
         predictions: 0,
+        log_sample: None,
         labeled: Vec::new(),
         segments: vec![SegmentColumn::new(); plan.segments.len()],
     })

@@ -1,16 +1,18 @@
 //! Divides a prediction log into the spans that are read and cached as a unit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
+use covey_features::prediction_log::layout;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::prediction_log::LogChanges;
 use covey_state::window::DAY;
-use covey_state::{ClusterVersion, Key, Record, Rejection, Timestamp};
+use covey_state::{ClusterVersion, GroupId, Key, Record, Rejection, Timestamp};
+use futures::future::try_join_all;
 
 use super::settings::Plan;
 
@@ -28,9 +30,9 @@ pub(super) struct Span {
 
 /// How far a log has changed. It is read before the log itself, so a cached result never claims a change that it lacks.
 pub(super) struct LogState {
-    /// `None` until the group is at cluster version 3.
-    pub(super) changes: Option<LogChanges>,
-    /// The log index of the group's last erasure.
+    /// The groups that have held a part of the log. The changes are `None` until the home group is at cluster version 3.
+    pub(super) groups: BTreeMap<GroupId, Option<LogChanges>>,
+    /// The sum of the log indexes of these groups' last erasures.
     pub(super) erased: u64,
 }
 
@@ -64,25 +66,40 @@ impl LogState {
         if is_supported {
             keys.push(Key::LogChanges(deployment.to_owned()));
         }
-        let group = context.groups.group_of_name(deployment);
-        let records = context
-            .groups
-            .get_many(caller, group, keys, Consistency::Linearizable)
-            .await?;
-        let (mut is_tracked, mut erased, mut changes) = (false, 0, LogChanges::default());
-        for record in records.into_iter().flatten() {
-            match record {
-                Record::Clock(clock) => {
-                    (is_tracked, erased) = (clock.version >= ClusterVersion::V3, clock.erased)
+        let layout = layout(context, deployment);
+        let (mut groups, mut reads) = (layout.all(), Vec::new());
+        groups.retain(|group| is_supported || *group == layout.home());
+        for group in &groups {
+            reads.push(
+                context
+                    .groups
+                    .get_many(caller, *group, keys.clone(), Consistency::Linearizable),
+            );
+        }
+        let found = try_join_all(reads).await?;
+        let mut state = Self {
+            groups: BTreeMap::new(),
+            erased: 0,
+        };
+        for (group, records) in groups.into_iter().zip(found) {
+            let (mut is_tracked, mut erased, mut changes) = (false, 0, None);
+            for record in records.into_iter().flatten() {
+                match record {
+                    Record::Clock(clock) => {
+                        (is_tracked, erased) = (clock.version >= ClusterVersion::V3, clock.erased)
+                    }
+                    Record::LogChanges(stored) => changes = Some(stored),
+                    _ => {}
                 }
-                Record::LogChanges(stored) => changes = stored,
-                _ => {}
+            }
+            // Other groups have recorded their changes from the start.
+            if changes.is_some() || group == layout.home() {
+                let changes = (is_supported && is_tracked).then(|| changes.unwrap_or_default());
+                state.groups.insert(group, changes);
+                state.erased += erased;
             }
         }
-        Ok(Self {
-            changes: (is_supported && is_tracked).then_some(changes),
-            erased,
-        })
+        Ok(state)
     }
 
     /// The spans that may have predictions, oldest first.
@@ -92,32 +109,48 @@ impl LogState {
         caller: &Caller,
         plan: &Plan,
     ) -> Result<Vec<Span>, Failure> {
-        let days = self.days(context, caller, &plan.deployment).await?;
-        Ok(spans_of(&days.days, plan.window_micros))
+        let mut reads = Vec::new();
+        for (group, changes) in &self.groups {
+            reads.push(days(
+                context,
+                caller,
+                (plan.deployment.as_str(), *group),
+                changes.as_ref(),
+            ));
+        }
+        let found = try_join_all(reads).await?;
+        let days: BTreeSet<Timestamp> = found.iter().flat_map(|found| &found.days).copied().collect();
+        Ok(spans_of(&days, plan.window_micros))
     }
+}
 
-    async fn days(&self, context: &Context, caller: &Caller, deployment: &str) -> Result<Arc<Days>, Failure> {
-        let Some(changes) = &self.changes else {
-            let days = list_days(context, caller, deployment).await?;
-            return Ok(Arc::new(Days { days, change: 0 }));
-        };
-        let (key, change) = (format!("days/{deployment}"), changes.newest.any);
-        let days = match context.results.get::<Days>(&key) {
-            Some(cached) if cached.change >= change => return Ok(cached),
-            // Every day that has changed since is still tracked individually.
-            Some(cached) if cached.change >= changes.others.any && cached.days.len() <= DAYS_MAX => {
-                cached.days.iter().chain(changes.days.keys()).copied().collect()
-            }
-            Some(_) | None => list_days(context, caller, deployment).await?,
-        };
-        let days = Arc::new(Days { days, change });
-        context.results.insert(
-            key,
-            Arc::clone(&days),
-            2 * size_of::<Timestamp>() * days.days.len(),
-        );
-        Ok(days)
-    }
+/// The days of one group, from the cache if possible.
+async fn days(
+    context: &Context,
+    caller: &Caller,
+    (deployment, group): (&str, GroupId),
+    changes: Option<&LogChanges>,
+) -> Result<Arc<Days>, Failure> {
+    let Some(changes) = changes else {
+        let days = list_days(context, caller, deployment, group).await?;
+        return Ok(Arc::new(Days { days, change: 0 }));
+    };
+    let (key, change) = (format!("days/{group}/{deployment}"), changes.newest.any);
+    let days = match context.results.get::<Days>(&key) {
+        Some(cached) if cached.change >= change => return Ok(cached),
+        // Every day that has changed since is still tracked individually.
+        Some(cached) if cached.change >= changes.others.any && cached.days.len() <= DAYS_MAX => {
+            cached.days.iter().chain(changes.days.keys()).copied().collect()
+        }
+        Some(_) | None => list_days(context, caller, deployment, group).await?,
+    };
+    let days = Arc::new(Days { days, change });
+    context.results.insert(
+        key,
+        Arc::clone(&days),
+        2 * size_of::<Timestamp>() * days.days.len(),
+    );
+    Ok(days)
 }
 
 fn spans_of(days: &BTreeSet<Timestamp>, window_micros: i64) -> Vec<Span> {
@@ -131,8 +164,9 @@ async fn list_days(
     context: &Context,
     caller: &Caller,
     deployment: &str,
+    group: GroupId,
 ) -> Result<BTreeSet<Timestamp>, Failure> {
-    let (group, mut days) = (context.groups.group_of_name(deployment), BTreeSet::new());
+    let mut days = BTreeSet::new();
     let name = deployment.to_owned();
     let mut pending = vec![
         Key::Served(name.clone(), Timestamp::MIN, 0, 0),

@@ -25,7 +25,7 @@ use covey_state::{DataType, Key, Record, Value};
 use super::examples::{Census, ExampleColumn, ExampleSchema, ends, not_binary};
 use super::inputs::Build;
 use super::with_step_deadline;
-use crate::prediction_log::{LabelledRows, PredictionLogRange, Reader};
+use crate::prediction_log::{LabelledRows, PredictionLogRange, Reader, SAMPLED_LOG_WARNING, layout};
 use crate::push::EVENT_TIME;
 
 /// The usual minimum number of examples between marks.
@@ -62,13 +62,13 @@ impl ServedSpine {
                 "the spine is not a deployment",
             ));
         };
-        let group = ctx.groups.group_of_name(deployment);
+        let groups = layout(ctx, deployment).all().into_iter();
         let rule = inputs.pinned.labels.clone().unwrap_or(LabelRule::NONE);
         let range = PredictionLogRange {
             deployment: deployment.clone(),
             from: *from,
             until: *until,
-            through: build.log_index(group),
+            through: groups.map(|group| (group, build.log_index(group))).collect(),
             rule: rule.clone(),
         };
         let mut columns: Vec<ExampleColumn> = Vec::new();
@@ -116,7 +116,13 @@ impl ServedSpine {
     /// Reads the whole log to count the examples and to determine the label's type.
     pub(super) async fn census(&mut self, build: Build<'_>) -> Result<Census, Failure> {
         let (mut census, spacing) = (Census::default(), build.mark_spacing(MARK_SPACING));
+        let mut shares: Option<(f64, f64)> = None;
         while let Some(batch) = self.read(build).await? {
+            for row in 0..batch.rows.len() {
+                let share = batch.rows.sample_share(row).unwrap_or(1.0);
+                let (lowest, highest) = shares.unwrap_or((share, share));
+                shares = Some((lowest.min(share), highest.max(share)));
+            }
             let (day, index, ordinal) = self.reader.position();
             census.add(
                 SpinePosition::Served(day, index, ordinal),
@@ -138,6 +144,7 @@ impl ServedSpine {
         census
             .warnings
             .extend((!warnings.is_empty()).then(|| warnings.join("; ")));
+        census.warnings.extend(shares.and_then(sample_warning));
         Ok(census)
     }
 
@@ -261,6 +268,17 @@ impl ServedSpine {
         }
         self.schema.batch(&rows.at, &columns, features)
     }
+}
+
+/// Reports that examples were sampled, given the lowest and highest `log_sample` among them.
+fn sample_warning((lowest, highest): (f64, f64)) -> Option<String> {
+    (lowest < 1.0).then(|| match lowest < highest {
+        true => format!(
+            "{SAMPLED_LOG_WARNING}: `log_sample` varied from {lowest} to {highest}, so periods with a larger share are \
+             overrepresented"
+        ),
+        false => format!("{SAMPLED_LOG_WARNING}: `log_sample` was {lowest}"),
+    })
 }
 
 /// Whether the rows are the results of recommendations.

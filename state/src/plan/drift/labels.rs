@@ -12,6 +12,7 @@ mod join;
 use std::collections::BTreeMap;
 
 use self::join::{Join, early_label};
+use super::prediction_log::{check_not_moved, check_not_spread};
 use super::predictions::oldest_keys;
 use super::{check_window, read_summary};
 use crate::expiry::Expiry;
@@ -30,21 +31,22 @@ pub(super) use self::changed_days::ChangedDays;
 
 /// Maximum number of labels per command.
 pub const LABELS_MAX: usize = 10_000;
-/// Maximum number of outcomes retained per deployment.
+/// Maximum number of outcomes retained per deployment and group.
 pub const RETAINED_OUTCOMES_MAX: u64 = 2_000_000;
-/// Maximum number of early labels per deployment per day.
+/// Maximum number of early labels per deployment, group and day.
 pub const EARLY_LABELS_MAX: u64 = 1_000_000;
 
 /// Early labels by prediction id, each with the start of its arrival bucket.
 pub(super) type EarlyLabelMap = BTreeMap<String, (Timestamp, EarlyLabel)>;
 
-/// Records numeric labels without corrections, which every cluster version supports.
+/// Records numeric labels without corrections, which every cluster version supports. They are not routed by id.
 pub(in crate::plan) fn record_labels(
     draft: &mut Draft<'_>,
     deployment: &str,
     window_micros: i64,
     labels: &[(String, f64)],
 ) -> PlanResult {
+    check_not_spread(deployment, &read_summary(draft, deployment)?)?;
     let submitted = |(id, number): &(String, f64)| SubmittedLabel {
         id: id.clone(),
         number: *number,
@@ -66,6 +68,11 @@ pub(in crate::plan) fn submit_labels(draft: &mut Draft<'_>, batch: &LabelBatch) 
     let deployment = batch.deployment.as_str();
     let mut summary = read_summary(draft, deployment)?;
     let before = summary;
+    check_not_moved(
+        draft,
+        (deployment, &summary),
+        batch.labels.iter().map(|label| &label.id),
+    )?;
     let mut join = join_all(draft, &summary, batch)?;
     let found = join.outcomes.len() as u64;
     let joined = put_outcomes(draft, deployment, &mut summary, join.outcomes, &mut join.changed)?;

@@ -5,17 +5,23 @@
 
 use std::collections::BTreeSet;
 
-use super::PREDICTIONS_MAX;
 use super::labels::{ChangedDays, EarlyLabelMap, find_early, put_outcomes};
+use super::predictions::oldest_keys;
+use super::{PREDICTIONS_MAX, read_summary};
 use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::monitor::{DriftBook, Outcome, PredictionRecord};
-use crate::plan::draft::{Draft, PlanError};
-use crate::plan::field::{TEXT_BYTES_MAX, check_limit, check_text, ensure};
-use crate::prediction_log::{JoinedLabel, ServedBatch, ServedPrediction, ServedRows};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{TEXT_BYTES_MAX, check_limit, check_name, check_text, ensure, wrong_state};
+use crate::prediction_log::{
+    JoinedLabel, LogBatch, LogCommand, LogSpread, ServedBatch, ServedPrediction, ServedRows,
+    slot_of_prediction,
+};
 use crate::quality::{QUALITY_METRICS_MAX, QualitySettings};
 use crate::rejection::Rejection;
+use crate::split::ShardState;
 use crate::window::{DAY, HOUR, format_time_span};
 
 /// Maximum days of event time per flush. Equals the number of scheduled deletions per entry, so that expiry keeps up with
@@ -23,6 +29,15 @@ use crate::window::{DAY, HOUR, format_time_span};
 pub const FLUSH_DAYS_MAX: usize = 4;
 /// Maximum prediction log retention, in microseconds.
 const RETENTION_MICROS_MAX: i64 = 36_500 * DAY;
+
+/// The predictions of one command.
+struct Flush<'a> {
+    kept_micros: i64,
+    /// The number in the keys of its records.
+    number: u64,
+    /// The rows of each record, with its ordinal.
+    tables: Vec<(u32, &'a ServedRows)>,
+}
 
 /// Rejects an out-of-range retention.
 pub(in crate::plan) fn check_retention(field: &str, micros: i64) -> Result<(), Rejection> {
@@ -48,37 +63,147 @@ pub(super) fn check_quality(settings: &QualitySettings) -> Result<(), Rejection>
     check_text("quality.query", settings.query.as_deref().unwrap_or_default())
 }
 
-fn check(batch: &ServedBatch) -> Result<(), Rejection> {
-    check_retention("served.kept_micros", batch.kept_micros)?;
-    let count = batch.rows.iter().map(ServedRows::len).sum();
+fn check(flush: &Flush<'_>) -> Result<(), Rejection> {
+    check_retention("served.kept_micros", flush.kept_micros)?;
+    let tables = || flush.tables.iter().map(|(_, rows)| *rows);
+    let count = tables().map(ServedRows::len).sum();
     check_limit(count, PREDICTIONS_MAX, "predictions of one flush")?;
-    let days: BTreeSet<_> = batch.rows.iter().map(ServedRows::day).collect();
+    let days: BTreeSet<_> = tables().map(ServedRows::day).collect();
     check_limit(days.len(), FLUSH_DAYS_MAX, "days of one flush")?;
-    ensure(
-        batch.rows.iter().all(ServedRows::is_consistent),
-        "served.rows",
-        || "columns are not equally long, or times not of one day".to_owned(),
-    )
+    ensure(tables().all(ServedRows::is_consistent), "served.rows", || {
+        "columns are not equally long, or times not of one day".to_owned()
+    })
 }
 
-/// Stores predictions with unused ids, and joins their early labels. One that could never be joined to a label is skipped rather
-/// than rejected, so that the flush's counters are still applied.
+/// Rejects a command from a node that does not know yet that ids are spread over groups.
+pub(super) fn check_not_spread(deployment: &str, summary: &DriftBook) -> Result<(), Rejection> {
+    summary.spread.map_or(Ok(()), |_| {
+        let hint = "retry once this node has learned of the cluster's upgrade";
+        Err(wrong_state(
+            "prediction log",
+            deployment,
+            "spread over groups",
+            hint,
+        ))
+    })
+}
+
+/// Rejects new ids whose slots a split has given to another group. Ids that this group holds already stay here.
+pub(super) fn check_not_moved<'a>(
+    draft: &Draft<'_>,
+    (deployment, summary): (&str, &DriftBook),
+    ids: impl Iterator<Item = &'a String>,
+) -> Result<(), PlanError> {
+    let Some(state) = ShardState::read(draft.view())?.filter(|state| !state.children.is_empty()) else {
+        return Ok(());
+    };
+    let moved = ids.filter(|id| !state.shard.contains(slot_of_prediction(deployment, id)));
+    let moved: Vec<&String> = moved.collect();
+    let keys = moved
+        .iter()
+        .map(|id| Key::Prediction(deployment.to_owned(), (*id).clone()));
+    let stored = draft.get_many::<PredictionRecord>(&keys.collect::<Vec<_>>())?;
+    let early = find_early(draft, (deployment, summary), moved.iter().copied())?;
+    let mut found = moved.iter().zip(stored);
+    match found.all(|(id, stored)| stored.is_some() || early.contains_key(*id)) {
+        true => Ok(()),
+        false => Err(Rejection::Moved(draft.position.group).into()),
+    }
+}
+
+/// Spreads a log, or stores this group's part of a flush.
+pub(in crate::plan) fn change_log(draft: &mut Draft<'_>, command: &LogCommand) -> PlanResult {
+    match command {
+        LogCommand::Spread(deployment) => spread(draft, deployment),
+        LogCommand::Append(batch) => append(draft, batch),
+    }
+}
+
+fn spread(draft: &mut Draft<'_>, deployment: &str) -> PlanResult {
+    check_name("deployment", deployment)?;
+    let mut summary = read_summary(draft, deployment)?;
+    if let Some(spread) = summary.spread {
+        return Ok(CommandOutput::Number(spread.has_earlier_ids.into()));
+    }
+    let mut has_earlier_ids = false;
+    for first in [
+        Key::Prediction(deployment.to_owned(), String::new()),
+        Key::EarlyLabel(deployment.to_owned(), Timestamp::MIN, String::new()),
+    ] {
+        has_earlier_ids |= !oldest_keys(draft, deployment, 1, &first)?.is_empty();
+    }
+    summary.spread = Some(LogSpread { has_earlier_ids });
+    draft.put(Key::DriftBook(deployment.to_owned()), summary);
+    Ok(CommandOutput::Number(has_earlier_ids.into()))
+}
+
+/// Stores the tables whose records do not exist yet, so that a repeated flush never replaces a record.
+fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
+    let deployment = batch.deployment.as_str();
+    check_name("deployment", deployment)?;
+    let (mut tables, mut ordinals) = (Vec::new(), BTreeSet::new());
+    for table in &batch.tables {
+        let ordinal = table.ordinal;
+        ensure(
+            table.rows.part.is_some() && ordinals.insert(ordinal),
+            "tables",
+            || format!("table {ordinal} lacks the positions of its rows, or is listed twice"),
+        )?;
+        let Some(day) = table.rows.day() else { continue };
+        let key = Key::Served(deployment.to_owned(), day, batch.flush, ordinal);
+        if draft.get::<ServedRows>(&key)?.is_none() {
+            tables.push((ordinal, &table.rows));
+        }
+    }
+    let flush = Flush {
+        kept_micros: batch.kept_micros,
+        number: batch.flush,
+        tables,
+    };
+    let before = read_summary(draft, deployment)?;
+    let ids = flush.tables.iter().flat_map(|(_, rows)| &rows.ids);
+    check_not_moved(draft, (deployment, &before), ids)?;
+    let mut summary = before;
+    put_flush(draft, deployment, &mut summary, &flush)?;
+    if summary != before {
+        draft.put(Key::DriftBook(deployment.to_owned()), summary);
+    }
+    Ok(CommandOutput::Done)
+}
+
+/// Stores a whole flush in the home group, as cluster version 2 does.
 pub(super) fn put(
     draft: &mut Draft<'_>,
     deployment: &str,
     summary: &mut DriftBook,
     batch: &ServedBatch,
 ) -> Result<(), PlanError> {
+    let flush = Flush {
+        kept_micros: batch.kept_micros,
+        number: draft.position.index,
+        tables: (0..).zip(&batch.rows).collect(),
+    };
+    put_flush(draft, deployment, summary, &flush)
+}
+
+/// Stores predictions with unused ids, and joins their early labels. One that could never be joined to a label is skipped rather
+/// than rejected, so that the rest of the flush is still applied.
+fn put_flush(
+    draft: &mut Draft<'_>,
+    deployment: &str,
+    summary: &mut DriftBook,
+    batch: &Flush<'_>,
+) -> Result<(), PlanError> {
     check(batch)?;
-    let ids = || batch.rows.iter().flat_map(|rows| &rows.ids);
+    let ids = || batch.tables.iter().flat_map(|(_, rows)| &rows.ids);
     let keys = ids().map(|id| Key::Prediction(deployment.to_owned(), id.clone()));
     let existing = draft.get_many::<PredictionRecord>(&keys.collect::<Vec<_>>())?;
     let early = find_early(draft, (deployment, summary), ids())?;
-    let (until, index) = (draft.now.plus_micros(batch.kept_micros), draft.position.index);
+    let (until, index) = (draft.now.plus_micros(batch.kept_micros), batch.number);
     let (mut existing, mut seen) = (existing.into_iter(), BTreeSet::new());
     let (mut days, mut outcomes) = (BTreeSet::new(), Vec::new());
     let mut changed = ChangedDays::default();
-    for (ordinal, rows) in (0..).zip(&batch.rows) {
+    for &(ordinal, rows) in &batch.tables {
         let fresh = rows.ids.iter().zip(&rows.scores).map(|(id, score)| {
             let is_taken = existing.next().is_some_and(|existing| existing.is_some());
             let can_be_joined = score.is_finite() && id.len() <= TEXT_BYTES_MAX;
@@ -87,6 +212,9 @@ pub(super) fn put(
         let fresh: Vec<bool> = fresh.collect();
         let mut rows = rows.clone();
         rows.retain_by_mask(&fresh);
+        if let Some(part) = &mut rows.part {
+            part.log_index = draft.position.index;
+        }
         if let Some(day) = rows.day() {
             let joined = put_each(draft, deployment, (&rows, until), &early);
             changed.add_predictions(day);

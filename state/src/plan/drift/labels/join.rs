@@ -92,7 +92,7 @@ impl<'a> Join<'a> {
         match waiting {
             None => self.early.push(label),
             Some((span, earlier))
-                if self.batch.correct && differs(label, earlier.label, earlier.class.as_ref()) =>
+                if self.batch.correct && label.differs(earlier.label, earlier.class.as_ref()) =>
             {
                 let key = Key::EarlyLabel(self.batch.deployment.clone(), *span, label.id.clone());
                 draft.put(key, early_label(self.batch, label));
@@ -110,7 +110,7 @@ impl<'a> Join<'a> {
         mut prediction: ServedPrediction,
     ) -> Result<(), PlanError> {
         let earlier = prediction.label.take();
-        let Some(earlier) = earlier.filter(|earlier| differs(label, earlier.label, earlier.class.as_ref()))
+        let Some(earlier) = earlier.filter(|earlier| label.differs(earlier.label, earlier.class.as_ref()))
         else {
             self.repeated += 1;
             return Ok(());
@@ -138,7 +138,7 @@ impl<'a> Join<'a> {
             return Ok(());
         };
         match draft.get::<Outcome>(&self.outcome_key(start, label))? {
-            Some(outcome) if differs(label, outcome.label, None) => {
+            Some(outcome) if label.differs(outcome.label, None) => {
                 self.correct_outcome(draft, label, start, outcome);
                 self.corrected += 1;
             }
@@ -186,13 +186,5 @@ fn joined(draft: &Draft<'_>, label: &SubmittedLabel) -> JoinedLabel {
         label: label.number,
         log_index: draft.position.index,
         class: label.class.clone(),
-    }
-}
-
-/// Whether a label differs from a stored one. Names take precedence, because a class's index depends on the version.
-fn differs(label: &SubmittedLabel, number: f64, class: Option<&String>) -> bool {
-    match (&label.class, class) {
-        (Some(name), Some(stored)) => name != stored,
-        (_, _) => label.number != number,
     }
 }

@@ -1,0 +1,123 @@
+//! Finds the groups of a prediction log, and the records of prediction ids in them.
+
+use std::collections::BTreeMap;
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::monitor::PredictionRecord;
+use covey_state::prediction_log::LogLayout;
+use covey_state::{GroupId, Key};
+use futures::future::try_join_all;
+
+/// The number of ids that are looked up in a group at once.
+const LOOKUP_BATCH_SIZE: usize = 1_000;
+
+/// The groups of a deployment's prediction log.
+pub fn layout(ctx: &Context, deployment: &str) -> LogLayout {
+    let groups = ctx.groups.data_groups().count() as u64;
+    LogLayout::new(deployment, groups, &ctx.control.current().slots)
+}
+
+/// A log index for each group of a deployment's prediction log, which includes every acknowledged write.
+pub async fn pin(
+    ctx: &Context,
+    caller: &Caller,
+    deployment: &str,
+) -> Result<BTreeMap<GroupId, u64>, Failure> {
+    let groups = layout(ctx, deployment).all();
+    crate::snapshot::pin(ctx, caller, groups).await
+}
+
+/// The records of these prediction ids, in the same order. An id that its slot's owner lacks is looked up in the former owners,
+/// and then in the home group.
+pub async fn prediction_records(
+    ctx: &Context,
+    caller: &Caller,
+    deployment: &str,
+    ids: &[String],
+) -> Result<Vec<Option<PredictionRecord>>, Failure> {
+    let layout = layout(ctx, deployment);
+    let mut found: Vec<Option<PredictionRecord>> = vec![None; ids.len()];
+    let mut round = 0;
+    loop {
+        let mut rows: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
+        for (row, id) in ids.iter().enumerate() {
+            let owners = layout.owners(id);
+            let home = Some(layout.home()).filter(|home| !owners.contains(home));
+            let group = owners.iter().copied().chain(home).nth(round);
+            if let (Some(group), None) = (group, &found[row]) {
+                rows.entry(group).or_default().push(row);
+            }
+        }
+        if rows.is_empty() {
+            return Ok(found);
+        }
+        read_groups(ctx, caller, (deployment, ids), &rows, &mut found).await?;
+        round += 1;
+    }
+}
+
+/// The records of these prediction ids, in the same order, given the group of each.
+pub async fn records_in(
+    ctx: &Context,
+    caller: &Caller,
+    deployment: &str,
+    ids: &[String],
+    groups: &[GroupId],
+) -> Result<Vec<Option<PredictionRecord>>, Failure> {
+    let mut rows: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
+    for (row, group) in groups.iter().enumerate() {
+        rows.entry(*group).or_default().push(row);
+    }
+    let mut found: Vec<Option<PredictionRecord>> = vec![None; ids.len()];
+    read_groups(ctx, caller, (deployment, ids), &rows, &mut found).await?;
+    Ok(found)
+}
+
+/// Reads the ids at these rows from their groups concurrently, into the same rows of `found`.
+async fn read_groups(
+    ctx: &Context,
+    caller: &Caller,
+    (deployment, ids): (&str, &[String]),
+    rows: &BTreeMap<GroupId, Vec<usize>>,
+    found: &mut [Option<PredictionRecord>],
+) -> Result<(), Failure> {
+    let mut reads = Vec::new();
+    for (group, rows) in rows {
+        reads.push(read_group(ctx, caller, (deployment, *group), ids, rows));
+    }
+    let records = try_join_all(reads).await?;
+    for (row, record) in rows.values().flatten().zip(records.into_iter().flatten()) {
+        found[*row] = record;
+    }
+    Ok(())
+}
+
+/// The records of the ids at these rows.
+async fn read_group(
+    ctx: &Context,
+    caller: &Caller,
+    (deployment, group): (&str, GroupId),
+    ids: &[String],
+    rows: &[usize],
+) -> Result<Vec<Option<PredictionRecord>>, Failure> {
+    let mut found = Vec::with_capacity(rows.len());
+    for rows in rows.chunks(LOOKUP_BATCH_SIZE) {
+        let keys: Vec<Key> = rows
+            .iter()
+            .map(|row| Key::Prediction(deployment.to_owned(), ids[*row].clone()))
+            .collect();
+        let records = ctx
+            .groups
+            .get_many(caller, group, keys, Consistency::Linearizable)
+            .await?;
+        found.extend(
+            records
+                .into_iter()
+                .map(|record| PredictionRecord::try_from(record?).ok()),
+        );
+    }
+    Ok(found)
+}
