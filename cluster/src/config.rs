@@ -25,7 +25,7 @@ pub struct HostConfig {
     pub election_max: Duration,
     /// The largest size of one group's log. A quarter of it is kept for followers that lag behind: they catch up from the log,
     /// which is cheaper than a snapshot up to about the size of the state. The rest is headroom for entries that arrive while a
-    /// snapshot is sent. 1 GiB.
+    /// snapshot is sent, and grows by up to the size of that snapshot. 1 GiB.
     pub log_bytes_max: u64,
     /// The same limit for the logs of all groups on a node together; the largest logs are purged first. 8 GiB, which the disk
     /// must have in addition to the state.
@@ -37,7 +37,7 @@ pub struct HostConfig {
     pub logs_kept: u64,
     /// Minimum entries removed by a count-based purge, since each purge flushes the node's state. 1,000.
     pub purge_batch: u64,
-    /// How long sending and installing one snapshot may take. 10 minutes.
+    /// How long a member's recovery from a snapshot may make no progress, per 32 GiB of the snapshot. 10 minutes.
     pub snapshot_timeout: Duration,
     /// Bytes per snapshot chunk. 512 KiB.
     pub snapshot_chunk_bytes: usize,

@@ -6,6 +6,7 @@ mod heartbeat;
 mod idle_heartbeats;
 mod inner;
 mod proposal;
+mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -73,9 +74,11 @@ impl Host {
         let inner = Arc::new(Inner::new(config, identity, stores, machine)?);
         // The heartbeats start first, so that groups that are opened early do not wait for the others.
         heartbeat::start(&inner);
+        split::recover(&inner).await?;
         groups::reopen(&inner).await?;
         retention::start(&inner);
         log_check::start(&inner);
+        split::start(&inner);
         Ok(Self { inner })
     }
 

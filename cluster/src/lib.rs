@@ -55,6 +55,7 @@ mod round;
 mod round_scheduler;
 mod service;
 mod snapshot;
+mod split_watch;
 mod state_store;
 mod throttle;
 mod transport;

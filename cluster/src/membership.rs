@@ -13,6 +13,7 @@ mod hand_over;
 mod limiter;
 mod peer_calls;
 mod reconcile;
+mod rejoin;
 mod release;
 mod repair;
 

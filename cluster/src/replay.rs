@@ -71,11 +71,12 @@ pub fn next_index(state: &GroupState) -> Result<Option<u64>, Error> {
         .map(|last| last.index + 1))
 }
 
-/// Applies stored entries in one batch, stopping at the first one proposed after `until` and skipping those already applied.
+/// Applies stored entries in one batch per split, stopping at the first one proposed after `until` and skipping those already applied.
 /// Returns whether it reached the end.
 ///
 /// # Errors
-/// When an entry is missing, corrupt or from a newer release, or the state cannot be read or written. Nothing is applied then.
+/// When an entry is missing, corrupt or from a newer release, or the state cannot be read or written. Nothing after the last
+/// split is applied then.
 pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result<bool, Error> {
     let group = state.id();
     let applied = state
@@ -109,6 +110,12 @@ pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result
             result.map_err(Error::storage("apply an entry", group))?;
         }
         last = Some(id);
+        // The child of a split starts with the state at the cut.
+        if batch.cut().is_some() {
+            let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
+            written.map_err(Error::storage("write the state", group))?;
+            batch = state.batch();
+        }
     }
     if last != before {
         // Keep the membership. Restoring a cluster from this state replaces it.

@@ -284,10 +284,10 @@ impl Replica {
             return self.busy("queue of the log in bytes", backlog.limit_bytes);
         }
         // Normally the log is purged before it grows to this size, unless the state falls behind.
-        if self.log.bytes() >= self.log_bytes_max {
+        if self.log.bytes() >= self.log_limit() {
             return self.busy(
                 "log in bytes",
-                usize::try_from(self.log_bytes_max).unwrap_or(usize::MAX),
+                usize::try_from(self.log_limit()).unwrap_or(usize::MAX),
             );
         }
         self.wake().await;

@@ -28,6 +28,7 @@ use crate::machine::{LogPosition, StateMachine};
 use crate::metrics::HostMetrics;
 use crate::pinned_views::PinnedViews;
 use crate::snapshot::{GroupSnapshot, SnapshotData, SnapshotStore};
+use crate::split_watch::SplitWatch;
 
 type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -37,6 +38,7 @@ const SMALL_BATCH_BYTES: usize = 16 << 10;
 
 /// The state of one group and everything needed to apply entries to it.
 pub(crate) struct StateStore {
+    splits: SplitWatch,
     group: GroupId,
     state: GroupState,
     machine: Arc<dyn StateMachine>,
@@ -64,6 +66,7 @@ struct Position {
 
 /// The dependencies of a [`StateStore`].
 pub(crate) struct StateParts {
+    pub(crate) splits: SplitWatch,
     pub(crate) node: NodeId,
     pub(crate) state: GroupState,
     pub(crate) machine: Arc<dyn StateMachine>,
@@ -89,6 +92,7 @@ impl StateStore {
         Ok(Self {
             group,
             node: parts.node,
+            splits: parts.splits,
             member_at,
             state: parts.state,
             machine: parts.machine,
@@ -153,6 +157,8 @@ impl StateStore {
     async fn apply_batch(&mut self, batch: Batch) -> io::Result<()> {
         let count = batch.entries.len() as u64;
         let work = ApplyTask {
+            node: self.node,
+            splits: self.splits.clone(),
             group: self.group,
             state: self.state.clone(),
             machine: Arc::clone(&self.machine),
@@ -191,6 +197,8 @@ struct Batch {
 
 /// Applies a batch on a blocking thread.
 struct ApplyTask {
+    node: NodeId,
+    splits: SplitWatch,
     group: GroupId,
     state: GroupState,
     machine: Arc<dyn StateMachine>,
@@ -205,6 +213,12 @@ struct AppliedBatch {
 }
 
 impl ApplyTask {
+    fn commit(&self, batch: covey_storage::GroupBatch) -> Result<(), StorageError> {
+        let applied = codec::store_applied(self.position.last.as_ref(), &self.position.membership);
+        let is_member = self.position.member_at(self.node).is_some();
+        self.splits.commit(batch, applied, is_member)
+    }
+
     fn apply(mut self, entries: Vec<Entry>) -> Result<AppliedBatch, StorageError> {
         let mut batch = self.state.batch();
         let mut responses = Vec::with_capacity(entries.len());
@@ -232,11 +246,13 @@ impl ApplyTask {
             };
             self.position.last = Some(id);
             responses.push(response);
+            // The child of a split starts with the state and the membership at the cut.
+            if batch.cut().is_some() {
+                self.commit(batch)?;
+                batch = self.state.batch();
+            }
         }
-        batch.commit(codec::store_applied(
-            self.position.last.as_ref(),
-            &self.position.membership,
-        ))?;
+        self.commit(batch)?;
         // No other task writes to this group, so a view taken now shows its state at the last entry.
         Ok(AppliedBatch {
             position: self.position,
@@ -315,7 +331,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
-        let files = snapshot.files(self.config.snapshot_bytes_per_second).await?;
+        let files = snapshot
+            .files(self.config.snapshot_bytes_per_second, |_| {})
+            .await?;
         let (last_applied, _) = codec::load_applied(files.manifest.applied.as_ref())?;
         if last_applied != meta.last_log_id {
             let reason = format!("it ends at {last_applied:?} instead of {:?}", meta.last_log_id);
@@ -331,6 +349,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         .await?;
         self.snapshots.discard_outdated(installed.last);
         self.advance_to(installed);
+        self.splits.notify();
         Ok(())
     }
 

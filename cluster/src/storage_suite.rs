@@ -46,7 +46,10 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
         .unwrap();
         let config = Arc::new(HostConfig::default());
         let flush = StateFlush::new(statedb.clone());
+        let splits =
+            crate::split_watch::SplitWatch::open(statedb.group(group), raftdb.group(group), Arc::default());
         let state = StateStore::open(StateParts {
+            splits: splits.unwrap(),
             node: NodeId::new(1),
             state: statedb.group(group),
             machine: Arc::new(NoopMachine),

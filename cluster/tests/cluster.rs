@@ -1,6 +1,7 @@
 //! Whole clusters in one process: real stores, real connections on the loopback.
 
 mod backpressure;
+mod catch_up;
 mod churn;
 mod distance;
 mod elections;
@@ -18,5 +19,6 @@ mod readmission;
 mod reads;
 mod slow_link;
 mod snapshots;
+mod splits;
 mod verify;
 mod writes;

@@ -4,6 +4,7 @@
 
 pub mod access;
 mod alerting;
+mod backup;
 pub mod cluster;
 mod comparison;
 mod dataset;

@@ -4,6 +4,14 @@
 pub const REQUEST_ID: &str = "covey-request-id";
 /// The user name, for the audit log.
 pub const USER: &str = "covey-user";
+/// With the value `true`, a request for metadata may be served from stale state if there is no quorum.
+pub const ALLOW_STALE: &str = "covey-allow-stale";
+/// Set on the responses of a node with stale replicas: `no_quorum` or `isolated`.
+pub const DEGRADED: &str = "covey-degraded";
+/// Set on a response that may be stale: an upper bound in milliseconds, or `unknown`.
+pub const STALENESS: &str = "covey-staleness-ms";
+/// Set on the rejection of a peer that belongs to another cluster, or runs on an old copy of a node's data.
+pub const DISOWNED: &str = "covey-disowned";
 /// A machine-readable error code, such as `not_found` or `busy`.
 pub const CODE: &str = "covey-code";
 /// Set on an `unavailable` error when no reachable node has part of an artifact: [`ARTIFACT_LOST`], or `unreachable` if a node

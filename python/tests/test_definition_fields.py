@@ -19,7 +19,7 @@ CHECKED = {
     "JobSpec": "parameters",
     "Pipeline": "dataset lookback_micros algorithm parameters seed exclude gate_metric text_parameters",
     "Pipeline.Predict": "deployment",
-    "DeploymentSpec": "log_retention_micros",
+    "DeploymentSpec": "log_retention_micros log_sample",
     "Ensemble": "service",
     "Rollout": "by",
     "Rollout.Limits": "auc_loss labels_min quality",
@@ -78,6 +78,7 @@ EFFECTIVE = {
     "Pipeline.Schedule": "cron time_zone",
     "Pipeline.Predict": "entities grid into",
     "DeploymentSpec": (
+        "max_staleness_micros "
         "outputs "
         "retrieval "
         "name model alias version replicas queue_limit log_predictions ensemble rollout scaling labels"

@@ -343,6 +343,8 @@ pub enum Command {
     /// Data: protects an alias, or approves moving it.
     #[n(46)]
     Protect(#[n(0)] crate::registry::ProtectionCommand),
+    /// Control: changes a backup schedule, or records one of its attempts.
+    #[n(145)] Backup(#[n(0)] Box<crate::backup::BackupCommand>),
     /// Pins, changes or deletes definitions.
     #[n(47)] Lifecycle(#[n(0)] crate::lifecycle::LifecycleCommand),
     /// Data: like [`Self::PushRows`], for the rows of a source or of replayed dead letters.
@@ -363,4 +365,8 @@ pub enum Command {
     #[n(60)] PushColumns(#[n(0)] Box<crate::columnar_push::ColumnarPush>),
     /// Data: stores only its response, which is the first receipt under its request id.
     #[n(109)] KeepReceipt(#[n(0)] crate::receipt::Receipt),
+    /// Data: spreads a prediction log over groups, or stores a group's part of a flush.
+    #[n(140)] Log(#[n(0)] prediction_log::LogCommand),
+    /// Performs a step of a shard split.
+    #[n(130)] Split(#[n(0)] crate::split::SplitCommand),
 }

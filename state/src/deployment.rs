@@ -12,6 +12,9 @@ use crate::revision::ServiceRef;
 use crate::rollout::{Progress, Rollout};
 use crate::scaling::{AutoscalingState, Scaling};
 
+/// The smallest `max_staleness`. A healthy replica can prove no tighter bound without a request to its leader.
+pub const MAX_STALENESS_MICROS_MIN: i64 = 2_000_000;
+
 /// Which version a deployment serves.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 pub enum Target {
@@ -83,6 +86,14 @@ pub struct Deployment {
     #[n(12)]
     #[serde(skip)]
     pub retrieval: Option<Box<Retrieval>>,
+    /// The share of predictions that are logged; `None` for all. See [`crate::prediction_log::LogSample`].
+    #[n(13)]
+    #[serde(skip)]
+    pub log_sample: Option<f64>,
+    /// The largest staleness of the features that it scores, in microseconds; `None` for no limit.
+    #[n(18)]
+    #[serde(skip)]
+    pub max_staleness_micros: Option<i64>,
 }
 
 impl Deployment {

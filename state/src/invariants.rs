@@ -13,6 +13,7 @@ mod labels;
 mod registry;
 mod requests;
 mod sources;
+mod split;
 mod tracking;
 mod work;
 
@@ -105,6 +106,10 @@ pub const ALL: &[Invariant] = &[
     Invariant {
         name: "SCHEMA_HEAD_IS_NEWEST",
         check: catalog::schema_head_is_newest,
+    },
+    Invariant {
+        name: "ENTITIES_ARE_IN_THE_SHARD",
+        check: split::entities_are_in_the_shard,
     },
     Invariant {
         name: "LATEST_IS_NEWEST_HISTORY",

@@ -191,6 +191,10 @@ pub enum Key {
     Receipt(Timestamp, Digest),
     /// Data: marks a view that was created at cluster version 3 or has been converted since. Its tiles of all widths are usable.
     Columnar(ViewId),
+    /// Data: the slots that the group owns, if it has been part of a split.
+    Shard,
+    /// Control: the splits of all namespaces.
+    SlotTable,
 }
 
 impl Key {
@@ -215,6 +219,7 @@ impl Key {
             | Self::Notes(..) | Self::AlertRule(_) | Self::Derived(..) | Self::Source(_) | Self::SourceMark(..)
             | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
             | Self::PairSet(_) | Self::ScorePair(..)
+            | Self::Shard | Self::SlotTable
             | Self::Omissions(_) | Self::LastNumber(_)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
@@ -280,7 +285,7 @@ impl Key {
             | Self::Tile(..) | Self::Plain(_) | Self::Answer(..) | Self::Due(..)
             | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) | Self::AccessSettings
             | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
-            | Self::NextExperiment | Self::RunIndex(..)
+            | Self::NextExperiment | Self::RunIndex(..) | Self::Shard | Self::SlotTable
             | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => None,
         }

@@ -15,7 +15,7 @@ pub use self::details::{
     ScoreEvidence, UNSEEN_HASHES_MAX, WINDOW_SEGMENTS_MAX, WindowDetails, segment_column,
 };
 use crate::id::{NodeId, Timestamp};
-use crate::prediction_log::{EarlyLabels, ServedPrediction};
+use crate::prediction_log::{EarlyLabels, LogSpread, ServedPrediction};
 use crate::registry::VersionId;
 use crate::version::ClusterVersion;
 
@@ -218,6 +218,10 @@ pub struct DriftBook {
     #[n(5)]
     #[serde(skip)]
     pub early_labels: Option<EarlyLabels>,
+    /// Set in the home group once new prediction ids are spread over groups.
+    #[n(6)]
+    #[serde(skip)]
+    pub spread: Option<LogSpread>,
 }
 
 /// The merged counters of one window of one version.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, ViewId};
 use crate::rejection::Rejection;
+use crate::split::Shard;
 use crate::version::ClusterVersion;
 
 /// A rejected row in an otherwise successful push.
@@ -91,6 +92,27 @@ pub enum CommandOutput {
     /// The result of a call that scores and records events.
     #[n(109)]
     Receipt(#[n(0)] crate::receipt::Receipt),
+    /// The response of a split group to a push, with the shard whose rows it covers.
+    #[n(130)]
+    Fragment(#[n(0)] Shard, #[n(1)] Box<CommandOutput>),
+}
+
+impl CommandOutput {
+    /// The shard whose rows a response covers, and the response itself. That of an unsplit group covers all rows.
+    pub fn fragment(&self) -> (Shard, &Self) {
+        match self {
+            Self::Fragment(shard, output) => (*shard, &**output),
+            output => (Shard::ALL, output),
+        }
+    }
+
+    /// Marks a response with the shard of a split group.
+    pub(crate) fn within(self, shard: Option<Shard>) -> Self {
+        match shard {
+            Some(shard) => Self::Fragment(shard, Box::new(self)),
+            None => self,
+        }
+    }
 }
 
 #[allow(

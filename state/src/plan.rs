@@ -7,6 +7,7 @@ mod access;
 mod alerting;
 mod audit;
 mod backfill;
+mod backup;
 mod catalog;
 mod comparison;
 mod dataset;
@@ -32,6 +33,7 @@ mod requests;
 mod rows;
 mod sealing;
 mod source;
+mod split;
 mod stored_rows;
 mod tile_builder;
 mod topology;
@@ -110,8 +112,15 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     let validated = audit::check(request).map_err(PlanError::Rejected);
     let outcome = match validated.and_then(|()| decide(&mut draft, request)) {
         Ok(output) => {
-            stored_rows::count(&mut draft, request, &output)?;
+            stored_rows::count(&mut draft, request, output.fragment().1)?;
             Ok(output)
+        }
+        // The sender routes the rows again under the same id, which must still be new then.
+        Err(PlanError::Rejected(moved @ Rejection::Moved(_))) => {
+            return Ok(Decision {
+                outcome: Err(moved),
+                changes: Vec::new(),
+            });
         }
         Err(PlanError::Rejected(rejection)) => {
             draft.discard();
@@ -131,9 +140,7 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
 #[rustfmt::skip]
 fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
     match &request.command {
-        Command::InitCluster { id, name, groups, replication_factor: factor, first } => {
-            topology::init(draft, topology::new_cluster(draft, *id, name, (*groups, *factor)), first)
-        }
+        Command::InitCluster { id, name, groups, replication_factor: factor, first } => topology::init(draft, topology::new_cluster(draft, *id, name, (*groups, *factor)), first),
         Command::RegisterNode(spec) => topology::register(draft, spec),
         Command::UpdateNode(id, spec) => topology::update(draft, *id, spec),
         Command::SetNodeState(id, state) => topology::set_state(draft, *id, *state),
@@ -145,8 +152,10 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::FoundGroup { group, node } => placement::mark_created(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),
         Command::Alert(command) => alerting::decide(draft, command),
+        Command::Backup(command) => backup::decide(draft, command),
         Command::Source(command) => source::decide(draft, command),
         Command::Load(command) => load::decide(draft, command),
+        Command::Split(command) => split::decide(draft, *command),
         Command::Lifecycle(command) => lifecycle::decide(draft, command),
         Command::Observe(_) => Ok(CommandOutput::Done),
         Command::Erase(erasure) => erase::erase(draft, erasure),
@@ -192,6 +201,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         }
         Command::ReportDrift { deployment, version, window, report, alert } => drift::report(draft, deployment, (*window, version), report, alert.as_ref()),
         Command::SubmitLabels(batch) => drift::submit_labels(draft, batch),
+        Command::Log(command) => drift::change_log(draft, command),
         Command::KeepReceipt(receipt) => deployment::keep_receipt(receipt),
         Command::RecordLabels { deployment, window_micros, labels } => drift::record_labels(draft, deployment, *window_micros, labels),
         Command::StartPipeline { pipeline, trigger, as_of } => pipeline::start(draft, pipeline, trigger, *as_of),

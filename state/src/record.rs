@@ -34,6 +34,7 @@ use crate::request::{LegacyResponse, Producer};
 use crate::revision::ServiceRevision;
 use crate::row::{IncomingRow, Row};
 use crate::source::{Mark, SourceRecord};
+use crate::split::{ShardState, SlotTable};
 use crate::tile::Tile;
 use crate::topology::{Cluster, Node, Placement};
 use crate::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
@@ -177,7 +178,7 @@ pub enum Record {
     Replacement(#[cbor(n(0), with = "crate::packed")] Replacement),
     /// See [`crate::Key::Served`].
     #[n(34)]
-    Served(#[cbor(n(0), with = "crate::packed")] ServedRows),
+    Served(#[cbor(n(0), with = "crate::prediction_log::encoding")] ServedRows),
     /// See [`crate::Key::EarlyLabel`].
     #[n(35)]
     EarlyLabel(#[n(0)] EarlyLabel),
@@ -262,6 +263,12 @@ pub enum Record {
     /// Sealed rows under a [`crate::Key::History`].
     #[n(70)]
     Block(#[n(0)] Block),
+    /// See [`crate::Key::Shard`].
+    #[n(130)]
+    Shard(#[n(0)] Box<ShardState>),
+    /// See [`crate::Key::SlotTable`].
+    #[n(131)]
+    SlotTable(#[n(0)] Box<SlotTable>),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -368,6 +375,8 @@ kinds! {
     Source(SourceRecord);
     AlertRule(AlertRuleState);
     Revision(ServiceRevision);
+    Shard(ShardState);
+    SlotTable(SlotTable);
 }
 
 const _: () = assert!(size_of::<Record>() <= size_of::<Tile>() + size_of::<u64>());

@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::id::NodeId;
+use crate::id::{GroupId, NodeId};
 
 /// Why a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode, thiserror::Error)]
@@ -94,4 +94,8 @@ pub enum Rejection {
     #[error("request {0} is older than the de-duplication window and may have been carried out already")]
     #[n(7)]
     TooOld(#[n(0)] String),
+    /// The group has given some of the request's entities to another group. This is never stored as the request's response.
+    #[error("group {0} has been split, and no longer holds all entities of the request")]
+    #[n(130)]
+    Moved(#[n(0)] GroupId),
 }

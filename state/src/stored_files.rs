@@ -31,6 +31,8 @@ impl Record {
             | Self::Monitor(_)
             | Self::Pipeline(_)
             | Self::Namespace(_)
+            | Self::Shard(_)
+            | Self::SlotTable(_)
             | Self::DeadLetter(_)
             | Self::LetterCounts(_)
             | Self::Receipt(_)

@@ -1,6 +1,6 @@
 //! Cluster metadata: its identity, its nodes and the desired placement of its groups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use minicbor::{Decode, Encode};
@@ -52,6 +52,11 @@ pub struct Cluster {
     #[n(11)]
     #[serde(skip)]
     pub restored_from: Option<Box<(u128, Timestamp)>>,
+    /// The backup schedules by name. Since cluster version 3.
+    #[n(15)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
+    pub backup_schedules: BTreeMap<String, crate::backup::ScheduleState>,
 }
 
 /// A node's membership state.

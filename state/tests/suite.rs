@@ -7,6 +7,7 @@
 mod access;
 mod alerts;
 mod audit;
+mod backups;
 mod builds;
 mod columnar_pushes;
 mod custom_jobs;
@@ -39,6 +40,7 @@ mod samples;
 mod score_pairs;
 mod serving_nodes;
 mod sources;
+mod splits;
 mod stored_rows;
 mod tracking;
 mod windows;

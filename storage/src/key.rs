@@ -104,6 +104,8 @@ mod tag {
     pub(super) const LETTER_COUNTS: u8 = 81;
     pub(super) const RECEIPT: u8 = 82;
     pub(super) const COLUMNAR: u8 = 83;
+    pub(super) const SHARD: u8 = 130;
+    pub(super) const SLOT_TABLE: u8 = 131;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -218,6 +220,8 @@ mod tests {
             Key::LetterCounts(covey_state::ViewId::new(3)),
             Key::Receipt(Timestamp::from_micros(5), covey_state::Digest::of(b"letter")),
             Key::Columnar(covey_state::ViewId::new(3)),
+            Key::Shard,
+            Key::SlotTable,
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

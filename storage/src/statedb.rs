@@ -8,6 +8,7 @@
 
 mod batch;
 mod compaction;
+mod control_feed;
 mod export;
 mod group;
 mod group_locks;
@@ -24,6 +25,7 @@ mod row_feed;
 mod scan_hints;
 mod session;
 mod snapshot;
+mod split;
 mod usage;
 mod view;
 
@@ -41,6 +43,7 @@ use crate::files;
 use crate::footprint::{self, StoreMemory};
 use crate::rewrite::Rewrite;
 use crate::wal::{self, ZeroedRegion};
+use control_feed::ControlFeed;
 use group_locks::GroupLocks;
 use hot_cache::{HotCache, HotCacheView};
 use layout::{Marker, TABLES, table_name};
@@ -102,12 +105,15 @@ struct Shared {
     staging: PathBuf,
     gate: RwLock<Gate>,
     group_locks: GroupLocks,
+    /// Orders the steps of a group's split with its commits.
+    copy_locks: GroupLocks,
     /// Counts the syncs.
     syncs: AtomicU64,
     /// The rows that compactions drop.
     expired: Arc<RetentionFilter>,
     hot: Arc<HotCache>,
     row_feeds: RowFeeds,
+    control_feed: ControlFeed,
     /// Scan hints for each group's writer.
     scan_hints: Mutex<BTreeMap<GroupId, Arc<Mutex<ScanHints>>>>,
     /// Whether a write has failed. The disk contents are then unknown until the database is reopened.
@@ -138,7 +144,8 @@ impl StateDb {
     /// One consistent view over all groups.
     pub fn snapshot(&self) -> StateSnapshot {
         let gate = self.0.read_gate();
-        StateSnapshot::new(self.0.snapshot(), gate.unfinished.clone())
+        let leftovers = gate.splits.leftovers.clone();
+        StateSnapshot::new(self.0.snapshot(), gate.unfinished.clone(), leftovers)
     }
 
     /// A feed of the changes to a view's current rows. The writer calls `notify` after each change, so it must not block.
@@ -218,10 +225,12 @@ impl Shared {
             db: Arc::new(db),
             hot: Arc::new(HotCache::new(config.hot_bytes)),
             row_feeds: RowFeeds::default(),
+            control_feed: ControlFeed::default(),
             config,
             staging,
             gate: RwLock::default(),
             group_locks: GroupLocks::default(),
+            copy_locks: GroupLocks::default(),
             syncs: AtomicU64::new(0),
             expired,
             scan_hints: Mutex::default(),
@@ -299,6 +308,7 @@ impl Shared {
     fn view(&self, group: GroupId) -> GroupView {
         let gate = self.read_gate();
         GroupView::new(self.snapshot(), group, gate.unfinished.contains(&group))
+            .restricted_to(gate.splits.leftovers.get(&group).copied())
     }
 
     /// Takes a database snapshot, with a view of the hot records that are no newer.
@@ -322,6 +332,7 @@ struct Gate {
     unfinished: BTreeSet<GroupId>,
     /// Erasure count per group. A batch started before an erasure must not be written after it.
     erasures: BTreeMap<GroupId, u64>,
+    splits: split::Splits,
 }
 
 impl Gate {

@@ -19,6 +19,7 @@ mod log_sizes;
 mod raftdb;
 mod range_checksums;
 pub(crate) mod sample;
+mod splits;
 mod statedb;
 mod torn_tail;
 mod usage;

@@ -75,6 +75,12 @@ pub struct Deploy {
     /// Retention period for logged predictions [default: 400d]
     #[arg(long, value_name = "LENGTH", requires = "log_predictions")]
     log_retention: Option<TimeSpan>,
+    /// Share of predictions to log, chosen by ID: above 0 and at most 1 [default: 1]
+    #[arg(long, value_name = "SHARE", requires = "log_predictions")]
+    log_sample: Option<f64>,
+    /// Use the fallback, or fail, if the features may be staler than this [default: no limit]
+    #[arg(long, value_name = "LENGTH")]
+    max_staleness: Option<TimeSpan>,
     #[command(flatten)]
     labels: LabelOptions,
     /// How long to wait for all replicas to be ready. Use 0s to return immediately
@@ -162,6 +168,7 @@ impl Deploy {
         let (name, ensemble) = (self.name.unwrap_or_default(), self.ensemble.into_wire()?);
         let rollout = self.rollout.as_deref().map(rollout::steps).transpose()?;
         let scaling = self.scale.as_deref().map(scaling::parse).transpose()?;
+        let max_staleness = self.max_staleness.map(TimeSpan::micros);
         let client = access.connect().await?;
         let base = if self.replace {
             None
@@ -190,6 +197,8 @@ impl Deploy {
                 .log_retention
                 .map(TimeSpan::micros)
                 .or(base.log_retention_micros),
+            max_staleness_micros: max_staleness.or(base.max_staleness_micros),
+            log_sample: self.log_sample.or(base.log_sample),
             labels: self.labels.apply_to(base.labels),
             outputs: base.outputs,
             ensemble: ensemble.or(base.ensemble),
@@ -412,6 +421,14 @@ fn show(deployment: &v1::Deployment, output: Output) {
         .with("revision", deployment.revision);
     let card = match deployment.rollout.as_ref().filter(|status| status.refused > 0) {
         Some(status) => card.with("rolled back version", status.refused),
+        None => card,
+    };
+    let card = match spec.max_staleness_micros {
+        Some(micros) => card.with("max staleness", format_time_span(micros)),
+        None => card,
+    };
+    let card = match spec.log_sample {
+        Some(share) => card.with("log sample", share),
         None => card,
     };
     let card = outputs::add_to_card(card, &spec.outputs);

@@ -62,6 +62,8 @@ struct Tally {
     waiting: u64,
     /// Labels that the cluster already had.
     duplicates: u64,
+    /// Labels of predictions that `log_sample` leaves out.
+    unsampled: u64,
     /// Labels that replaced an earlier one.
     corrected: u64,
     /// Rows without a label: the outcome is not known yet.
@@ -137,6 +139,12 @@ impl Label {
         }
         bar.finish_and_clear();
         file.notes().iter().for_each(|text| print_notice(text));
+        if tally.unsampled > 0 {
+            print_notice(&format!(
+                "{} labels were discarded, because `log_sample` leaves their predictions out of the log",
+                tally.unsampled
+            ));
+        }
         if tally.duplicates > 0 && !correct {
             print_notice(&format!(
                 "{} predictions keep their earlier label, even if it differs; use --correct to replace labels",
@@ -153,6 +161,7 @@ impl Tally {
         self.unmatched += reply.unmatched;
         self.waiting += reply.waiting;
         self.duplicates += reply.repeated;
+        self.unsampled += reply.unsampled;
         self.corrected += reply.corrected.unwrap_or_default();
     }
 

@@ -78,6 +78,11 @@ impl Performance {
                 warn(&reason);
             }
         }
+        if let Some(share) = windows.iter().filter_map(|it| it.log_sample).reduce(f64::min) {
+            warn(&format!(
+                "counts and metrics describe a sample of the predictions, with `log_sample` {share} or higher"
+            ));
+        }
         let whole = parts.iter().filter(|part| part.segment.is_none());
         let invalid: u64 = whole.map(|part| part.quality.invalid_labels).sum();
         if invalid > 0 {
@@ -315,6 +320,9 @@ fn window_json(window: &v1::Performance) -> Json {
         "task": window.task,
         "mature": window.mature,
     });
+    if let Some(share) = window.log_sample {
+        object["log_sample"] = share.into();
+    }
     let mut segments = Vec::new();
     for part in parts(window) {
         match part.segment {

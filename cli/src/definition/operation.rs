@@ -331,6 +331,8 @@ pub(super) struct DeploymentDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     log_predictions: bool,
     log_retention: Option<TimeSpan>,
+    log_sample: Option<f64>,
+    max_staleness: Option<TimeSpan>,
     labels: Option<super::labels::LabelsDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     outputs: Vec<super::outputs::OutputDefinition>,
@@ -376,6 +378,8 @@ impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
             queue_limit: deployment.queue_limit.unwrap_or(1024),
             log_predictions: deployment.log_predictions,
             log_retention_micros: deployment.log_retention.map(TimeSpan::micros),
+            log_sample: deployment.log_sample,
+            max_staleness_micros: deployment.max_staleness.map(TimeSpan::micros),
             labels: deployment.labels.map(v1::LabelPolicy::try_from).transpose()?,
             outputs: super::outputs::to_wire(deployment.outputs)?,
             ensemble: members.into_wire()?,

@@ -111,7 +111,7 @@ fn sweep_snapshots(directory: &Path, with_log: &[GroupId]) -> Result<(), Error> 
 }
 
 /// Records the opened replica, or the reason why it could not be opened.
-fn put(inner: &Inner, group: GroupId, opened: Result<Arc<Replica>, Error>) {
+pub(super) fn put(inner: &Inner, group: GroupId, opened: Result<Arc<Replica>, Error>) {
     let slot = match opened {
         Ok(replica) => Slot::Running(replica),
         Err(error) => {

@@ -21,6 +21,7 @@ use crate::machine::StateMachine;
 use crate::metrics::HostMetrics;
 use crate::pinned_views::PinnedViews;
 use crate::replica::Replica;
+use crate::split_watch::GroupQueue;
 use crate::transport::{PeerVerifier, Transport};
 
 /// Maximum concurrent checksum requests per node. Each reads as fast as the disk allows.
@@ -47,6 +48,8 @@ pub(crate) struct Inner {
     pub(crate) pinned: Arc<PinnedViews>,
     /// Limits concurrent checksum requests.
     pub(crate) checksum_permits: Semaphore,
+    /// The groups whose shard record may have changed.
+    pub(crate) shard_changes: Arc<GroupQueue>,
     pub(super) slots: RwLock<BTreeMap<GroupId, Slot>>,
     pub(super) rebuild_history: Mutex<BTreeMap<GroupId, RebuildCause>>,
     /// Serializes opening and closing groups.
@@ -97,6 +100,7 @@ impl Inner {
             snapshot_receives: Semaphore::new(config.snapshot_receives_max),
             pinned: Arc::default(),
             checksum_permits: Semaphore::new(CHECKSUM_REQUESTS_MAX),
+            shard_changes: Arc::default(),
             slots: RwLock::default(),
             rebuild_history: Mutex::default(),
             lifecycle_lock: tokio::sync::Mutex::default(),

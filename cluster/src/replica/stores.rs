@@ -12,6 +12,7 @@ use crate::corruption::CorruptionTracker;
 use crate::error::Error;
 use crate::host::Inner;
 use crate::snapshot::SnapshotStore;
+use crate::split_watch::SplitWatch;
 use crate::state_store::{StateParts, StateStore};
 
 /// Rejects a state that ends before the log begins: the entries in between would be missing from it.
@@ -56,7 +57,11 @@ pub(super) async fn open_state(
     let (pinned, corruption) = (Arc::clone(&inner.pinned), corruption.clone());
     let encryption = inner.stores.statedb.encryption().clone();
     let node = inner.identity.node;
+    let shard_changes = Arc::clone(&inner.shard_changes);
     let opening = blocking(move || {
+        let splits = SplitWatch::open(state.clone(), log.clone(), shard_changes)
+            .inspect_err(|error| corruption.record(error))
+            .map_err(Error::storage("claim the state", group))?;
         let snapshots = Arc::new(SnapshotStore::open(
             &snapshot_dir,
             log,
@@ -64,6 +69,7 @@ pub(super) async fn open_state(
             &encryption,
         )?);
         let store = StateStore::open(StateParts {
+            splits,
             node,
             state,
             machine,

@@ -235,7 +235,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         vote: Vote,
         snapshot: SnapshotOf<TypeConfig, SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let sending = self
             .transport()
@@ -247,10 +247,6 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 Err(error) => Err(StreamingError::Unreachable(Unreachable::from_string(chain(&error)))),
             },
             closed = cancel => Err(StreamingError::Closed(closed)),
-            // sleep: openraft sets the snapshot timeout.
-            () = tokio::time::sleep(option.soft_ttl()) => {
-                Err(StreamingError::Timeout(self.rpc_timeout(RPCTypes::InstallSnapshot, option.soft_ttl())))
-            }
         }
     }
 

@@ -106,19 +106,32 @@ impl PeerVerifier {
                 self.identity
             );
             tracing::warn!(caller = %from, %cluster, %to, "rejected a call that is not for this node");
-            return Err(Status::failed_precondition(message));
+            return Err(match cluster == self.identity.cluster {
+                true => Status::failed_precondition(message),
+                false => disowned(message),
+            });
         }
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = seen.entry(from).or_insert(incarnation);
         if incarnation < *newest {
             tracing::warn!(caller = %from, incarnation, newest, "rejected a call from an old copy of a node's data");
-            return Err(Status::failed_precondition(format!(
+            return Err(disowned(format!(
                 "node {from} calls as incarnation {incarnation}, but incarnation {newest} was already seen"
             )));
         }
         *newest = incarnation;
         Ok(from)
     }
+}
+
+/// Rejects a caller that must not serve its data in degraded mode.
+fn disowned(message: String) -> Status {
+    let mut status = Status::failed_precondition(message);
+    let flag = MetadataValue::from_static("true");
+    status
+        .metadata_mut()
+        .insert(covey_proto::metadata::DISOWNED, flag);
+    status
 }
 
 fn field<T: FromStr>(metadata: &MetadataMap, name: &'static str) -> Result<T, Status> {

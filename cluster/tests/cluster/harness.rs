@@ -132,6 +132,11 @@ impl TestNode {
         batch.commit(applied).unwrap();
     }
 
+    /// The local state of a group.
+    pub(crate) fn state(&self, group: GroupId) -> covey_storage::GroupState {
+        self.running.as_ref().unwrap().statedb.group(group)
+    }
+
     /// The state database directory.
     pub(crate) fn state_dir(&self) -> PathBuf {
         self.dir.join("state").join("db")

@@ -21,7 +21,11 @@ pub(crate) struct Numbers {
 }
 
 impl StateMachine for Numbers {
-    fn apply(&self, _: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, storage::Error> {
+    fn apply(&self, at: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, storage::Error> {
+        // Encoded requests, which the split tests send, begin with a format byte.
+        if entry.first().is_some_and(u8::is_ascii_control) {
+            return covey_cluster::PlanMachine.apply(at, entry, batch);
+        }
         let entry = std::str::from_utf8(entry).unwrap();
         let (name, number) = entry.split_once('=').unwrap();
         if name == format!("fault on {}", self.node) {

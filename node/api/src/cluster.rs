@@ -8,6 +8,7 @@ use covey_proto::v1::admin_server::{Admin, AdminServer};
 use covey_proto::v1::cluster_server::{Cluster, ClusterServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_state::backup::BackupCommand;
 use covey_state::topology::NodeSpec;
 use covey_tls::TlsConnectInfo;
 use futures::stream::BoxStream;
@@ -162,6 +163,44 @@ impl Cluster for ClusterApi {
     async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<v1::LogPage>, Status> {
         let page = backup::log::read(&self.context, &Caller::of(&request), request.into_inner()).await?;
         Ok(Response::new(page))
+    }
+
+    async fn put_backup_schedule(
+        &self,
+        request: Request<v1::PutBackupScheduleRequest>,
+    ) -> Result<Response<v1::PutBackupScheduleReply>, Status> {
+        let caller = Caller::of(&request);
+        let spec = request.into_inner().schedule.unwrap_or_default();
+        backup::schedules::put(&self.context, &caller, spec.into()).await?;
+        Ok(Response::new(v1::PutBackupScheduleReply {}))
+    }
+
+    async fn list_backup_schedules(
+        &self,
+        request: Request<v1::ListBackupSchedulesRequest>,
+    ) -> Result<Response<v1::ListBackupSchedulesReply>, Status> {
+        let schedules = backup::schedules::list(&self.context, &Caller::of(&request)).await?;
+        Ok(Response::new(v1::ListBackupSchedulesReply { schedules }))
+    }
+
+    async fn run_backup_schedule(
+        &self,
+        request: Request<v1::RunBackupScheduleRequest>,
+    ) -> Result<Response<v1::RunBackupScheduleReply>, Status> {
+        let caller = Caller::of(&request);
+        let command = BackupCommand::Request(request.into_inner().name);
+        backup::schedules::propose(&self.context, &caller, command).await?;
+        Ok(Response::new(v1::RunBackupScheduleReply {}))
+    }
+
+    async fn remove_backup_schedule(
+        &self,
+        request: Request<v1::RemoveBackupScheduleRequest>,
+    ) -> Result<Response<v1::RemoveBackupScheduleReply>, Status> {
+        let caller = Caller::of(&request);
+        let command = BackupCommand::Remove(request.into_inner().name);
+        backup::schedules::propose(&self.context, &caller, command).await?;
+        Ok(Response::new(v1::RemoveBackupScheduleReply {}))
     }
 
     async fn set_fence(

@@ -226,10 +226,15 @@ impl NodePeer for NodePeerApi {
 
     async fn tell_time(
         &self,
-        _: Request<node_v1::TellTimeRequest>,
+        request: Request<node_v1::TellTimeRequest>,
     ) -> Result<Response<node_v1::TellTimeReply>, Status> {
         let (_, disk_full) = self.context.disks.local();
+        let (groups, catalog) = (&self.context.groups, self.context.control.current());
+        let peer = groups.host().caller_of(&request)?;
+        let peer = peer.and_then(|peer| catalog.nodes.get(&peer));
         Ok(Response::new(node_v1::TellTimeReply {
+            control_staleness_micros: u64::try_from(groups.control_staleness().as_micros()).ok(),
+            is_caller_removed: peer.is_some_and(|it| it.state == covey_state::topology::NodeState::Removed),
             micros: self.context.clock.now().micros(),
             disk_full,
         }))

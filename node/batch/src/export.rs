@@ -11,9 +11,7 @@ use arrow_array::RecordBatch;
 use arrow_schema::{Field, Schema};
 use bytes::Bytes;
 use covey_auth::PiiPolicy;
-use covey_cluster::Consistency;
-use covey_features::group::{self, Bounds, Query};
-use covey_features::prediction_log::{LabelledRows, PAGE_BYTES, PredictionLogRange, Reader};
+use covey_features::prediction_log::{self, LabelledRows, PAGE_BYTES, PredictionLogRange, Reader};
 use covey_files::encode::DatasetWriter;
 use covey_files::{arrow_array, arrow_type};
 use covey_proto::v1;
@@ -69,14 +67,12 @@ pub async fn export(
         Some(record) => LabelRule::new(record.spec.labels.as_ref(), ctx.clock.now()),
         None => return Err(ctx.control.missing("deployment", &deployment)),
     };
-    let bounds = Bounds::fresh(Consistency::Linearizable);
-    let group = ctx.groups.group_of_name(&deployment);
-    let (_, point) = group::run_query(ctx, &caller, group, bounds, Query::Point).await?;
+    let through = prediction_log::pin(ctx, &caller, &deployment).await?;
     let range = PredictionLogRange {
         deployment,
         from: from_micros.map_or(Timestamp::MIN, Timestamp::from_micros),
         until: until_micros.map_or(Timestamp::MAX, Timestamp::from_micros),
-        through: point.index,
+        through,
         rule,
     };
     let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
@@ -299,6 +295,7 @@ mod tests {
             scores: vec![0.5],
             keys: Vec::new(),
             features: vec![column],
+            part: None,
         };
         LabelledRows {
             rows,

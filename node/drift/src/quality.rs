@@ -149,9 +149,12 @@ async fn span_windows(
         Some(cached) if cached.is_usable(plan, state, span, freshness) => cached,
         Some(_) | None => {
             let computed = Arc::new(compute(context, caller, (plan, state), span).await?);
-            context
-                .results
-                .insert(key, Arc::clone(&computed), computed.windows.len());
+            // A stale replica may lack changes that `state` includes.
+            if !caller.has_fallen_back() {
+                context
+                    .results
+                    .insert(key, Arc::clone(&computed), computed.windows.len());
+            }
             computed
         }
     };

@@ -67,6 +67,7 @@ pub async fn apply(
             CommandOutput::Done
             | CommandOutput::Node(_)
             | CommandOutput::Receipt(_)
+            | CommandOutput::Fragment(..)
             | CommandOutput::Number(_)
             | CommandOutput::Rows { .. }
             | CommandOutput::Labels { .. } => 0,

@@ -121,7 +121,9 @@ pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Resul
     } else {
         parts.extend(Box::pin(search_groups(ctx, caller, (view, freshness), &query, remaining)).await?);
     }
-    Ok(merge(&query.nearest, parts, state))
+    let found = merge(&query.nearest, parts, state);
+    caller.record_staleness(found.read_point.staleness);
+    Ok(found)
 }
 
 /// Validates a filter, and returns the names of the columns and join keys that it reads.

@@ -179,6 +179,7 @@ async fn execute(
         ))
         .await?;
     }
+    caller.record_staleness(read_point.staleness);
     let vectors = transform::apply(ctx, caller, (&plan, &read_times, rows.len()), vectors).await?;
     Ok(OnlineVectors {
         vectors,

@@ -145,6 +145,8 @@ pub(crate) async fn search(
         reads.push(host.read(*group, *consistency, caller.deadline));
     }
     let points: Vec<ReadPoint> = try_join_all(reads).await?;
+    let bounded = |point: ReadPoint| ctx.groups.bound_staleness(point);
+    let points: Vec<ReadPoint> = points.into_iter().map(bounded).collect();
     let groups: Vec<GroupId> = points.iter().map(|point| point.group).collect();
     let started = Instant::now();
     let mut found = index.search(statedb, query, &groups, Execution::Inline);

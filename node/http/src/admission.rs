@@ -4,6 +4,7 @@
 mod call;
 mod connect;
 mod csrf;
+mod degraded;
 mod guard;
 mod outcomes;
 mod outgoing;
@@ -163,7 +164,8 @@ pub async fn admit(
         Err(failure) => (Uuid::new_v4(), call.writes().then_some(failure)),
     };
     let timeout = default_timeout(method, streams);
-    let mut caller = parse_caller(request.headers(), request_id, timeout, started);
+    let caller = parse_caller(request.headers(), request_id, timeout, started);
+    let mut caller = degraded::opt_in(caller, &call, request.headers());
     let mut digits = Uuid::encode_buffer();
     let id = &*request_id.simple().encode_lower(&mut digits);
     let AdmissionControl { authorizer, port, .. } = &*admission;
@@ -196,13 +198,11 @@ pub async fn admit(
             request = slot.receive(request.map(|body| bounded(body, bounds(&call))), streams);
             let handled = handle(&admission, &caller, (&call, guard), request, next);
             let handled = timeout_at(deadline, handled).instrument(span.clone()).await;
-            handled.map(|response| slot.send(response, (caller, delivery), streams))
+            handled.map(|response| slot.send(response, (caller.clone(), delivery), streams))
         }
     };
     let mut response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
-    if let Ok(id) = HeaderValue::from_str(id) {
-        response.headers_mut().insert(REQUEST_ID, id);
-    }
+    annotate(&admission, (&caller, id), response.headers_mut());
     let code = code_of(&response);
     let seconds = started.elapsed().as_secs_f64();
     let metrics = &admission.context.metrics;
@@ -212,6 +212,14 @@ pub async fn admit(
     }
     tracing::debug!(parent: &span, %code, seconds, "request completed");
     response
+}
+
+/// Adds the request ID and the staleness to a response.
+fn annotate(admission: &AdmissionControl, (caller, id): (&Caller, &str), headers: &mut HeaderMap) {
+    if let Ok(id) = HeaderValue::from_str(id) {
+        headers.insert(REQUEST_ID, id);
+    }
+    degraded::report(admission, caller, headers);
 }
 
 /// The span of a request in the log. That of an online read has the debug level, because formatting its fields is a significant
@@ -232,6 +240,12 @@ async fn handle(
     mut request: Request,
     next: Next,
 ) -> Response {
+    if call.is_limited
+        && let Err(failure) = admission.context.groups.check_serving().await
+    {
+        discard(request.into_body()).await;
+        return error_response(admission, call, failure);
+    }
     if call.is_read_stream() {
         let stream = StreamAdmission::new(admission, call, caller);
         request.extensions_mut().insert(stream);

@@ -169,11 +169,11 @@ fn require_cluster(catalog: &ControlState) -> Result<&Cluster, Failure> {
         .ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))
 }
 
-/// Reads the control group's state with linearizable consistency.
+/// Reads the control group's state with linearizable consistency, unless the caller allows stale state and there is no quorum.
 pub async fn fresh_catalog(context: &Context, caller: &Caller) -> Result<ControlState, Failure> {
-    let read = context
-        .groups
-        .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
+    let (groups, fresh) = (&context.groups, Consistency::Linearizable);
+    let consistency = groups.choose_consistency(caller, GroupId::CONTROL, fresh).await?;
+    let read = groups.view(GroupId::CONTROL, consistency, caller.deadline);
     let (view, point) = read.await?;
     context
         .compute

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use covey_proto::metadata::DISOWNED;
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
 use covey_state::topology::NodeState;
@@ -51,6 +52,7 @@ impl Membership {
             round += 1;
             let clock = &self.context.clock;
             clock.mark_compared();
+            self.context.groups.mark_peers_polled();
             let skew = clock.assessment();
             let skewed = skew.is_suspect();
             self.context.metrics.clocks.update(&clock.offsets(), skewed);
@@ -98,7 +100,7 @@ impl Membership {
         join_all(polls).await;
     }
 
-    /// Polls one node's clock. Skips the node if it does not respond.
+    /// Polls one node's clock, disk and quorum. Skips the node if it does not respond.
     async fn poll_clock(&self, node: NodeId) {
         let Ok(mut peer) = self.context.peers.node_peer(node) else {
             return;
@@ -106,11 +108,27 @@ impl Membership {
         let caller = Caller::internal("clocks").with_deadline(Instant::now() + REQUEST_TIMEOUT);
         let request = caller.request(node_v1::TellTimeRequest {});
         let sent_at = Instant::now();
-        if let Ok(Ok(reply)) = timeout(REQUEST_TIMEOUT, peer.tell_time(request)).await {
-            let reply = reply.into_inner();
-            let peer_time = Timestamp::from_micros(reply.micros);
-            self.context.clock.record_sample(node, peer_time, sent_at);
-            self.context.disks.record_peer(node, reply.disk_full);
+        let groups = &self.context.groups;
+        let reply = match timeout(REQUEST_TIMEOUT, peer.tell_time(request)).await {
+            Ok(Ok(reply)) => reply.into_inner(),
+            // While a quorum confirms this node, another cluster has merely reused the peer's address.
+            Ok(Err(status)) if status.metadata().contains_key(DISOWNED) && !groups.is_confirmed() => {
+                groups.disown(format!(
+                    "the peer at {node}'s address rejects it: {}",
+                    status.message()
+                ));
+                return;
+            }
+            Ok(Err(_)) | Err(_) => return,
+        };
+        let peer_time = Timestamp::from_micros(reply.micros);
+        self.context.clock.record_sample(node, peer_time, sent_at);
+        self.context.disks.record_peer(node, reply.disk_full);
+        if let Some(micros) = reply.control_staleness_micros {
+            groups.record_peer_staleness(Duration::from_micros(micros), sent_at);
+        }
+        if reply.is_caller_removed {
+            self.expel();
         }
     }
 }

@@ -143,6 +143,8 @@ impl Membership {
     }
 
     fn expel(&self) {
+        let reason = "it was removed from the cluster";
+        self.context.groups.disown(reason.to_owned());
         if !self.expelled.swap(true, Ordering::Relaxed) {
             let node = self.context.groups.node();
             tracing::error!(%node, "this node has been removed from the cluster; its data directory can no longer be used");

@@ -2,6 +2,7 @@
 //! further calls.
 
 mod artifacts;
+mod backups;
 mod diagnostics;
 mod fence;
 mod groups;
@@ -92,6 +93,7 @@ pub async fn examine(
     Ok(local_state
         .into_iter()
         .chain(fence::examine(&catalog))
+        .chain(backups::examine(&catalog, context.clock.now()))
         .chain(findings(&facts))
         .collect())
 }

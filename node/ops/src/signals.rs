@@ -4,6 +4,7 @@
 //! Invariant: labels, descriptions and details contain names and numbers, but no value of a PII column and no error text, which may
 //! quote one.
 
+pub(crate) mod backups;
 mod data;
 mod drift;
 mod export;

@@ -1,6 +1,6 @@
 //! The caller of a request: the user, the request id and the deadline, and for the audit trail where the request comes from.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -33,6 +33,14 @@ pub struct Sender {
     pub stored_rows_max: Option<u64>,
 }
 
+/// What the parts of a request record together.
+#[derive(Debug)]
+struct Progress {
+    next_part: AtomicU32,
+    staleness_micros: AtomicU64,
+    has_fallen_back: AtomicBool,
+}
+
 /// The caller of one request. Clones share the counter of part numbers and the memory that the request has reserved.
 #[derive(Debug, Clone)]
 pub struct Caller {
@@ -44,7 +52,9 @@ pub struct Caller {
     pub deadline: Instant,
     /// The span of the request at this node, if it is traced.
     pub trace: Option<Arc<Trace>>,
-    parts: Arc<AtomicU32>,
+    progress: Arc<Progress>,
+    /// Whether linearizable reads of records may fall back to stale state.
+    allows_stale: bool,
     /// The reserved memory. It is released with the last clone; one clone is kept until the response has been sent.
     lease: Arc<Mutex<Option<Lease>>>,
     /// The sender; `None` for the internal drivers.
@@ -63,7 +73,12 @@ impl Caller {
             by: by.into(),
             deadline,
             trace: None,
-            parts: Arc::new(AtomicU32::new(FIRST_PART)),
+            progress: Arc::new(Progress {
+                next_part: AtomicU32::new(FIRST_PART),
+                staleness_micros: AtomicU64::new(0),
+                has_fallen_back: AtomicBool::new(false),
+            }),
+            allows_stale: false,
             lease: Arc::default(),
             sender: None,
             operation: Arc::default(),
@@ -194,6 +209,43 @@ impl Caller {
         self
     }
 
+    /// The same caller, whose linearizable reads of records fall back to stale state if there is no quorum. Such a read must not
+    /// decide a write.
+    #[must_use]
+    pub fn allowing_stale(mut self) -> Self {
+        self.allows_stale = true;
+        self
+    }
+
+    pub(crate) const fn allows_stale(&self) -> bool {
+        self.allows_stale
+    }
+
+    pub(crate) fn mark_fallen_back(&self) {
+        self.progress.has_fallen_back.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a linearizable read of this request has fallen back to stale state.
+    pub fn has_fallen_back(&self) -> bool {
+        self.progress.has_fallen_back.load(Ordering::Relaxed)
+    }
+
+    /// Records the staleness of data that this request has read, for the response headers.
+    pub fn record_staleness(&self, staleness: Duration) {
+        let micros = u64::try_from(staleness.as_micros()).unwrap_or(u64::MAX);
+        self.progress
+            .staleness_micros
+            .fetch_max(micros, Ordering::Relaxed);
+    }
+
+    /// The largest recorded staleness; [`Duration::MAX`] if one was unknown.
+    pub fn staleness(&self) -> Duration {
+        match self.progress.staleness_micros.load(Ordering::Relaxed) {
+            u64::MAX => Duration::MAX,
+            micros => Duration::from_micros(micros),
+        }
+    }
+
     /// Starts the span of a step that handles this many rows, if the request is traced.
     pub fn span(&self, name: &'static str, rows: usize) -> Option<SpanGuard> {
         self.trace.as_ref().map(|trace| trace.step(name, rows))
@@ -217,7 +269,7 @@ impl Caller {
 
     /// A new id for the next part of this request.
     pub fn next_request_id(&self) -> RequestId {
-        self.request_part(self.parts.fetch_add(1, Ordering::Relaxed))
+        self.request_part(self.progress.next_part.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The id of a part that the caller numbers itself; `part` must be below 65,536.

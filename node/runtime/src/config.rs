@@ -123,6 +123,10 @@ pub struct Config {
     pub allowed_sources: Vec<Address>,
     /// The locations that exports may write to.
     pub allowed_exports: Vec<Address>,
+    /// The locations that scheduled backups may write to.
+    pub allowed_backups: Vec<Address>,
+    /// The file with the key of scheduled backups.
+    pub backup_key_file: Option<PathBuf>,
     /// The credentials of ingestion sources.
     pub connections: Connections,
     /// This node's certificate and trusted CA, or `None` without TLS.
@@ -166,6 +170,8 @@ impl Config {
         let config = Self {
             allowed_sources: addresses("allow-source", &options.allow_source)?,
             allowed_exports: addresses("allow-export", &options.allow_export)?,
+            allowed_backups: addresses("allow-backup", &options.allow_backup)?,
+            backup_key_file: options.backup_key_file,
             connections: Connections::open(options.connections.as_deref())?,
             key: KeySource::choose(options.key_file, options.key_command, &data_dir)?,
             data_dir,

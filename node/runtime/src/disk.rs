@@ -109,6 +109,16 @@ impl Disks {
         (state.local, state.is_full)
     }
 
+    /// Whether this node's disk is full, or a peer has recently reported a full one.
+    pub fn is_any_full(&self) -> bool {
+        let state = self.lock();
+        state.is_full
+            || state
+                .peers
+                .keys()
+                .any(|node| state.has_space(*node) == Some(false))
+    }
+
     /// Whether any peer has free space.
     pub fn any_peer_has_space(&self) -> bool {
         let state = self.lock();
@@ -199,6 +209,7 @@ fn adds_data(command: &Command) -> bool {
                 | Command::SubmitJob { .. }
                 | Command::AdvanceJob { .. }
                 | Command::FlushDrift { .. }
+                | Command::Log(_)
                 | Command::StartPipeline { .. }
         )
 }

@@ -311,6 +311,7 @@ impl Failure {
                 Rejection::Limit { .. } => (Code::InvalidArgument, "limit"),
                 Rejection::NodeRemoved(_) => (Code::FailedPrecondition, "node_removed"),
                 Rejection::TooOld(_) => (Code::FailedPrecondition, "too_old"),
+                Rejection::Moved(_) => (Code::Unavailable, "unavailable"),
             },
             Self::Invalid { .. } => (Code::InvalidArgument, "invalid"),
             Self::Unauthenticated { .. } => (Code::Unauthenticated, "unauthenticated"),

@@ -2,7 +2,9 @@
 //!
 //! Invariant: a request keeps its id in all attempts, so retrying it is safe.
 
+mod batch;
 mod confirmations;
+mod empty_scans;
 mod fallback;
 mod led_groups;
 mod monitor;
@@ -28,6 +30,7 @@ use futures::future::{FutureExt as _, try_join_all};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+pub use batch::BATCH_GROUPS_MAX;
 pub use led_groups::LedGroups;
 pub use monitor::QuorumMonitor;
 pub use quorum::{Degraded, STALE_AFTER};
@@ -59,6 +62,7 @@ pub struct GroupClient {
     parts: Arc<Parts>,
     /// For each group the number of reads from the replica on this node.
     reads: Arc<[AtomicU64]>,
+    empty_scans: empty_scans::EmptyScans,
     quorum: Arc<quorum::Quorum>,
 }
 
@@ -91,6 +95,7 @@ impl GroupClient {
         Self {
             parts: Arc::new(parts),
             reads: (0..counters).map(|_| AtomicU64::new(0)).collect(),
+            empty_scans: empty_scans::EmptyScans::default(),
             quorum: Arc::new(quorum::Quorum::new()),
         }
     }
@@ -297,7 +302,7 @@ impl GroupClient {
 
     /// The leader of the group, as known to the replica on this node.
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
-        self.parts.host.group(group).and_then(|status| status.leader)
+        self.parts.host.leader(group)
     }
 
     /// The voters of the group, as known to the replica on this node; without a replica, those of the planned placement.

@@ -24,6 +24,7 @@ pub mod recent_log;
 pub mod revisions;
 pub mod rows;
 pub mod running_jobs;
+pub mod schedule;
 pub mod service_plan;
 pub mod stored_rows;
 pub mod supervisor;

@@ -238,6 +238,7 @@ mod tests {
             queue_limit: 1,
             log_predictions: false,
             log_retention_micros: None,
+            log_sample: None,
             max_staleness_micros: None,
             retrieval: None,
             outputs: Vec::new(),

@@ -7,7 +7,7 @@ use covey_drift::{LoggedColumns, ScoredBatch, Tally};
 use covey_ml::Frame;
 use covey_runtime::context::Context;
 use covey_state::Timestamp;
-use covey_state::prediction_log::ServedRows;
+use covey_state::prediction_log::{LogSample, ServedRows};
 use covey_state::registry::VersionId;
 
 use super::ensemble::deployment_of;
@@ -62,6 +62,7 @@ impl<'a> LogEntry<'a> {
                 .collect(),
             keys,
             features,
+            part: None,
         };
         match query.record() {
             Some(_) => prediction.deferred_log.push(served),
@@ -70,8 +71,16 @@ impl<'a> LogEntry<'a> {
     }
 }
 
-/// Adds predictions to the buffer of a deployment's log. Their event times may be on different days.
-pub(super) fn write(context: &Context, (deployment, tally): (&str, &Tally), rows: ServedRows) {
+/// The sample of its predictions that a deployment logs; `None` for all.
+pub(super) fn sample_of(context: &Context, deployment: &str) -> Option<LogSample> {
+    LogSample::of(&context.control.current().deployments.get(deployment)?.spec)
+}
+
+/// Adds the sampled predictions to the buffer of a deployment's log. Their event times may be on different days.
+pub(super) fn write(context: &Context, (deployment, tally): (&str, &Tally), mut rows: ServedRows) {
+    if let Some(sample) = sample_of(context, deployment) {
+        sample.apply(&mut rows);
+    }
     let columns = LoggedColumns {
         keys: rows.keys,
         features: rows.features,

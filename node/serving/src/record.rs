@@ -59,6 +59,12 @@ pub(super) async fn predict(
     let record = catalog.deployments.get(&query.deployment);
     let record = record.ok_or_else(|| context.control.missing("deployment", &query.deployment))?;
     check_options(query, record, catalog.version())?;
+    if record.spec.log_predictions {
+        let tally = replica_table.tally(&query.deployment);
+        tally
+            .wait_for_capacity(&query.deployment, caller.deadline)
+            .await?;
+    }
     let request_id = match query.request_id() {
         "" => format!("{:032x}", caller.request_id),
         given => given.to_owned(),

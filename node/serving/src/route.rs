@@ -122,6 +122,10 @@ pub(super) async fn predict_local(
     let local = replica_table
         .local(&query.deployment)
         .ok_or_else(|| Failure::unavailable(replica_of(&query.deployment)))?;
+    if !query.ids.is_empty() && local.logs_predictions() {
+        let deployment = ensemble::deployment_of(&query.deployment);
+        local.tally.wait_for_capacity(deployment, caller.deadline).await?;
+    }
     let pinned = match local.routing.mode() {
         ServingMode::Primary => None,
         ServingMode::Previous(served) => Some(served),

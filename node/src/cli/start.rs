@@ -25,6 +25,12 @@ pub(super) struct Start {
     /// Create a cluster with this name if the data directory is empty. Ignored if the node already belongs to a cluster
     #[arg(long, env = "COVEY_INIT", value_name = "NAME", conflicts_with = "join")]
     init: Option<String>,
+    /// Number of data groups in a cluster that --init creates. Must be a power of two
+    #[arg(long, env = "COVEY_INIT_GROUPS", default_value_t = NewCluster::GROUPS, value_name = "NUMBER")]
+    init_groups: u64,
+    /// Number of replicas per group in a cluster that --init creates. Must be odd
+    #[arg(long, env = "COVEY_INIT_REPLICATION_FACTOR", default_value_t = NewCluster::REPLICATION_FACTOR, value_name = "NUMBER")]
+    init_replication_factor: u32,
 }
 
 impl Start {
@@ -38,7 +44,11 @@ impl Start {
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let mode = match (self.join, self.init) {
             (Some(addresses), _) => StartMode::Join { addresses, token },
-            (None, Some(name)) => StartMode::Bootstrap(NewCluster::named(name)),
+            (None, Some(name)) => StartMode::Bootstrap(NewCluster {
+                name,
+                groups: self.init_groups,
+                replication_factor: self.init_replication_factor,
+            }),
             (None, None) => StartMode::Fail,
         };
         run::start(config, mode).await.map_err(start_error)

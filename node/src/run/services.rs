@@ -66,6 +66,8 @@ pub(super) async fn spawn(
     let ctx = context.clone();
     root.run("alerts", move || alerts::run_alerting(ctx.clone()));
     let ctx = context.clone();
+    root.run("outage alerts", move || alerts::run_outage_alerts(ctx.clone()));
+    let ctx = context.clone();
     root.run("alertmanager refresh", move || {
         alerts::run_alertmanager_refresh(ctx.clone())
     });
@@ -103,6 +105,10 @@ fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
     });
     let ctx = context.clone();
     root.run("garbage collection", move || covey_ops::garbage::run(ctx.clone()));
+    let ctx = context.clone();
+    root.run("backups", move || {
+        covey_membership::backup::scheduler::run(ctx.clone())
+    });
     let ctx = context.clone();
     root.run("surplus artifacts", move || covey_ops::surplus::run(ctx.clone()));
     let (ctx, stop) = (context.clone(), root.stopping());

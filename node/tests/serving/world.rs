@@ -248,6 +248,8 @@ pub(crate) async fn deploy_model(
         queue_limit: 0,
         log_predictions: true,
         log_retention_micros: None,
+        log_sample: None,
+        max_staleness_micros: None,
         retrieval: None,
         outputs: Vec::new(),
         ensemble: None,

@@ -62,6 +62,10 @@ where
     T: Send + 'static,
     Q: Fn(&dyn StateReader) -> Result<T, Fault> + Clone + Send + 'static,
 {
+    let consistency = context
+        .groups
+        .choose_consistency(caller, group, consistency)
+        .await?;
     if context.groups.serves(group, consistency) {
         let local_query = query.clone();
         let read = async {

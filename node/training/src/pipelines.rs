@@ -9,7 +9,6 @@ mod gate;
 mod leakage;
 mod ranges;
 mod run;
-mod schedule;
 
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
-use covey_runtime::supervisor;
+use covey_runtime::{schedule, supervisor};
 use covey_state::catalog::Removable;
 use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
 use covey_state::schedule::Schedule;

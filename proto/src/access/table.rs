@@ -119,6 +119,10 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/GetEvidence", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/BackupGroup", COPY_GROUP),
     row("covey.v1.Cluster/ReadLog", COPY_GROUP),
+    row("covey.v1.Cluster/PutBackupSchedule", COPY_GROUP),
+    row("covey.v1.Cluster/ListBackupSchedules", &[all(Describe, Cluster)]),
+    row("covey.v1.Cluster/RunBackupSchedule", COPY_GROUP),
+    row("covey.v1.Cluster/RemoveBackupSchedule", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/SetFence", &[all(Alter, Cluster)]),
 
     // Its errors can reveal any definition.

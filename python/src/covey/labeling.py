@@ -33,6 +33,8 @@ class Labelled(Card):
     repeated: int
     # Labels that replaced an earlier one.
     corrected: int = 0
+    # Labels that were discarded, because `log_sample` leaves their predictions out of the log.
+    unsampled: int = 0
 
 
 def label(
@@ -82,6 +84,7 @@ def label(
         sum(reply.waiting for reply in replies),
         repeated,
         sum(reply.corrected for reply in replies),
+        sum(reply.unsampled for reply in replies),
     )
 
 

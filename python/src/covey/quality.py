@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from typing import Any
 
@@ -155,6 +156,11 @@ def _windows(
     if query.segment and windows and all(it.absent for each in windows for it in each.breakdowns):
         raise InvalidError(
             f"the prediction log has no column `{query.segment}`", "pass a join key or a feature"
+        )
+    if shares := [each.log_sample for each in windows if each.HasField("log_sample")]:
+        logging.getLogger("covey").warning(
+            "counts and metrics describe a sample of the predictions, with `log_sample` %g or higher",
+            min(shares),
         )
     return windows
 

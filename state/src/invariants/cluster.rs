@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{GroupId, NodeId};
-use crate::invariants::ensure;
+use crate::invariants::{ensure, split};
 use crate::key::Key;
 use crate::record::Record;
 use crate::slot::Span;
@@ -65,7 +65,7 @@ pub(super) fn uncreated_groups_have_one_voter(view: &MemoryState) -> Result<(), 
     })
 }
 
-/// The spans of the namespaces cover all data groups without gaps or overlaps.
+/// The spans of the namespaces and the children of splits cover all data groups without gaps or overlaps.
 pub(super) fn namespaces_partition_the_groups(view: &MemoryState) -> Result<(), String> {
     let Some(cluster) = cluster(view) else {
         return Ok(());
@@ -76,6 +76,10 @@ pub(super) fn namespaces_partition_the_groups(view: &MemoryState) -> Result<(), 
             spans.push(namespace.span);
         }
     }
+    spans.extend(split::children(view).into_iter().map(|child| Span {
+        first: child.get(),
+        groups: 1,
+    }));
     spans.sort_by_key(|span| span.first);
     let mut next = 1;
     for span in spans {
@@ -93,9 +97,15 @@ pub(super) fn namespaces_partition_the_groups(view: &MemoryState) -> Result<(), 
 pub(super) fn every_group_is_placed(view: &MemoryState) -> Result<(), String> {
     let groups = cluster(view).map_or(0, |cluster| cluster.next_group);
     let placed = placements(view).map(|(group, _)| group.get());
-    ensure(placed.eq(0..groups), || {
-        format!("not all {groups} groups are placed exactly once")
-    })
+    let reserved: BTreeSet<u64> = split::table(view)
+        .pending
+        .values()
+        .map(|child| child.get())
+        .collect();
+    ensure(
+        placed.eq((0..groups).filter(|group| !reserved.contains(group))),
+        || format!("not all {groups} groups are placed exactly once"),
+    )
 }
 
 /// A deployment has at most its desired number of replicas, all on existing nodes.

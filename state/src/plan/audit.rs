@@ -282,7 +282,7 @@ fn digests(draft: &Draft<'_>, key: Option<Key>) -> Result<(Option<Digest>, Optio
 pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
-        Command::SetReplicationFactor(_) => Key::Cluster,
+        Command::SetReplicationFactor(_) | Command::Backup(_) => Key::Cluster,
         Command::Protect(command) => Key::Model(command.model.clone()),
         Command::UpdateNode(node, _) | Command::SetNodeState(node, _) => Key::Node(*node),
         Command::SetPlacement { group, .. } | Command::FoundGroup { group, .. } => Key::Placement(*group),
@@ -325,6 +325,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
         Command::Lifecycle(LifecycleCommand::RecordExport(output, _)) => output.key(),
         Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),
+        Command::Split(_) => Key::SlotTable,
         Command::InstallSchema(_)
         | Command::Lifecycle(_)
         | Command::PushRows { .. }
@@ -336,6 +337,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::ScorePairs(_)
         | Command::RecordLabels { .. }
         | Command::SubmitLabels(_)
+        | Command::Log(_)
         | Command::KeepReceipt(_)
         | Command::Observe(_)
         | Command::Fence(_)

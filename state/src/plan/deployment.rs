@@ -183,8 +183,19 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     ensure((1..=REPLICAS_MAX).contains(&spec.replicas), "replicas", || {
         format!("{} is not a number from 1 to {REPLICAS_MAX}", spec.replicas)
     })?;
+    if let Some(share) = spec.log_sample {
+        ensure(share > 0.0 && share <= 1.0, "log_sample", || {
+            format!("{share} is not above 0 and at most 1")
+        })?;
+    }
     if let Some(retention) = spec.log_retention_micros {
         check_retention("log_retention_micros", retention)?;
+    }
+    if let Some(micros) = spec.max_staleness_micros {
+        let least = crate::deployment::MAX_STALENESS_MICROS_MIN;
+        ensure(micros >= least, "max_staleness_micros", || {
+            format!("{micros} is less than {least} (2s); for a tighter bound, request bounded consistency")
+        })?;
     }
     outputs::check(spec)?;
     if let Some(policy) = &spec.labels {

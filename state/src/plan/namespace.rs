@@ -1,6 +1,6 @@
 //! Handles namespace commands: group allocation and placement policies.
 //!
-//! Invariants: namespace spans are contiguous from group 1 and never change; a policy is accepted only if the active nodes can
+//! Invariants: namespace spans never overlap or change; a policy is accepted only if the active nodes can
 //! satisfy it.
 
 use std::ops::ControlFlow;
@@ -13,7 +13,7 @@ use crate::output::CommandOutput;
 use crate::placement::feasible;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_name, ensure, invalid, wrong_state};
-use crate::plan::{placement, topology};
+use crate::plan::{placement, split, topology};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::slot::{SLOTS, Span};
@@ -180,6 +180,7 @@ pub(super) fn require_ready(draft: &Draft<'_>, name: &str) -> Result<Namespace, 
 
 /// The policy of a group's namespace. The control group belongs to none and has the default policy.
 pub(super) fn policy_of(draft: &Draft<'_>, group: GroupId) -> Result<Policy, PlanError> {
+    let group = split::table(draft)?.root(group);
     let owner = all(draft)?
         .into_iter()
         .find(|namespace| namespace.span.contains(group));

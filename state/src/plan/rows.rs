@@ -31,6 +31,7 @@ use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, ensure, invalid};
 use crate::plan::load;
 use crate::plan::sealing::Sealer;
+use crate::plan::split;
 use crate::producer::ProducerId;
 use crate::rejection::Rejection;
 use crate::request::RequestId;
@@ -136,6 +137,7 @@ fn store(
 ) -> PlanResult {
     check_limit(incoming.rows.len(), ROWS_MAX, "rows of one command")?;
     let schema = require_schema(draft, view, schema_version)?;
+    let shard = split::check_owned(draft, &schema, incoming.rows)?;
     load::check_open(draft, &schema)?;
     let head = newer_schema(draft, view, schema_version)?;
     let head = head.as_ref().unwrap_or(&schema);
@@ -186,12 +188,13 @@ fn store(
     }
     let accepted = valid - event_changes.duplicates;
     skipped.report(&mut event_changes, &mut rejected);
-    Ok(CommandOutput::Rows {
+    let output = CommandOutput::Rows {
         accepted,
         refused: rejected,
         present: event_changes.duplicates,
         warnings: event_changes.warnings,
-    })
+    };
+    Ok(output.within(shard))
 }
 
 /// Writes the batch to history and tiles. `newest` has each entity's newest row before the command.

@@ -41,6 +41,7 @@ pub(super) fn new_cluster(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, 
         backup_as_of: None,
         mirror_as_of: None,
         restored_from: None,
+        backup_schedules: std::collections::BTreeMap::new(),
     }
 }
 

@@ -301,6 +301,8 @@ pub(crate) fn deployment(replicas: u32) -> Deployment {
         queue_limit: 100,
         log_predictions: true,
         log_retention_micros: None,
+        log_sample: None,
+        max_staleness_micros: None,
         retrieval: None,
         outputs: Vec::new(),
         ensemble: None,

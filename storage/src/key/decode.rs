@@ -92,8 +92,16 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
         tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
-        tag::COLUMNAR => Key::Columnar(view(reader)?),
+        tag @ (tag::COLUMNAR | tag::SHARD | tag::SLOT_TABLE) => layout(tag, reader)?,
         unknown => return Err(KeyDecodeError::Tag(unknown)),
+    })
+}
+
+fn layout(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    Ok(match tag {
+        tag::SHARD => Key::Shard,
+        tag::SLOT_TABLE => Key::SlotTable,
+        _ => Key::Columnar(view(reader)?),
     })
 }
 

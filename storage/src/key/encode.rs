@@ -91,7 +91,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Backfill(view) => out.u8(tag::BACKFILL).u32(view.get()), Key::LetterCounts(view) => out.u8(tag::LETTER_COUNTS).u32(view.get()),
         Key::PairSet(name) => out.u8(tag::PAIR_SET).text(name),
         Key::ScorePair(name, id) => out.u8(tag::SCORE_PAIR).text(name).text(id),
-        Key::Omissions(view) => out.u8(tag::OMISSIONS).u32(view.get()),
+        Key::Omissions(view) => out.u8(tag::OMISSIONS).u32(view.get()), Key::Shard => out.u8(tag::SHARD), Key::SlotTable => out.u8(tag::SLOT_TABLE),
         Key::LastNumber(name) => out.u8(tag::LAST_NUMBER).text(name),
     }
 }

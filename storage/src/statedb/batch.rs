@@ -4,6 +4,8 @@
 //! batch per group at a time: only the task that applies the group's log writes. After a group was erased, writes by holders of
 //! its earlier state are rejected.
 
+mod cut;
+
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,6 +14,7 @@ use bytes::Bytes;
 use covey_state::clock::GroupClock;
 use covey_state::key::Table;
 use covey_state::read::WindowSums;
+use covey_state::split::ShardState;
 use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader, Timestamp};
 use rocksdb::WriteBatch;
 
@@ -19,7 +22,7 @@ use super::hot_cache::{HotWriteGuard, may_be_hot};
 use super::layout::{self, Marker};
 use super::scan_hints::ScanHints;
 use super::view::GroupView;
-use super::{Shared, family};
+use super::{Shared, family, split};
 use crate::error::Error;
 use crate::planted::{Bug, is_planted};
 use crate::record;
@@ -43,6 +46,10 @@ pub struct GroupBatch {
     /// The cluster version that the group is at, which determines how records are encoded; `None` until it is needed.
     version: Option<ClusterVersion>,
     scan_hints: Arc<Mutex<ScanHints>>,
+    /// The staged shard record.
+    shard: Option<Box<ShardState>>,
+    /// Whether a staged cut leaves this node without the child.
+    skips_child: bool,
 }
 
 /// A stored key with its table.
@@ -67,6 +74,8 @@ impl GroupBatch {
             cleared: Vec::new(),
             affected_sums: Vec::new(),
             version: None,
+            shard: None,
+            skips_child: false,
         }
     }
 
@@ -77,6 +86,9 @@ impl GroupBatch {
             Change::Delete(key) => (key, None),
             Change::DeleteRange(from, to) => return self.clear(from, to),
         };
+        if let Some(Record::Shard(state)) = record {
+            self.shard = Some(state.clone());
+        }
         if let Some((of, event_time)) = WindowSums::affected_by(key) {
             self.affected_sums
                 .push((layout::window_sums_key(self.group, of), event_time));
@@ -160,8 +172,28 @@ impl GroupBatch {
     /// Atomically writes the staged changes and the `applied` marker. The write survives a process crash, but only
     /// [`super::StateDb::flush`] syncs it. Fails if the group was erased after its state was opened.
     pub fn commit(self, applied: Bytes) -> Result<(), Error> {
-        let gate = self.shared.read_gate();
+        let records = self.staged_from((Table::Records, Vec::new())).map(|(key, _)| key);
+        let keys = self.cleared.is_empty().then_some(records);
+        let _feed = self.shared.control_feed.begin_write(self.group, keys);
+        if let Some((state, cut)) = self.shard.as_deref().zip(self.cut()) {
+            return self.commit_cut(state, cut, &applied);
+        }
+        let (_turn, gate) = split::lock_for_commit(&self.shared, self.group);
         gate.check(self.group, self.erasures)?;
+        let mut batch = self.to_write_batch(&applied)?;
+        if let Some(target) = gate.splits.copies.get(&self.group) {
+            self.mirror(*target, &mut batch)?;
+        }
+        let guard = self.invalidate_hot();
+        self.write(batch)?;
+        drop(guard);
+        self.feed_rows();
+        fault!("statedb::after_commit");
+        Ok(())
+    }
+
+    /// Builds the write for the staged changes and the `applied` marker, and updates the scan hints for it.
+    fn to_write_batch(&self, applied: &[u8]) -> Result<WriteBatch, Error> {
         let db = &self.shared.db;
         let framing = (self.len() + 1) * FRAMING_BYTES;
         let mut batch = WriteBatch::with_capacity_bytes(self.bytes() + applied.len() + framing);
@@ -178,7 +210,7 @@ impl GroupBatch {
             }
         }
         if !is_planted(Bug::DropAppliedIndex) {
-            layout::put_marker(self.group, Marker::Applied, &applied, &mut batch);
+            layout::put_marker(self.group, Marker::Applied, applied, &mut batch);
         }
         fault!("statedb::before_commit");
         // Update hints before the write: an early hint costs a few steps, but a late one would hide a record.
@@ -188,13 +220,7 @@ impl GroupBatch {
                 scan_hints.record_write(&layout::parse_key(self.group, Table::Records, key)?);
             }
         }
-        drop(scan_hints);
-        let guard = self.invalidate_hot();
-        self.write(batch)?;
-        drop(guard);
-        self.feed_rows();
-        fault!("statedb::after_commit");
-        Ok(())
+        Ok(batch)
     }
 
     /// Reports the written rows to the feeds. A feed that begins after this call reads them from the database.

@@ -18,10 +18,10 @@ use crate::error::Error;
 /// rejected, so that no data from before the erasure gets into the new state.
 #[derive(Clone)]
 pub struct GroupState {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     group: GroupId,
     /// The group's erasure count when this handle was created.
-    erasures: u64,
+    pub(super) erasures: u64,
 }
 
 impl fmt::Debug for GroupState {
@@ -83,6 +83,7 @@ impl GroupState {
     /// must not be modified afterwards; `from` may be removed. An interrupted install is finished at the next start or superseded
     /// by the next install. Until then, reads of this group fail. Other groups are unaffected.
     pub fn install(&self, manifest: &SnapshotManifest, from: &Path) -> Result<(), Error> {
+        let _feed = self.shared.control_feed.begin_write_all(self.group);
         let _guard = self.shared.hot.begin_write_all(self.group);
         let installed = install::install(&self.shared, (self.group, self.erasures), manifest, from);
         self.shared.reset_scan_hints(self.group);
@@ -103,6 +104,7 @@ impl GroupState {
 
     /// Erases all data of the group, durably. To write to the group afterwards, get its state from the database again.
     pub fn clear(&self) -> Result<(), Error> {
+        let _feed = self.shared.control_feed.begin_write_all(self.group);
         let _guard = self.shared.hot.begin_write_all(self.group);
         let cleared = install::clear(&self.shared, self.group);
         self.shared.reset_scan_hints(self.group);

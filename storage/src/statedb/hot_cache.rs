@@ -35,6 +35,7 @@ pub(super) const fn may_be_hot(key: &Key) -> bool {
             | Key::Retired(_)
             | Key::Backfill(_)
             | Key::Columnar(_)
+            | Key::Shard
             | Key::SchemaHead(_)
             | Key::Schema(..)
     )

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::{SnapshotFile, SnapshotManifest};
 use super::layout::{self, Marker, TABLES, table_name};
-use super::{Shared, family};
+use super::{Shared, family, split};
 use crate::error::{DataLocation, Error};
 use crate::files;
 
@@ -56,6 +56,7 @@ pub(super) fn install(
         });
     }
     let _guard = shared.group_locks.acquire(group);
+    split::discard_copy_into(shared, group)?;
     let installing = PendingInstall {
         directory: unused_directory(&shared.staging, group),
         manifest: manifest.clone(),
@@ -194,6 +195,7 @@ fn replace(shared: &Shared, installing: &PendingInstall, erasures: u64) -> Resul
     {
         let mut gate = shared.write_gate();
         gate.check_not_erased(group, erasures)?;
+        split::on_replace(shared, &mut gate.splits, group, &mut last);
         write(shared, last)?;
         gate.unfinished.remove(&group);
     }
@@ -284,6 +286,7 @@ fn verify_staged(shared: &Shared, installing: &PendingInstall) -> Result<(), Err
 
 /// Repeats installs interrupted by a crash and deletes leftovers from others.
 pub(super) fn finish_interrupted(shared: &Shared) -> Result<(), Error> {
+    split::load(shared)?;
     for (group, payload) in layout::markers(&shared.db, Marker::Installing)? {
         let installing: PendingInstall = postcard::from_bytes(&payload).map_err(|error| Error::Corrupt {
             location: DataLocation::State {
@@ -329,6 +332,7 @@ pub(super) fn clear(shared: &Shared, group: GroupId) -> Result<(), Error> {
     layout::put_marker(group, Marker::Erased, &sequence, &mut batch);
     {
         let mut gate = shared.write_gate();
+        split::on_clear(shared, &mut gate.splits, group, &mut batch);
         write(shared, batch)?;
         gate.unfinished.remove(&group);
     }

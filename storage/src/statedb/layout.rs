@@ -34,6 +34,12 @@ pub(super) enum Marker {
     Compacted = 2,
     /// The group was erased here, and files may still hold its data.
     Erased = 3,
+    /// The progress of the copy into the child of a split.
+    Copying = 16,
+    /// The progress of the purge after a split.
+    Purging = 17,
+    /// The log index through which the group's cuts have been handled on this node.
+    Settled = 18,
 }
 
 impl Marker {
@@ -43,6 +49,9 @@ impl Marker {
             Self::Installing => "installing marker",
             Self::Compacted => "compaction marker",
             Self::Erased => "erasure marker",
+            Self::Copying => "copy marker",
+            Self::Purging => "purge marker",
+            Self::Settled => "settled marker",
         }
     }
 }

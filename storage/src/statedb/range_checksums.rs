@@ -151,7 +151,7 @@ impl GroupView {
         // Track the position for error messages.
         let mut last = from;
         while let Some((key, value)) = iterator.item() {
-            if visit(key, value)?.is_break() {
+            if !self.hides(table, key) && visit(key, value)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
             last.clear();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::export::Export;
 use super::layout::{self, Marker};
-use super::{Shared, StateDbConfig, install, open_database};
+use super::{Shared, StateDbConfig, install, open_database, split};
 use crate::error::Error;
 use crate::files;
 use crate::rewrite::Rewrite;
@@ -23,6 +23,7 @@ pub(super) fn build(rewrite: &Rewrite, config: &StateDbConfig, staging: &Path) -
     install::finish_interrupted(&old)?;
     let new = open(&rewrite.new, &rewrite.work.join("installing"))?;
     for (group, _) in layout::markers(&old.db, Marker::Applied)? {
+        split::keep_settled(&old, &new, group)?;
         let exported = rewrite.work.join("exported");
         files::remove_dir(&exported)?;
         let view = old.view(group);

@@ -55,7 +55,7 @@ impl<'a> Session<'a> {
         // Track the position for error messages.
         let mut last = start.to_vec();
         while let Some((key, value)) = iterator.item() {
-            if visit(key, value)?.is_break() {
+            if !self.view.hides(table, key) && visit(key, value)?.is_break() {
                 self.idle.borrow_mut().push((table, iterator));
                 return Ok(());
             }
@@ -108,7 +108,7 @@ impl<'a> Session<'a> {
                     let next = read.next().expect("one result per uncached key");
                     pinned = next
                         .map_err(|source| Error::from_read(|| layout::locate(group, table, key), source))?;
-                    pinned.as_deref()
+                    pinned.as_deref().filter(|_| !self.view.hides(table, key))
                 }
             };
             if let Some(value) = value {

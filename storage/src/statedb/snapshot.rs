@@ -2,11 +2,12 @@
 //!
 //! A snapshot pins the data it sees, so hold it only for one request or export.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::GroupId;
+use covey_state::split::Shard;
 
 use super::hot_cache::HotCacheView;
 use super::owned_snapshot::OwnedSnapshot;
@@ -18,16 +19,27 @@ use crate::error::Error;
 pub struct StateSnapshot {
     inner: (Arc<OwnedSnapshot>, HotCacheView),
     unfinished: BTreeSet<GroupId>,
+    /// The shard of each group that may still store entities outside it.
+    leftovers: BTreeMap<GroupId, Shard>,
 }
 
 impl StateSnapshot {
-    pub(super) fn new(inner: (Arc<OwnedSnapshot>, HotCacheView), unfinished: BTreeSet<GroupId>) -> Self {
-        Self { inner, unfinished }
+    pub(super) fn new(
+        inner: (Arc<OwnedSnapshot>, HotCacheView),
+        unfinished: BTreeSet<GroupId>,
+        leftovers: BTreeMap<GroupId, Shard>,
+    ) -> Self {
+        Self {
+            inner,
+            unfinished,
+            leftovers,
+        }
     }
 
     /// A view of one group in this snapshot.
     pub fn group(&self, group: GroupId) -> GroupView {
         GroupView::new(self.inner.clone(), group, self.unfinished.contains(&group))
+            .restricted_to(self.leftovers.get(&group).copied())
     }
 
     /// The group's applied marker in this snapshot.

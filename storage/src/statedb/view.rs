@@ -8,6 +8,7 @@ use covey_state::entity::EntityKey;
 use covey_state::key::Table;
 use covey_state::read::WindowSums;
 use covey_state::row::Columns;
+use covey_state::split::Shard;
 use covey_state::{Fault, GroupId, Key, Record, Row, StateReader, ViewId};
 use rocksdb::{DB, DBPinnableSlice, ReadOptions};
 
@@ -16,6 +17,7 @@ use super::hot_reader::HotReader;
 use super::layout;
 use super::owned_snapshot::OwnedSnapshot;
 use super::session::Session;
+use super::split::purge;
 use crate::error::Error;
 use crate::record::{self, RecordDecodeError};
 
@@ -30,6 +32,8 @@ pub struct GroupView {
     group: GroupId,
     /// Whether an install was unfinished when the view was created. If so, all reads fail.
     unfinished: bool,
+    /// The group's shard, while it may still store entities outside it. Reads skip them.
+    shard: Option<Shard>,
 }
 
 impl GroupView {
@@ -43,7 +47,19 @@ impl GroupView {
             hot,
             group,
             unfinished,
+            shard: None,
         }
+    }
+
+    /// Hides the entities outside a shard, or none.
+    pub(super) fn restricted_to(self, shard: Option<Shard>) -> Self {
+        Self { shard, ..self }
+    }
+
+    /// Whether a stored key belongs to an entity that the group has given away.
+    pub(super) fn hides(&self, table: Table, stored_key: &[u8]) -> bool {
+        self.shard
+            .is_some_and(|shard| purge::is_leftover(shard, table, stored_key))
     }
 
     /// A reader for repeated scans of this view.
@@ -152,6 +168,9 @@ impl GroupView {
         options: &ReadOptions,
     ) -> Result<Option<DBPinnableSlice<'_>>, Error> {
         self.check()?;
+        if self.hides(table, stored_key) {
+            return Ok(None);
+        }
         self.db()
             .get_pinned_cf_opt(super::family(self.db(), table), stored_key, options)
             .map_err(|source| Error::from_read(|| layout::locate(self.group, table, stored_key), source))
@@ -183,6 +202,7 @@ impl GroupView {
             for (key, value) in keys.zip(read) {
                 let location = || layout::locate(self.group, table, key);
                 let value = value.map_err(|source| Error::from_read(location, source))?;
+                let value = value.filter(|_| !self.hides(table, key));
                 values.push(value.map(|value| value.to_vec()));
             }
         }

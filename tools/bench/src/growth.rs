@@ -1,5 +1,7 @@
 //! The cost of a cluster that has grown: idle groups, and writes that are spread over many groups.
 
+mod prediction_log;
+
 use anyhow::{Context, Result};
 
 use super::{Measurements, consensus, idle, print_partial};
@@ -17,6 +19,11 @@ const ROUNDS: u32 = 3;
 pub(super) async fn measure() -> Result<Measurements> {
     let mut results = print_partial(measure_writes().await.context("measuring writes")?);
     results.extend(measure_idle().await.context("measuring idle groups")?);
+    results.extend(
+        prediction_log::measure()
+            .await
+            .context("measuring prediction logs")?,
+    );
     Ok(results)
 }
 

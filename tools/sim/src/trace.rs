@@ -140,6 +140,8 @@ fn describe(body: &Body) -> String {
             Some(outcome) => format!("propose reply {outcome:?}"),
             None => "propose reply".to_owned(),
         },
+        Body::IdleHeartbeat(request) => format!("idle heartbeat of {} groups", request.groups.len()),
+        Body::IdleHeartbeatReply(reply) => format!("idle heartbeat reply, rejected {:?}", reply.rejected),
         Body::Transfer(_) => "transfer".to_owned(),
         Body::TransferReply(_) => "transfer reply".to_owned(),
         Body::ReadIndex(_) => "read index".to_owned(),

@@ -331,6 +331,7 @@ fn digest(view: &covey_storage::GroupView) -> u64 {
 fn config(schedule: &Schedule) -> HostConfig {
     HostConfig {
         heartbeat: Duration::from_millis(100),
+        quiesce_after: Some(Duration::from_millis(200)),
         election_min: Duration::from_millis(schedule.election_min_ms),
         election_max: Duration::from_millis(schedule.election_max_ms),
         snapshot_every: Some(40),

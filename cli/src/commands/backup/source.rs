@@ -22,6 +22,8 @@ pub(super) async fn create(
     (root, keys): (&Path, &Keys),
     history: LogHistory,
 ) -> Result<Backup, CliError> {
+    // Without a quorum, this fails within --timeout, which does not apply to the transfers.
+    client.cluster().get_status(v1::GetStatusRequest {}).await?;
     let request = Request {
         root,
         keys,

@@ -1,12 +1,12 @@
 //! Reads of a prediction log, with one endpoint per range of days.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_flight::FlightData;
 use arrow_schema::{Schema, SchemaRef};
 use covey_batch::export::batches;
-use covey_features::prediction_log::PredictionLogRange;
+use covey_features::prediction_log::{PredictionLogRange, layout};
 use covey_features::push::EVENT_TIME;
 use covey_proto::flight::{TicketRows, TicketSnapshot};
 use covey_runtime::context::Context;
@@ -25,7 +25,8 @@ pub(super) async fn plan(session: &Session, command: &Command, shared: TicketRow
     let deployment = Object::named(ObjectKind::Deployment, &shared.predictions);
     session.access.check(Action::Read, deployment)?;
     let group = ctx.groups.group_of_name(&shared.predictions);
-    let mut snapshot = ticket::pin(session, BTreeSet::from([group])).await?;
+    let groups = layout(ctx, &shared.predictions).all();
+    let mut snapshot = ticket::pin(session, groups).await?;
     let survey = batches::survey(ctx, caller, log_range(ctx, &shared, &snapshot)?).await?;
     let (_, schema) = project(&shared, &batches::schema(&survey.inputs))?;
     let encode = |(name, data_type): &(String, DataType)| format!("{data_type} {name}");
@@ -84,7 +85,7 @@ fn log_range(
         deployment: deployment.clone(),
         from: times.start,
         until: times.end,
-        through: snapshot.indexes.first().copied().unwrap_or(0),
+        through: ticket::indexes(snapshot),
         rule: LabelRule::new(record.spec.labels.as_ref(), at),
     })
 }

@@ -124,6 +124,10 @@ impl Columns {
 /// The settings that other settings of the same definition disable.
 fn check_declaration(spec: &Deployment) -> Vec<Ineffective> {
     let mut found = spec.rollout.as_ref().map(check_rollout).unwrap_or_default();
+    if spec.log_sample.is_some() && !spec.log_predictions {
+        let fix = "set `log_predictions: true`, or remove it";
+        found.push(ineffective("log_sample", "no predictions are logged", fix));
+    }
     if spec.log_retention_micros.is_some() && !spec.log_predictions {
         let fix = "set `log_predictions: true`, or remove it";
         found.push(ineffective("log_retention", "no predictions are logged", fix));

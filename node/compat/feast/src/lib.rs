@@ -112,7 +112,7 @@ async fn search() -> FeastError {
 
 /// MLflow clients use this route too.
 async fn health(State(ctx): State<Context>) -> StatusCode {
-    match ctx.control.is_caught_up() {
+    match ctx.groups.is_ready() {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
     }

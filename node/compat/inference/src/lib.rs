@@ -64,7 +64,7 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         _: Request<ServerReadyRequest>,
     ) -> Result<Response<ServerReadyResponse>, Status> {
-        let ready = self.context.control.is_caught_up();
+        let ready = self.context.groups.is_ready();
         Ok(Response::new(ServerReadyResponse { ready }))
     }
 

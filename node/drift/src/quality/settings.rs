@@ -320,6 +320,7 @@ pub(super) mod tests {
             queue_limit: 1,
             log_predictions: true,
             log_retention_micros: None,
+            max_staleness_micros: None,
             log_sample: None,
             outputs: Vec::new(),
             ensemble: None,

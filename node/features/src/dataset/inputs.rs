@@ -89,7 +89,7 @@ impl BuildInputs {
         let mut groups: BTreeSet<GroupId> = schemas.values().flat_map(|view| view.span.iter()).collect();
         let mut labels = None;
         if let Spine::Served { deployment, .. } = &spec.spine {
-            groups.insert(ctx.groups.group_of_name(deployment));
+            groups.extend(crate::prediction_log::layout(ctx, deployment).all());
             let catalog = ctx.control.current();
             let policy = catalog
                 .deployments

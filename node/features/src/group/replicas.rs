@@ -35,6 +35,13 @@ pub async fn run_queries(
     caller: &Caller,
     queries: Vec<(GroupId, Bounds, Query)>,
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
+    let mut queries = queries;
+    for (group, bounds, _) in &mut queries {
+        bounds.consistency = ctx
+            .groups
+            .choose_consistency(caller, *group, bounds.consistency)
+            .await?;
+    }
     usage::UsageRecorder::new(ctx).record_requests(queries.iter().map(|(.., query)| query));
     let queries: Vec<GroupQuery> = queries
         .into_iter()

@@ -269,6 +269,7 @@ mod tests {
             at: vec![Timestamp::from_micros(5); 3],
             scores: vec![0.5; 3],
             keys: vec![cards],
+            part: None,
             features: Vec::new(),
         };
         let position = |index| PredictionLogPosition {

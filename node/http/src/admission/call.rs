@@ -31,6 +31,21 @@ const PRIVILEGED_READS: [&str; 4] = [
     "covey.v1.Cluster/VerifyGroup",
 ];
 
+/// Calls that need the permission to read, but have no consistency level and only display data.
+const DISPLAY_READS: [&str; 11] = [
+    "covey.v1.Audit/ListAudit",
+    "covey.v1.Audit/ListNewestAudit",
+    "covey.v1.Features/ListDeadLetters",
+    "covey.v1.Features/ProfileView",
+    "covey.v1.Monitoring/GetDriftDistribution",
+    "covey.v1.Monitoring/GetPerformance",
+    "covey.v1.Tracking/GetMetricHistory",
+    "covey.v1.Tracking/GetRun",
+    "covey.v1.Tracking/ListRunFiles",
+    "covey.v1.Tracking/SearchRuns",
+    "covey.v1.Training/GetJobLog",
+];
+
 /// The prefix of MLflow routes. Some of them share a path and differ only in the HTTP method.
 const MLFLOW_PREFIX: &str = "api/";
 /// The same routes are also mounted under this prefix, and count as the same calls.
@@ -151,6 +166,15 @@ impl Call {
         let reads = |action| matches!(action, Action::Describe | Action::Read | Action::Predict);
         !permissions.iter().all(|permission| reads(permission.action))
             && !PRIVILEGED_READS.contains(&self.method.as_str())
+    }
+
+    /// Whether the call only displays data, and so may return stale results on request.
+    pub(super) fn may_be_stale(&self) -> bool {
+        let Some(AccessRequirement::Permissions(permissions)) = self.rule.map(|rule| rule.requirement) else {
+            return false;
+        };
+        permissions.iter().all(|it| it.action == Action::Describe)
+            || DISPLAY_READS.contains(&self.method.as_str())
     }
 
     /// Classifies a request by its path, HTTP method and matched route.

@@ -144,6 +144,7 @@ impl Session {
     async fn admit_and_read(&self, caller: &mut Caller, message: StreamMessage) -> Result<Vec<u8>, Failure> {
         let StreamAdmission { control, call, .. } = &self.admission;
         let slot = control.acquire_slot(call)?;
+        control.context.groups.check_serving().await?;
         let credentials = (&self.headers, self.connection.clone());
         let guard = Guard::for_stream_request(&control.authorizer, call, credentials, caller)?;
         let slot = control.apply_rate_limit(slot, call, Some(&guard))?;

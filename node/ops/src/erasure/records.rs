@@ -131,7 +131,11 @@ pub(super) async fn erase_predictions(
     target: &Target,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    for group in ctx.groups.data_groups() {
+    let (catalog, mut groups) = (ctx.control.current(), Vec::new());
+    for root in ctx.groups.data_groups() {
+        groups.extend(catalog.slots.family(root));
+    }
+    for group in groups {
         for names in &target.aliases {
             let outcomes = erase_served(ctx, caller, (group, names, &target.keys), report).await?;
             for (deployment, ids) in outcomes {
@@ -168,6 +172,13 @@ async fn erase_served(
                 .extend(ids.iter().cloned());
             let object = (ObjectKind::Deployment, name.as_str());
             let erasure = Erasure::Predictions { place, ids };
+            // The home group has the score pairs. It comes first, because a repeated search finds only what is not erased yet.
+            let home = ctx.groups.group_of_name(&name);
+            if home != group {
+                report
+                    .propose(ctx, caller, (home, object), erasure.clone())
+                    .await?;
+            }
             let count = report.propose(ctx, caller, (group, object), erasure).await?;
             report.record("predictions", &name, count);
         }

@@ -82,6 +82,10 @@ fn has_object(catalog: &ControlState, sample: &Sample) -> bool {
         | SignalGauge::QualityLabels
         | SignalGauge::Rollbacks => catalog.deployments.contains_key(name),
         SignalGauge::Freshness | SignalGauge::DeadLetters => catalog.views.contains_key(name),
+        SignalGauge::BackupFailed | SignalGauge::BackupOverdue => {
+            let mut clusters = catalog.cluster.iter();
+            clusters.any(|cluster| cluster.backup_schedules.contains_key(name))
+        }
         SignalGauge::PipelineFailed => catalog.pipelines.contains_key(name),
         SignalGauge::SignalUp
         | SignalGauge::Fenced

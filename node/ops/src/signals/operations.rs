@@ -136,6 +136,7 @@ pub(super) fn backup(catalog: &ControlState, now: Timestamp) -> Readings {
     if let Some(as_of) = cluster.backup_as_of {
         readings.sample(SignalGauge::BackupAge, &[], age(as_of, now));
     }
+    super::backups::measure(&mut readings, catalog, now);
     let observation = recovery_point("backup", (cluster.backup_as_of, cluster.created_at), now);
     readings.observations.push(observation);
     readings

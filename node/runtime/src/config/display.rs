@@ -39,6 +39,11 @@ impl fmt::Display for Config {
         writeln!(f, "allow-source = {sources:?}")?;
         let exports: Vec<String> = self.allowed_exports.iter().map(Address::to_string).collect();
         writeln!(f, "allow-export = {exports:?}")?;
+        let backups: Vec<String> = self.allowed_backups.iter().map(Address::to_string).collect();
+        writeln!(f, "allow-backup = {backups:?}")?;
+        if let Some(file) = &self.backup_key_file {
+            writeln!(f, "backup-key-file = {:?}", file.display().to_string())?;
+        }
         writeln!(
             f,
             "connections = {:?}",

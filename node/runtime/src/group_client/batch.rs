@@ -104,6 +104,10 @@ impl GroupClient {
         }
         let deadline = Instant::now() + BATCH_TIMEOUT.min(caller.remaining() / 2);
         let caller = &caller.clone().with_deadline(deadline);
+        if super::fallback::may_fall_back(caller, consistency) {
+            // Each group decides on its own whether to wait for a quorum.
+            return BTreeMap::new();
+        }
         let mut by_node: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
         for &group in groups {
             if !self.serves(group, consistency)

@@ -15,7 +15,7 @@ use crate::caller::Caller;
 use crate::error::{Failure, chain};
 
 /// The maximum number of records in a list. A longer list is rejected rather than truncated.
-const LIST_RECORDS_MAX: usize = 100_000;
+pub(super) const LIST_RECORDS_MAX: usize = 100_000;
 
 /// Whether the second key still belongs to a scan that began at the first.
 pub(super) type RangePredicate = fn(&Key, &Key) -> bool;
@@ -125,11 +125,22 @@ impl GroupClient {
     ) -> Result<Vec<(Key, Record)>, Failure> {
         if self.serves(group, consistency) {
             let (from, in_range, limit) = (scan.from.clone(), scan.in_range, scan.limit);
+            let applied = self.applied(group).map(|applied| *applied.borrow());
+            let applied = applied.filter(|_| consistency == Consistency::Local && limit > 0);
+            if applied.is_some_and(|applied| self.empty_scans.contains(group, applied, (&from, in_range))) {
+                return Ok(Vec::new());
+            }
             let (local, start) = (self.view(group, consistency, caller.deadline), from.clone());
             let read = async {
                 read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await
             };
             match read.await {
+                Ok(records) if records.is_empty() => {
+                    if let Some(applied) = applied {
+                        self.empty_scans.insert(group, applied, (&from, in_range));
+                    }
+                    return Ok(records);
+                }
                 Err(Failure::Storage(error)) => self.on_local_read_error(caller, group, &error),
                 result => return result,
             }
@@ -186,21 +197,12 @@ impl GroupClient {
             let group = self.group_of_name(name);
             return self.scan_all(caller, group, from, same_named, fresh).await;
         }
-        let mut records = Vec::new();
-        for group in self.data_groups() {
-            records.extend(
-                self.scan_all(caller, group, from.clone(), same_kind, fresh)
-                    .await?,
-            );
-            if records.len() > LIST_RECORDS_MAX {
-                return Err(list_limit_error());
-            }
-        }
-        Ok(records)
+        let groups: Vec<GroupId> = self.data_groups().collect();
+        self.scan_groups(caller, &groups, (&from, same_kind), fresh).await
     }
 }
 
-fn list_limit_error() -> Failure {
+pub(super) fn list_limit_error() -> Failure {
     let (what, limit) = ("records in one list".to_owned(), LIST_RECORDS_MAX as u64);
     Failure::Rejected(Rejection::Limit { what, limit })
 }

@@ -51,15 +51,7 @@ impl GroupClient {
         let limit = scan.limit.min(PAGE_RECORDS_MAX);
         let request = build_read_request(group, consistency, Vec::new(), Some((&scan.from, limit)));
         let reply = self.read_from_member(caller, request).await?;
-        let mut records = Vec::with_capacity(reply.keys.len());
-        for (key, record) in reply.keys.iter().zip(&reply.records) {
-            let key: Key = decode(key)?;
-            if !(scan.in_range)(&scan.from, &key) {
-                break;
-            }
-            records.push((key, decode_record(record)?));
-        }
-        Ok(records)
+        super::batch::decode_range(&reply, &scan.from, scan.in_range)
     }
 
     /// Sends the request to the replicas, nearest first, until one responds.
@@ -103,7 +95,7 @@ impl GroupClient {
     }
 }
 
-fn build_read_request(
+pub(super) fn build_read_request(
     group: GroupId,
     consistency: Consistency,
     keys: Vec<Bytes>,
@@ -117,6 +109,7 @@ fn build_read_request(
         scan_from,
         limit: u32::try_from(limit).unwrap_or(u32::MAX),
         numbered: true,
+        batch: Vec::new(),
     }
 }
 

@@ -44,7 +44,7 @@ impl PoolSizes {
             requests: total / 4,
             jobs: total / 16 * 3,
             state_cache: total / 4,
-            state_memtables: (total / 32).clamp(16 * MIB, 128 * MIB),
+            state_memtables: (total / 32).clamp(16 * MIB, 512 * MIB),
             log_memtables: (total / 32).clamp(16 * MIB, 128 * MIB),
             log_queue: (total / 16).clamp(32 * MIB, 256 * MIB),
             log_tails: (total / 32).clamp(16 * MIB, 128 * MIB),

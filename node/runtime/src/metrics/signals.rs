@@ -48,6 +48,10 @@ pub enum SignalGauge {
     PipelineFailed,
     /// Age of the data in the newest completed backup in seconds.
     BackupAge,
+    /// 1 if the last attempt of a backup schedule failed. Labels: schedule.
+    BackupFailed,
+    /// 1 if a scheduled backup is overdue. Labels: schedule.
+    BackupOverdue,
     /// Age of the newest recovery point that a mirror has reported, in seconds.
     MirrorLag,
 }
@@ -179,6 +183,12 @@ impl SignalGauge {
                 &["pipeline"]),
             Self::BackupAge => scalar("covey_backup_age_seconds",
                 "Age of the data in the newest completed backup in seconds."),
+            Self::BackupFailed => gauge("covey_backup_failed",
+                "1 if the last attempt of a backup schedule failed.",
+                &["schedule"]),
+            Self::BackupOverdue => gauge("covey_backup_overdue",
+                "1 if a scheduled backup is overdue.",
+                &["schedule"]),
             Self::MirrorLag => scalar("covey_mirror_lag_seconds",
                 "Age of the newest recovery point that a mirror has reported, in seconds."),
         }

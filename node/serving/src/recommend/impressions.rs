@@ -1,6 +1,6 @@
 //! Impressions: the returned items of a recommendation, which are its predictions for drift monitoring, the prediction log and rollouts.
 //!
-//! Invariant: drift monitoring counts the same rows that the log has, and therefore the same kind as a ranking dataset from it.
+//! Invariant: drift monitoring counts the same rows that an unsampled log has, and therefore the same kind as a ranking dataset from it.
 
 use covey_drift::{LoggedColumns, ScoredBatch};
 use covey_ml::Frame;
@@ -67,7 +67,9 @@ pub(super) fn record(
 ) -> Result<(), Failure> {
     let RankRequest { context, query, .. } = request;
     let inputs = inputs::frame(&loaded.version.spec.signature, &ranked.features)?;
-    let (ids, mut columns) = match local.logs_predictions() {
+    let sample = crate::log_entry::sample_of(context, crate::ensemble::deployment_of(&query.deployment));
+    let is_sampled = sample.is_none_or(|sample| sample.keeps(request_id(query)));
+    let (ids, mut columns) = match local.logs_predictions() && is_sampled {
         true => (
             ids(request_id(query), &ranked.items),
             logged_columns(request, ranked, &inputs)?,
@@ -88,6 +90,9 @@ pub(super) fn record(
     {
         column.values.fill(Value::Null);
     }
+    columns
+        .features
+        .extend(sample.map(|sample| sample.column(ids.len())));
     let at = query.event_times(now);
     crate::ensemble::count_query_vectors(context, local, &ranked.features, &at);
     let served = ScoredBatch {

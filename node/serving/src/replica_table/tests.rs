@@ -16,6 +16,7 @@ pub(crate) fn live() -> Deployment {
         queue_limit: 1,
         log_predictions: false,
         log_retention_micros: None,
+        log_sample: None,
         max_staleness_micros: None,
         retrieval: None,
         outputs: Vec::new(),

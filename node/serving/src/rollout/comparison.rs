@@ -129,6 +129,10 @@ impl ShadowComparison {
             }
             let is_supported = context.control.current().version() >= ClusterVersion::V3;
             if self.stores_pairs && is_supported && local.logs_predictions() {
+                // Only logged predictions get a label.
+                if let Some(sample) = covey_state::prediction_log::LogSample::of(&local.spec()) {
+                    pairs.retain(|(id, _)| sample.may_contain(id));
+                }
                 self.split.store(pairs);
             }
         });

@@ -11,7 +11,7 @@ use covey_runtime::group_client::same_named;
 use covey_state::comparison::{PAIRS_MAX, ScorePair};
 use covey_state::labels::ClassIndex;
 use covey_state::prediction_log::ServedPrediction;
-use covey_state::{Key, Record, Timestamp};
+use covey_state::{GroupId, Key, Record, Timestamp};
 
 use super::quality::RolloutSubject;
 
@@ -109,7 +109,7 @@ pub(super) async fn paired(
     let mut from = Some(Key::ScorePair(name.clone(), String::new()));
     while let Some(first) = from.take() {
         let (mut predictions, mut pairs) = (Vec::<(String, Timestamp)>::new(), Vec::<ScorePair>::new());
-        for (key, record) in page(context, caller, name, first).await? {
+        for (key, record) in page(context, caller, group, first).await? {
             if let (Key::ScorePair(_, id), Record::ScorePair(pair)) = (key, record) {
                 predictions.push((id, pair.at));
                 pairs.push(pair);
@@ -158,9 +158,12 @@ pub(super) async fn served(
 ) -> Result<Labeled, Failure> {
     let (name, versions) = (&subject.spec.name, [subject.current.version, subject.stable]);
     let (mut labeled, mut windows) = (Labeled::default(), BTreeMap::<Timestamp, [Scored; 2]>::new());
-    let mut from = Some(Key::Outcome(name.clone(), Timestamp::MIN, String::new()));
-    while let Some(first) = from.take() {
-        let records = page(context, caller, name, first).await?;
+    let mut unread = Vec::new();
+    for group in covey_features::prediction_log::layout(context, name).all() {
+        unread.push((group, Key::Outcome(name.clone(), Timestamp::MIN, String::new())));
+    }
+    while let Some((group, first)) = unread.pop() {
+        let (records, mut from) = (page(context, caller, group, first).await?, None);
         let is_full = records.len() == PAGE_RECORDS;
         for (key, record) in records {
             let (Key::Outcome(owner, start, id), Record::Outcome(outcome)) = (key, record) else {
@@ -179,6 +182,7 @@ pub(super) async fn served(
                 }
             }
         }
+        unread.extend(from.map(|from| (group, from)));
     }
     for [candidate, stable] in windows.into_values() {
         if !candidate.labels.is_empty() && !stable.labels.is_empty() {
@@ -192,19 +196,12 @@ pub(super) async fn served(
 async fn page(
     context: &Context,
     caller: &Caller,
-    name: &str,
+    group: GroupId,
     from: Key,
 ) -> Result<Vec<(Key, Record)>, Failure> {
     let (groups, fresh) = (&context.groups, Consistency::Linearizable);
     groups
-        .scan(
-            caller,
-            groups.group_of_name(name),
-            from,
-            same_named,
-            PAGE_RECORDS,
-            fresh,
-        )
+        .scan(caller, group, from, same_named, PAGE_RECORDS, fresh)
         .await
 }
 

@@ -189,7 +189,10 @@ impl RunnerState {
         let spec = ranges::holdout(&run.pipeline, &training.spec)?;
         let (holdout, warnings) =
             covey_features::dataset::build(&self.context, &caller, spec, &|_| false, |_, _| {}).await?;
-        if let (Spine::Served { .. }, [warning, ..]) = (&holdout.spec.spine, warnings.as_slice()) {
+        // Both versions are compared on the same sample.
+        let sampled = covey_features::prediction_log::SAMPLED_LOG_WARNING;
+        let warning = warnings.iter().find(|warning| !warning.starts_with(sampled));
+        if let (Spine::Served { .. }, Some(warning)) = (&holdout.spec.spine, warning) {
             return Ok(failed_step(&format!(
                 "the versions cannot be compared on the prediction log: {warning}"
             )));

@@ -201,6 +201,8 @@ class Deployment(Normalized):
     queue_limit: int = 1024
     log_predictions: bool = False
     log_retention: Duration | None = None
+    log_sample: float | None = None
+    max_staleness: Duration | None = None
     labels: LabelPolicy | None = None
     outputs: Sequence[Output] = ()
     service: str | None = None
@@ -223,6 +225,7 @@ class Deployment(Normalized):
             retrieval=self.retrieval.wire() if self.retrieval else None,
             queue_limit=self.queue_limit,
             log_predictions=self.log_predictions,
+            log_sample=self.log_sample,
             labels=self.labels.wire() if self.labels else None,
             outputs=[output.wire() for output in self.outputs],
             ensemble=self._ensemble(),
@@ -233,6 +236,8 @@ class Deployment(Normalized):
             spec.version = self.version or 0
         if self.log_retention is not None:
             spec.log_retention_micros = duration_micros("log_retention", self.log_retention)
+        if self.max_staleness is not None:
+            spec.max_staleness_micros = duration_micros("max_staleness", self.max_staleness)
         return spec
 
     def _ensemble(self) -> serving.Ensemble | None:

@@ -17,6 +17,7 @@ use crate::id::{Digest, Timestamp};
 use crate::key::Key;
 use crate::output::{RefusedRow, RowWarning};
 use crate::plan::draft::Draft;
+use crate::plan::split;
 use crate::read::event_of;
 use crate::row::{Row, RowVersion};
 use crate::state_reader::Fault;
@@ -150,7 +151,8 @@ impl Replay {
     ) -> Result<Option<Skip>, Fault> {
         let (group, position) = origin.stored_at;
         let arrival = find_receipt(draft, origin.letter)?.map(|receipt| receipt.arrival);
-        let arrival = arrival.or((group == draft.position.group).then_some(Arrival::of(position)));
+        let is_comparable = split::shares_entry(draft, group, position.0)?;
+        let arrival = arrival.or(is_comparable.then_some(Arrival::of(position)));
         let mut version = row.version();
         if let Some((current, current_arrival)) = self.current_version(draft, &event)? {
             let has_own_time = |version: &RowVersion| version.created_time != version.event_time;

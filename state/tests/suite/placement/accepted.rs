@@ -31,6 +31,7 @@ fn control(problem: &Problem, before: &Placements) -> TestGroup {
         backup_as_of: None,
         mirror_as_of: None,
         restored_from: None,
+        backup_schedules: std::collections::BTreeMap::new(),
     };
     let nodes = problem.nodes.iter();
     let nodes = nodes.map(|node| (Key::Node(node.id), Record::from(node.clone())));

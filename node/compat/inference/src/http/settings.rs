@@ -54,12 +54,13 @@ pub(super) async fn live() -> Response {
 }
 
 /// The protocol calls the field `live`, KServe's client reads `ready`.
-/// A fenced cluster still serves reads, so it is ready unless the probe has the parameter `writes=true`.
+/// A fenced cluster and the survivors of an outage still serve reads, so they are ready unless the probe has the parameter `writes=true`.
 pub(super) async fn ready(State(api): State<InferenceApi>, uri: Uri) -> Response {
     let is_fenced = api.context.control.current().is_fenced;
     let mut parameters = uri.query().unwrap_or_default().split('&');
     let needs_writes = parameters.any(|parameter| parameter == "writes=true");
-    let ready = api.context.control.is_caught_up() && !(is_fenced && needs_writes);
+    let degraded = api.context.groups.degraded();
+    let ready = api.context.groups.is_ready() && !(needs_writes && (is_fenced || degraded.is_some()));
     let code = if ready {
         StatusCode::OK
     } else {
@@ -68,6 +69,10 @@ pub(super) async fn ready(State(api): State<InferenceApi>, uri: Uri) -> Response
     let mut body = json!({"live": ready, "ready": ready});
     if is_fenced {
         body["fenced"] = Json::Bool(true);
+    }
+    if let Some(degraded) = degraded {
+        body["degraded"] = json!(degraded.label());
+        body["staleness_ms"] = json!(u64::try_from(degraded.staleness().as_millis()).ok());
     }
     json_response(code, &body)
 }
