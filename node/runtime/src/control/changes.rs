@@ -10,6 +10,7 @@ use std::sync::Arc;
 use covey_state::clock::GroupClock;
 use covey_state::{Fault, Key, Record, StateReader, ViewId};
 
+use super::state::read_slots;
 use super::{AccessState, ControlState};
 
 /// The published copy and its predecessor.
@@ -58,6 +59,7 @@ impl ControlState {
                     self.is_fenced = clock.is_some_and(|clock| clock.is_fenced);
                 }
                 Key::Role(_) | Key::RoleBinding(_) | Key::Token(_) | Key::AccessSettings => has_access = true,
+                Key::SlotTable => self.slots = read_slots(view)?,
                 Key::DeletedView(_) => has_deleted_views = true,
                 Key::Derived(name, input) => self.set_input(name, input, view.get(key)?.as_ref()),
                 Key::Revision(name, number) => self.set_revision(name, *number, view.get(key)?),

@@ -10,6 +10,7 @@ use covey_state::monitor::Monitor;
 use covey_state::namespace::Namespace;
 use covey_state::pipeline::Pipeline;
 use covey_state::revision::ServiceRevision;
+use covey_state::split::SlotTable;
 use covey_state::topology::{Cluster, Node, Placement};
 use covey_state::{ClusterVersion, Fault, GroupId, Key, NodeId, Record, StateReader};
 
@@ -26,6 +27,8 @@ pub struct ControlState {
     pub placements: BTreeMap<GroupId, Placement>,
     /// Namespaces by name.
     pub namespaces: BTreeMap<String, Namespace>,
+    /// The published shard splits.
+    pub slots: SlotTable,
     /// Entities by name.
     pub entities: BTreeMap<String, Entity>,
     /// Feature views by name.
@@ -69,6 +72,7 @@ impl ControlState {
             .and_then(|record| GroupClock::try_from(record).ok());
         let mut state = Self {
             access: AccessState::read(view)?,
+            slots: read_slots(view)?,
             is_fenced: clock.is_some_and(|clock| clock.is_fenced),
             index,
             ..Self::default()
@@ -128,4 +132,10 @@ impl ControlState {
             (key, record) => tracing::error!(?key, ?record, "catalog key and record do not match"),
         }
     }
+}
+
+/// The slot table, which is empty until the first split.
+pub(super) fn read_slots(view: &dyn StateReader) -> Result<SlotTable, Fault> {
+    let table = view.get(&Key::SlotTable)?.map(SlotTable::try_from);
+    Ok(table.transpose()?.unwrap_or_default())
 }
