@@ -16,6 +16,7 @@ mod reconcile;
 mod rejoin;
 mod release;
 mod repair;
+mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 pub use error::MembershipError;
 pub use peer_calls::{MemberStatus, MembershipAction, PeerCalls, PeerReport};
 pub use repair::try_each_candidate;
+pub use split::{SplitCalls, advance_split};
 
 use crate::host::Host;
 use crate::probation::Probation;

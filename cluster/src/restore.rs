@@ -53,6 +53,19 @@ pub fn reinitialize(
     submit_durably(group, |done| log.purge(last.index, marker, done))
 }
 
+/// Erases a group that the restored cluster does not have. No host may use the stores.
+///
+/// # Errors
+/// When the stores cannot be written. The call may be repeated.
+pub fn erase((raftdb, statedb): (&RaftDb, &StateDb), group: GroupId) -> Result<(), Error> {
+    submit_durably(group, |done| {
+        raftdb.drop_group(group, done);
+        Ok(())
+    })?;
+    let cleared = statedb.group(group).clear();
+    cleared.map_err(Error::storage("erase the state", group))
+}
+
 fn single_member(last: &LogId, me: &Peer) -> Result<StoredMembership, Error> {
     let node = me.node.get();
     let addresses = BTreeMap::from([(node, me.clone().into())]);

@@ -92,7 +92,7 @@ pub fn catch_up(
     Ok(())
 }
 
-/// Applies entries in one batch. Returns the membership after them.
+/// Applies entries in one batch per split. Returns the membership after them.
 fn apply(
     statedb: &StateDb,
     group: GroupId,
@@ -120,6 +120,12 @@ fn apply(
             }
         }
         last = Some(id);
+        // The child of a split starts with the state at the cut.
+        if batch.cut().is_some() {
+            let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
+            written.map_err(Error::storage("write the state", group))?;
+            batch = statedb.group(group).batch();
+        }
     }
     let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
     written.map_err(Error::storage("write the state", group))?;

@@ -9,6 +9,7 @@ mod node;
 mod rebuild;
 mod recover;
 mod restore;
+mod restore_splits;
 mod server;
 mod services;
 mod settings;

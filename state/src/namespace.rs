@@ -1,6 +1,6 @@
 //! Namespaces: separate groups for some entities, and the failures that those groups have to survive.
 //!
-//! A namespace's groups are assigned once and never change. The namespace `default` has the groups that the cluster was created
+//! A namespace's span is assigned once, and splits add groups to it. The namespace `default` has the groups that the cluster was created
 //! with. It also holds all named objects without rows: models, jobs, datasets, drift windows, runs.
 
 use std::fmt;
@@ -78,7 +78,7 @@ pub struct Namespace {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Its groups, which never change.
+    /// The groups that it was created with.
     #[n(1)]
     pub span: Span,
     /// Their placement policy.

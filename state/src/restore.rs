@@ -3,6 +3,8 @@
 //! Invariants: all former nodes are removed, and their ids are never reused; the new node is the only member of every group; the
 //! rest of the catalog is unchanged.
 
+mod splits;
+
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -14,6 +16,8 @@ use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 use crate::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
 use crate::version::ClusterVersion;
+
+pub use self::splits::reconcile_splits;
 
 /// A restored cluster and the changes that create it.
 #[derive(Debug, Clone, PartialEq)]

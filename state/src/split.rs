@@ -7,6 +7,7 @@
 //! state at the cut, restricted to the keys that [`Shard::inherits`] selects.
 
 mod fragments;
+mod policy;
 mod table;
 
 use std::fmt;
@@ -22,6 +23,7 @@ use crate::slot::{SLOTS, slot_of_entity};
 use crate::state_reader::{Fault, MemoryState, StateReader};
 
 pub use self::fragments::{Fragment, Fragments, slot_of_key};
+pub use self::policy::{AutoSplit, SplitPolicy};
 pub use self::table::SlotTable;
 
 /// The slots whose lowest `bits` bits equal `residue`.
@@ -69,7 +71,7 @@ pub struct ShardState {
     pub lineage: Vec<Cut>,
 }
 
-/// The steps of a split, in order. Each is idempotent.
+/// The steps of a split, in order, and the settings that start splits. Each is idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum SplitCommand {
     /// Control: allocates the child of a group, if it still has this shard. Returns the child's number.
@@ -84,6 +86,12 @@ pub enum SplitCommand {
     /// Control: adds a cut to the slot table, and places the child like its parent. Returns the table's epoch.
     #[n(3)]
     Publish(#[n(0)] Cut),
+    /// Control: sets [`SplitPolicy::target`] for the namespace that begins with this group.
+    #[n(4)]
+    SetTarget(#[n(0)] GroupId, #[n(1)] u64),
+    /// Control: sets [`SplitPolicy::auto`] for the namespace that begins with this group.
+    #[n(5)]
+    SetAuto(#[n(0)] GroupId, #[n(1)] Option<AutoSplit>),
 }
 
 impl Shard {

@@ -1,4 +1,4 @@
-//! `covey group`: shows the placement and the log positions of the groups, and moves replicas and leaders manually.
+//! `covey group`: shows the placement and the log positions of the groups, splits groups, and moves replicas and leaders.
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice};
@@ -58,6 +58,17 @@ pub enum Group {
         #[arg(long, default_value = "1m", value_name = "LENGTH")]
         wait: TimeSpan,
     },
+    /// Move half of a data group's entities to a new group, while reads and writes continue
+    #[command(after_help = "Examples:\n  covey group split g3\n\n\
+        A split cannot be undone. To split all groups of a namespace, use `covey namespace split`.")]
+    Split {
+        /// Raft group ID, such as g3
+        #[arg(value_parser = group_number)]
+        group: u64,
+        /// How long to wait for the split. Use 0s to return immediately
+        #[arg(long, default_value = "10m", value_name = "LENGTH")]
+        wait: TimeSpan,
+    },
     /// Create a snapshot of a group on the connected node
     #[command(after_help = "Examples:\n  covey group snapshot 3 --endpoint http://127.0.0.1:7410")]
     Snapshot {
@@ -97,6 +108,7 @@ impl Group {
                 wait_for_leader(&client, group, (&to, wait)).await?;
                 print(&show(&client, group).await?, access.output);
             }
+            Self::Split { group, wait } => print(&split(&client, group, wait).await?, access.output),
             Self::Snapshot { group } => {
                 let request = with_long_timeout(v1::TakeSnapshotRequest { group });
                 let reply = client.admin().take_snapshot(request).await?.into_inner();
@@ -120,6 +132,29 @@ pub(crate) fn group_number(text: &str) -> Result<u64, String> {
 async fn show(client: &Client, group: u64) -> Result<v1::GroupDetail, CliError> {
     let request = v1::GetGroupRequest { group };
     Ok(client.cluster().get_group(request).await?.into_inner())
+}
+
+/// Splits a group, and returns its state afterwards.
+async fn split(client: &Client, group: u64, wait: TimeSpan) -> Result<v1::GroupDetail, CliError> {
+    let request = v1::SplitGroupRequest { group };
+    let child = client.cluster().split_group(request).await?.into_inner().child;
+    if wait.micros() == 0 {
+        return show(client, group).await;
+    }
+    let detail = wait_for(
+        &format!("splitting group g{group}"),
+        wait.duration(),
+        async || {
+            let detail = show(client, group).await?;
+            Ok(match detail.splitting_into == child {
+                true => PollOutcome::Pending(format!("copying data to g{child}")),
+                false => PollOutcome::Reached(detail),
+            })
+        },
+    )
+    .await?;
+    print_notice(&format!("group g{child} now has half of the slots of g{group}"));
+    Ok(detail)
 }
 
 async fn wait_settled(client: &Client, group: u64, wait: TimeSpan) -> Result<(), CliError> {
@@ -176,6 +211,12 @@ fn print(detail: &v1::GroupDetail, output: Output) {
         .with("group", detail.group)
         .with("namespace", detail.namespace.clone())
         .with("policy", detail.policy.clone())
+        .with("slots", detail.slots.clone())
+        .with("split from", Some(detail.parent).filter(|group| *group > 0))
+        .with(
+            "splitting into",
+            Some(detail.splitting_into).filter(|group| *group > 0),
+        )
         .with("settled", detail.settled)
         .with("voters", placement.voters)
         .with("learners", placement.learners)

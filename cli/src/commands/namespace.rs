@@ -31,6 +31,23 @@ pub struct Policy {
     survive: Option<Survive>,
 }
 
+/// The thresholds for automatic splits.
+#[derive(Debug, clap::Args)]
+pub struct Thresholds {
+    /// Split a group whose size on disk exceeds this many MiB
+    #[arg(long, value_name = "NUMBER", required_unless_present_any = ["load", "off"])]
+    size_mib: Option<u32>,
+    /// Split a group that handles more than this many log entries and reads per second
+    #[arg(long, value_name = "NUMBER")]
+    load: Option<u64>,
+    /// Stop splitting automatically when the namespace has this many groups [default: 256]
+    #[arg(long, value_name = "NUMBER")]
+    max_groups: Option<u64>,
+    /// Turn automatic splits off
+    #[arg(long, conflicts_with_all = ["size_mib", "load", "max_groups"])]
+    off: bool,
+}
+
 /// Subcommands of `covey namespace`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Namespace {
@@ -53,7 +70,7 @@ pub enum Namespace {
         name: String,
         #[command(flatten)]
         policy: Policy,
-        /// Number of Raft groups to partition the rows across. Must be a power of two, and cannot be changed later
+        /// Number of Raft groups to partition the rows across. Must be a power of two. `covey namespace split` adds more later
         #[arg(long, default_value_t = 1, value_name = "NUMBER")]
         groups: u64,
         /// How long to wait for the groups to be created. Use 0s to return immediately
@@ -69,6 +86,29 @@ pub enum Namespace {
         name: String,
         #[command(flatten)]
         policy: Policy,
+    },
+    /// Split a namespace's Raft groups until it has the given number, while reads and writes continue
+    #[command(after_help = "Examples:\n  covey namespace split default --groups 16\n\n\
+        Splits cannot be undone. To stop early, run the command with the current number of groups.")]
+    Split {
+        /// Name of the namespace
+        name: String,
+        /// Total number of Raft groups. A power of two gives groups of equal size
+        #[arg(long, value_name = "NUMBER")]
+        groups: u64,
+        /// How long to wait for the splits. Use 0s to return immediately
+        #[arg(long, default_value = "10m", value_name = "LENGTH")]
+        wait: TimeSpan,
+    },
+    /// Split a namespace's Raft groups automatically by size or load. Replaces the earlier thresholds
+    #[command(after_help = "Examples:\n  \
+        covey namespace auto-split default --size-mib 32768 --load 5000\n  \
+        covey namespace auto-split default --off")]
+    AutoSplit {
+        /// Name of the namespace
+        name: String,
+        #[command(flatten)]
+        thresholds: Thresholds,
     },
 }
 
@@ -115,6 +155,14 @@ impl Namespace {
                 card(&put(&client, &name, policy, 0).await?).print(access.output);
                 print_notice("replicas move automatically; see `covey status`");
             }
+            Self::Split { name, groups, wait } => {
+                split(&client, &name, groups, wait).await?;
+                card(&find(&client, &name).await?).print(access.output);
+            }
+            Self::AutoSplit { name, thresholds } => {
+                set_auto_split(&client, &name, thresholds).await?;
+                card(&find(&client, &name).await?).print(access.output);
+            }
         }
         Ok(())
     }
@@ -148,6 +196,47 @@ pub(crate) async fn wait_until_created(client: &Client, name: &str, wait: Durati
     .await
 }
 
+async fn split(client: &Client, name: &str, groups: u64, wait: TimeSpan) -> Result<(), CliError> {
+    let request = v1::SplitNamespaceRequest {
+        name: name.to_owned(),
+        groups,
+    };
+    client.cluster().split_namespace(request).await?;
+    if wait.micros() == 0 {
+        return Ok(());
+    }
+    wait_for(
+        &format!("splitting namespace {name}"),
+        wait.duration(),
+        async || {
+            let done = find(client, name).await?.current_groups;
+            Ok(match done >= groups {
+                true => PollOutcome::Reached(()),
+                false => PollOutcome::Partial {
+                    done,
+                    total: groups,
+                    text: "groups".to_owned(),
+                },
+            })
+        },
+    )
+    .await
+}
+
+async fn set_auto_split(client: &Client, name: &str, thresholds: Thresholds) -> Result<(), CliError> {
+    let auto = v1::AutoSplit {
+        bytes: u64::from(thresholds.size_mib.unwrap_or(0)) << 20,
+        load: thresholds.load.unwrap_or(0),
+        max_groups: thresholds.max_groups,
+    };
+    let request = v1::SetAutoSplitRequest {
+        name: name.to_owned(),
+        auto_split: (!thresholds.off).then_some(auto),
+    };
+    client.cluster().set_auto_split(request).await?;
+    Ok(())
+}
+
 async fn find(client: &Client, name: &str) -> Result<v1::Namespace, CliError> {
     let existing = list(client)
         .await?
@@ -179,6 +268,7 @@ async fn put(client: &Client, name: &str, policy: Policy, groups: u64) -> Result
 }
 
 fn card(namespace: &v1::Namespace) -> Card {
+    let (auto, nonzero) = (namespace.auto_split.as_ref(), |number: &u64| *number > 0);
     Card::default()
         .with("namespace", namespace.name.clone())
         .with("groups", groups_text(namespace))
@@ -186,9 +276,23 @@ fn card(namespace: &v1::Namespace) -> Card {
         .with("survive", survive_text(namespace))
         .with("made", namespace.made)
         .with("broken", namespace.broken.clone())
+        .with("group count", namespace.current_groups.max(namespace.groups))
+        .with("target groups", Some(namespace.target_groups).filter(nonzero))
+        .with("split above bytes", auto.map(|auto| auto.bytes).filter(nonzero))
+        .with("split above load", auto.map(|auto| auto.load).filter(nonzero))
+        .with("max groups", auto.and_then(|auto| auto.max_groups))
 }
 
+/// The groups as ranges, such as `1-4,9-9`.
 fn groups_text(namespace: &v1::Namespace) -> String {
+    if !namespace.group_ids.is_empty() {
+        let runs = namespace.group_ids.chunk_by(|group, next| group + 1 == *next);
+        let ranges: Vec<String> = runs
+            .map(|run| format!("{}-{}", run[0], run[run.len() - 1]))
+            .collect();
+        return ranges.join(",");
+    }
+    // Earlier releases report only the first group and the number.
     let last = namespace.first_group + namespace.groups.max(1) - 1;
     format!("{}-{last}", namespace.first_group)
 }

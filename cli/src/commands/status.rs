@@ -38,6 +38,7 @@ impl Status {
             .with("replication factor", status.replication_factor)
             .with("version", status.version)
             .with("groups moving", status.groups_moving)
+            .with("groups splitting", status.groups_splitting)
             .with("groups without leader", status.groups_without_leader)
             .with(
                 "artifact copies missing",

@@ -75,7 +75,11 @@ impl Verify {
 async fn all_groups(client: &Client) -> Result<Vec<u64>, CliError> {
     let request = v1::GetStatusRequest {};
     let status = client.cluster().get_status(request).await?.into_inner();
-    Ok((0..=status.groups).collect())
+    Ok(match status.group_ids.is_empty() {
+        // Earlier releases report only the number.
+        true => (0..=status.groups).collect(),
+        false => status.group_ids,
+    })
 }
 
 /// Compares the replicas of one group and shows the progress.

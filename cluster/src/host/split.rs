@@ -24,6 +24,8 @@ use crate::throttle::ByteThrottle;
 
 /// The first pause between a child's campaigns. The other members may need a few to apply the cut.
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(25);
+/// The pause before a failed step is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 impl Host {
     /// The child of a pending split for which the local replica has copied all data. Blocks on disk I/O.
@@ -71,24 +73,30 @@ pub(super) fn start(inner: &Arc<Inner>) {
             biased;
             _ = closing.wait_for(|closing| *closing) => {}
             () = run_starts(&inner, &changed, &copies) => {}
-            () = run_copies(&inner, &copies, throttle) => {}
+            () = run_copies(&inner, &changed, &copies, throttle) => {}
         }
     });
 }
 
-async fn run_starts(inner: &Weak<Inner>, changed: &GroupQueue, copies: &GroupQueue) {
+async fn run_starts(inner: &Weak<Inner>, changed: &Arc<GroupQueue>, copies: &GroupQueue) {
     loop {
         let parent = changed.pop().await;
         let Some(inner) = inner.upgrade() else { return };
         if let Err(error) = start_children(&inner, parent).await {
             tracing::warn!(group = %parent, reason = chain(&error), "failed to start the children of this group");
+            retry_later(changed, parent);
         }
         copies.push(parent);
     }
 }
 
 /// Works on the groups in turn, one chunk at a time. A snapshot install interrupts a group's work, and queues it again at its end.
-async fn run_copies(inner: &Weak<Inner>, copies: &GroupQueue, mut throttle: ByteThrottle) {
+async fn run_copies(
+    inner: &Weak<Inner>,
+    changed: &Arc<GroupQueue>,
+    copies: &GroupQueue,
+    mut throttle: ByteThrottle,
+) {
     loop {
         let group = copies.pop().await;
         let Some(inner) = inner.upgrade() else { return };
@@ -108,10 +116,21 @@ async fn run_copies(inner: &Weak<Inner>, copies: &GroupQueue, mut throttle: Byte
                 replica.mark_corrupt(&chain(&source));
             }
             Err(error) => {
-                tracing::warn!(%group, reason = chain(&error), "a split's copy or purge was interrupted")
+                tracing::warn!(%group, reason = chain(&error), "a split's copy or purge was interrupted");
+                retry_later(changed, group);
             }
         }
     }
+}
+
+/// Queues a group again after a failure, such as a full disk. Nothing else would, and its split would never finish.
+fn retry_later(changed: &Arc<GroupQueue>, group: GroupId) {
+    let changed = Arc::clone(changed);
+    tokio::spawn(async move {
+        // sleep: no event signals that the cause is gone.
+        tokio::time::sleep(RETRY_PAUSE).await;
+        changed.push(group);
+    });
 }
 
 async fn start_children(inner: &Arc<Inner>, group: GroupId) -> Result<(), Error> {

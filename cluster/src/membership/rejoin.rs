@@ -2,12 +2,44 @@
 //!
 //! Invariant: the node cannot know whether it has voted in the group before, so it returns only through a new admission.
 
+use std::collections::BTreeSet;
+
 use covey_state::GroupId;
+use covey_state::split::SlotTable;
 use tokio::time::Instant;
 
 use super::{Membership, MembershipError, PeerCalls, try_each_candidate};
+use crate::blocking::blocking;
+use crate::error::chain;
 
 impl<C: PeerCalls> Membership<C> {
+    /// Calls [`Self::rejoin`] for each split-off group that is placed on this node, has no replica here, and will not get one from
+    /// a local ancestor.
+    pub async fn rejoin_children(&self, table: &SlotTable) {
+        let mut awaited: BTreeSet<GroupId> = BTreeSet::new();
+        // Parents come before their children.
+        let cuts: Vec<_> = table.cuts.values().flatten().copied().collect();
+        for cut in cuts {
+            if self.host.applied(cut.child).is_some() {
+                continue;
+            }
+            let host = self.host.clone();
+            if awaited.contains(&cut.parent)
+                || (host.applied(cut.parent).is_some()
+                    && blocking(move || host.awaits_cut(&cut)).await.unwrap_or(true))
+            {
+                awaited.insert(cut.child);
+                continue;
+            }
+            let placement = self.calls.placement(cut.child);
+            if placement.is_some_and(|placement| placement.contains(self.node()))
+                && let Err(error) = self.rejoin(cut.child).await
+            {
+                tracing::debug!(group = %cut.child, reason = chain(&error), "cannot rejoin this group yet");
+            }
+        }
+    }
+
     /// Asks the leader to remove this node from a group that has no replica here. If the placement includes the node, the leader
     /// then admits it again. Does nothing if the group has a replica here.
     ///

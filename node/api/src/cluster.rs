@@ -1,7 +1,7 @@
 //! The `Cluster` and `Admin` services. They only convert requests and replies; other modules do the work.
 
 use covey_membership::{PeerDiscovery, activity, admin, groups, namespaces, replication, report};
-use covey_membership::{backup, upgrade, verify};
+use covey_membership::{backup, splits, upgrade, verify};
 use covey_ops::{cost, doctor};
 use covey_proto::v1;
 use covey_proto::v1::admin_server::{Admin, AdminServer};
@@ -237,6 +237,32 @@ impl Cluster for ClusterApi {
         Ok(Response::new(v1::PutNamespaceReply {
             namespace: Some(namespace),
         }))
+    }
+
+    async fn split_group(
+        &self,
+        request: Request<v1::SplitGroupRequest>,
+    ) -> Result<Response<v1::SplitGroupReply>, Status> {
+        let caller = Caller::of(&request);
+        let group = covey_state::GroupId::new(request.into_inner().group);
+        let child = splits::split_group(&self.context, &caller, group).await?;
+        Ok(Response::new(v1::SplitGroupReply { child }))
+    }
+
+    async fn split_namespace(
+        &self,
+        request: Request<v1::SplitNamespaceRequest>,
+    ) -> Result<Response<v1::SplitNamespaceReply>, Status> {
+        splits::split_namespace(&self.context, &Caller::of(&request), request.into_inner()).await?;
+        Ok(Response::new(v1::SplitNamespaceReply {}))
+    }
+
+    async fn set_auto_split(
+        &self,
+        request: Request<v1::SetAutoSplitRequest>,
+    ) -> Result<Response<v1::SetAutoSplitReply>, Status> {
+        splits::set_auto_split(&self.context, &Caller::of(&request), request.into_inner()).await?;
+        Ok(Response::new(v1::SetAutoSplitReply {}))
     }
 
     async fn get_upgrade(

@@ -51,7 +51,9 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
     Ok(v1::ClusterStatus {
         id: Uuid::from_u128(cluster.id).to_string(),
         name: cluster.name.clone(),
-        groups: cluster.next_group - 1,
+        groups: catalog.placements.len().saturating_sub(1) as u64,
+        group_ids: catalog.placements.keys().map(|group| group.get()).collect(),
+        groups_splitting: catalog.slots.pending.len() as u64,
         replication_factor: cluster.replication_factor,
         version: cluster.version.get(),
         nodes: catalog

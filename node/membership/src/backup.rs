@@ -25,6 +25,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_state::erasure::files;
+use covey_state::split::ShardState;
 use covey_state::{Digest, GroupId, Key, StateReader as _};
 use covey_storage::{GroupState, GroupView, SnapshotFile, StateDb};
 use tokio::sync::mpsc;
@@ -36,6 +37,7 @@ use tracing::Instrument as _;
 use uuid::Uuid;
 
 use crate::durability;
+use crate::splits::wait_until_placed;
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;
@@ -52,9 +54,7 @@ type Sender = mpsc::Sender<Result<v1::BackupPart, Status>>;
 
 /// Exports a group from this node, or else from the nearest one that has it.
 pub async fn export_group(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
-    if !context.control.current().placements.contains_key(&group) {
-        return Err(Failure::not_found("group", group.to_string()));
-    }
+    wait_until_placed(context, caller, group).await?;
     let mut last_error = match export_local_group(context, caller, group).await {
         Err(failure) => failure,
         exported => return exported,
@@ -124,14 +124,21 @@ pub async fn export_local_group(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// The final part, without the encoded log position. For the control group it includes cluster metadata.
+/// The final part, without the encoded log position. It includes cluster metadata, or a data group's splits.
 fn end_part(group: GroupId, index: u64, view: &GroupView) -> Result<v1::BackupEnd, Failure> {
     let end = v1::BackupEnd {
         index,
         ..v1::BackupEnd::default()
     };
     if group != GroupId::CONTROL {
-        return Ok(end);
+        let Some(state) = ShardState::read(view)? else {
+            return Ok(end);
+        };
+        return Ok(v1::BackupEnd {
+            groups: state.children.iter().map(|cut| cut.child.get()).collect(),
+            origin_index: state.lineage.last().map(|cut| cut.index),
+            ..end
+        });
     }
     let catalog = ControlState::read(view, index)?;
     let Some(cluster) = &catalog.cluster else {

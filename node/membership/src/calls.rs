@@ -175,7 +175,7 @@ pub async fn request_dismissal(
         .map_err(|status| to_obstacle(&Failure::from_peer(leader, status)))
 }
 
-fn to_obstacle(failure: &Failure) -> MembershipError {
+pub(crate) fn to_obstacle(failure: &Failure) -> MembershipError {
     if failure.is_transient() {
         MembershipError::Unavailable(chain(failure))
     } else {

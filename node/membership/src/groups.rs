@@ -15,6 +15,7 @@ use covey_state::{Command, GroupId, NodeId};
 use super::admin::{REPORT_TIMEOUT, fresh_catalog};
 use super::plan::{build_problem, propose_placements};
 use super::report::{Reports, is_settled};
+use super::splits::{namespace_of, shard_of};
 
 /// Describes one group: its placement and current replicas.
 pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<v1::GroupDetail, Failure> {
@@ -25,10 +26,7 @@ pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<
         .leaders()
         .get(&group)
         .is_some_and(|leader| is_settled(leader, placement));
-    let namespace = catalog
-        .namespaces
-        .values()
-        .find(|namespace| namespace.span.contains(group));
+    let namespace = namespace_of(&catalog, group);
     let replicas = reports.into_replicas().into_iter();
     Ok(v1::GroupDetail {
         group: group.get(),
@@ -41,6 +39,11 @@ pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<
             .to_string(),
         placement: Some(placement.clone().into()),
         settled,
+        slots: shard_of(&catalog, group)
+            .map(|shard| shard.to_string())
+            .unwrap_or_default(),
+        parent: catalog.slots.origin(group).map_or(0, |cut| cut.parent.get()),
+        splitting_into: catalog.slots.pending.get(&group).map_or(0, |child| child.get()),
         replicas: replicas.filter(|replica| replica.group == group.get()).collect(),
     })
 }

@@ -17,6 +17,7 @@ mod plan;
 mod removal;
 pub mod replication;
 pub mod report;
+pub mod splits;
 pub mod upgrade;
 pub mod verify;
 mod watch;
@@ -47,6 +48,7 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(2);
+const SPLIT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Manages group membership on this node. Clones share state.
 #[derive(Clone)]
@@ -86,6 +88,17 @@ impl Membership {
         root.run("liveness", move || this.clone().monitor_liveness());
         let this = self.clone();
         root.run("placement", move || this.clone().run_placement());
+        let this = self.clone();
+        root.run("split-planner", move || this.clone().run_split_planner());
+        self.spawn_periodic(root, ("splits", SPLIT_INTERVAL), async |this| {
+            this.advance_splits().await
+        });
+        self.spawn_periodic(root, ("rejoin", REPAIR_INTERVAL), async |this| {
+            if this.context.control.is_caught_up() {
+                let catalog = this.context.control.current();
+                this.members.rejoin_children(&catalog.slots).await;
+            }
+        });
         self.spawn_periodic(root, ("members", CHANGE_INTERVAL), async |this| {
             this.members.reconcile()
         });

@@ -47,14 +47,20 @@ pub async fn put(
 }
 
 fn describe(catalog: &ControlState, namespace: &Namespace) -> v1::Namespace {
-    let placed = || {
-        namespace
-            .span
-            .iter()
-            .filter_map(|group| catalog.placements.get(&group).map(|placed| (group, placed)))
-    };
+    let groups = catalog.slots.groups(namespace.span);
+    let mut placements = groups.iter().filter_map(|group| catalog.placements.get(group));
+    let first = GroupId::new(namespace.span.first);
+    let splits = catalog.slots.policies.get(&first).copied().unwrap_or_default();
     v1::Namespace {
-        made: placed().all(|(_, placement)| placement.is_created()),
+        made: placements.all(|placement| placement.is_created()),
+        group_ids: groups.iter().map(|group| group.get()).collect(),
+        current_groups: groups.len() as u64,
+        target_groups: splits.target,
+        auto_split: splits.auto.map(|auto| v1::AutoSplit {
+            bytes: auto.bytes,
+            load: auto.load,
+            max_groups: Some(auto.groups_max),
+        }),
         broken: policy_violation(catalog, namespace).unwrap_or_default(),
         ..namespace.clone().into()
     }
@@ -72,18 +78,23 @@ fn policy_violation(catalog: &ControlState, namespace: &Namespace) -> Option<Str
         .as_ref()
         .map_or(1, |cluster| cluster.replication_factor);
     let required = policy.voters(factor as usize);
-    namespace.span.iter().find_map(|group| {
-        let placed = catalog.placements.get(&group)?;
-        let voters = catalog
-            .nodes
-            .values()
-            .filter(|node| placed.voters.contains(&node.id));
-        let [in_primary, within, ..] = score(policy, voters);
-        let satisfied = match policy {
-            Policy::Anywhere => true,
-            Policy::SurviveZone { .. } => in_primary == required && within >= 3,
-            Policy::SurviveRegion { .. } => in_primary == 2 && within == placed.voters.len(),
-        };
-        (!satisfied || placed.voters.len() < required).then(|| format!("group {group} is not placed so yet"))
-    })
+    catalog
+        .slots
+        .groups(namespace.span)
+        .into_iter()
+        .find_map(|group| {
+            let placed = catalog.placements.get(&group)?;
+            let voters = catalog
+                .nodes
+                .values()
+                .filter(|node| placed.voters.contains(&node.id));
+            let [in_primary, within, ..] = score(policy, voters);
+            let satisfied = match policy {
+                Policy::Anywhere => true,
+                Policy::SurviveZone { .. } => in_primary == required && within >= 3,
+                Policy::SurviveRegion { .. } => in_primary == 2 && within == placed.voters.len(),
+            };
+            (!satisfied || placed.voters.len() < required)
+                .then(|| format!("group {group} is not placed so yet"))
+        })
 }

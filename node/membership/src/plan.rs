@@ -9,6 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::liveness::LivenessSnapshot;
+use covey_state::namespace::Policy;
 use covey_state::placement::{Demand, Problem, place};
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, Rejection};
@@ -90,13 +91,37 @@ impl Membership {
             return Ok(());
         }
         let (input, from) = (problem.clone(), before.clone());
-        let after = self.context.compute.run_now(move || place(&input, &from)).await;
+        let splitting: Vec<GroupId> = catalog.slots.pending.keys().copied().collect();
+        let planning = move || place_around_splits(&input, from, &splitting);
+        let after = self.context.compute.run_now(planning).await;
         if after == before {
             *solved = Some((problem, before));
             return Ok(());
         }
         propose_placements(&self.context, &Caller::internal("placement"), &before, after).await
     }
+}
+
+/// Plans as if the replicas of the groups that are being split were pinned, because a new replica would start its copy again.
+fn place_around_splits(
+    problem: &Problem,
+    mut from: BTreeMap<GroupId, Placement>,
+    splitting: &[GroupId],
+) -> BTreeMap<GroupId, Placement> {
+    let mut pinned = Vec::new();
+    for group in splitting {
+        if let Some(placement) = from.get_mut(group).filter(|it| !it.pins.replicas) {
+            placement.pins.replicas = true;
+            pinned.push(*group);
+        }
+    }
+    let mut planned = place(problem, &from);
+    for group in pinned {
+        if let Some(placement) = planned.get_mut(&group) {
+            placement.pins.replicas = false;
+        }
+    }
+    planned
 }
 
 /// Proposes every placement that changed. A rejected placement does not block the others; the first rejection is returned at the
@@ -139,34 +164,23 @@ pub(super) async fn propose_placements(
 /// The placement problem for the catalog and liveness observations; `None` before the cluster exists.
 pub(super) fn build_problem(catalog: &ControlState, observed: &LivenessSnapshot) -> Option<Problem> {
     let cluster = catalog.cluster.as_ref()?;
-    let demand = |group: GroupId| {
-        let namespace = catalog
-            .namespaces
-            .values()
-            .find(|namespace| namespace.span.contains(group));
-        let weight = observed.weights.get(&group).copied();
-        let current = || {
-            catalog
-                .placements
-                .get(&group)
-                .map(|placement| placement.weight)
-                .unwrap_or_default()
+    let mut policies: BTreeMap<GroupId, &Policy> = BTreeMap::new();
+    for namespace in catalog.namespaces.values() {
+        let groups = catalog.slots.groups(namespace.span).into_iter();
+        policies.extend(groups.map(|group| (group, &namespace.policy)));
+    }
+    let demand = |(group, placement): (&GroupId, &Placement)| {
+        let demand = Demand {
+            policy: policies.get(group).copied().cloned().unwrap_or_default(),
+            weight: observed.weights.get(group).copied().unwrap_or(placement.weight),
         };
-        Demand {
-            policy: namespace
-                .map(|namespace| namespace.policy.clone())
-                .unwrap_or_default(),
-            weight: weight.unwrap_or_else(current),
-        }
+        (*group, demand)
     };
     Some(Problem {
         nodes: catalog.nodes.values().cloned().collect(),
         unresponsive: observed.silent.clone(),
         dead: observed.dead.clone(),
-        groups: (0..cluster.next_group)
-            .map(GroupId::new)
-            .map(|group| (group, demand(group)))
-            .collect(),
+        groups: catalog.placements.iter().map(demand).collect(),
         replication_factor: cluster.replication_factor,
     })
 }

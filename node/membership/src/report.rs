@@ -216,10 +216,19 @@ pub fn local_replicas(context: &Context) -> Vec<Replica> {
     let host = context.groups.host();
     let node = context.groups.node();
     let statuses = host.groups();
-    let replicas = statuses.iter().map(|status| Replica {
-        bytes: context.groups.statedb().group(status.group).bytes_in_files(),
-        reads: context.groups.reads(status.group),
-        ..replica(node, status)
+    let catalog = context.control.current();
+    let replicas = statuses.iter().map(|status| {
+        let state = context.groups.statedb().group(status.group);
+        let is_pending = catalog.slots.pending.contains_key(&status.group);
+        let copied = is_pending.then(|| state.copied_child().ok().flatten()).flatten();
+        let is_parent = !catalog.slots.cuts_of(status.group).is_empty();
+        Replica {
+            bytes: state.bytes_in_files(),
+            reads: context.groups.reads(status.group),
+            copied_child: copied.map_or(0, GroupId::get),
+            has_leftovers: is_parent && state.has_leftovers().unwrap_or(true),
+            ..replica(node, status)
+        }
     });
     replicas.collect()
 }
@@ -259,6 +268,8 @@ fn replica(node: NodeId, status: &GroupStatus) -> Replica {
         joint: status.joint,
         bytes: 0,
         reads: 0,
+        copied_child: 0,
+        has_leftovers: false,
         caught_up: match status.role {
             Role::Leader => Members::from_status(node, status)
                 .caught_up

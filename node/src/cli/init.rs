@@ -24,7 +24,7 @@ pub(super) struct Init {
     /// Name of the cluster
     #[arg(long, default_value = "covey")]
     name: String,
-    /// Number of Raft groups to partition the data across. Must be a power of two, and cannot be changed later
+    /// Number of Raft groups to partition the data across. Must be a power of two. `covey namespace split` adds more later
     #[arg(long, default_value_t = NewCluster::GROUPS, value_name = "NUMBER")]
     groups: u64,
     /// Number of replicas per Raft group once enough nodes have joined. Must be odd

@@ -9,7 +9,7 @@ mod copy;
 mod erasure;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -24,7 +24,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::node::NodeStores;
-use super::{encryption, restore, telemetry};
+use super::{encryption, restore, restore_splits, telemetry};
 pub(crate) use status::MirrorStatus;
 
 /// How often a mirror that has caught up polls for new entries.
@@ -137,6 +137,7 @@ impl Mirror {
         let as_of = self.complete_as_of()?;
         self.status.is_promoted = true;
         self.status.write(&self.config.data_dir)?;
+        restore_splits::reconcile(&self.stores)?;
         let (created, statedb) = (restore::created_groups(&self.stores)?, &self.stores.statedb);
         for group in statedb
             .groups()?
@@ -178,13 +179,20 @@ impl Mirror {
         } else {
             reached
         };
+        let mut has_new_group = false;
         for (group, page) in &pages {
             replay(&self.stores.statedb.group(*group), &page.entries, until)?;
+            let children = restore_splits::children(&self.stores, *group)?;
+            has_new_group |= children.iter().any(|child| !pages.contains_key(child));
         }
         if pages.values().any(|page| !page.entries.is_empty()) {
             self.stores.statedb.flush()?;
         }
         erasure::clean(&self.stores)?;
+        // A group that a cut has just created is only as recent as that cut.
+        if has_new_group {
+            return Ok(false);
+        }
         if is_last || self.status.as_of_micros.is_some() {
             self.status.as_of_micros = self.status.as_of_micros.max(Some(reached.micros()));
             self.status.write(&self.config.data_dir)?;
@@ -200,12 +208,7 @@ impl Mirror {
                 self.status.cluster_id.clone_from(&catalog.cluster_id);
                 self.status.write(&self.config.data_dir)?;
             }
-            let others = catalog
-                .groups
-                .iter()
-                .copied()
-                .map(GroupId::new)
-                .filter(|group| *group != control);
+            let others = self.data_groups(&catalog)?;
             let requests = stream::iter(others).map(|group| self.fetch_page(source, group));
             let mut pages: Pages = requests
                 .buffer_unordered(CONCURRENT_GROUPS_MAX)
@@ -225,6 +228,20 @@ impl Mirror {
                     .with_context(|| format!("cannot copy group {group}"))?;
             }
         }
+    }
+
+    /// The data groups to follow. A split-off group counts once the local state of its parent has the cut, which also creates it.
+    fn data_groups(&self, catalog: &v1::LogPage) -> anyhow::Result<BTreeSet<GroupId>> {
+        let ids =
+            |numbers: &[u64]| -> BTreeSet<GroupId> { numbers.iter().copied().map(GroupId::new).collect() };
+        let mut remaining = &ids(&catalog.groups) - &ids(&catalog.split_groups);
+        remaining.remove(&GroupId::CONTROL);
+        let mut groups = BTreeSet::new();
+        while let Some(group) = remaining.pop_first() {
+            remaining.extend(restore_splits::children(&self.stores, group)?);
+            groups.insert(group);
+        }
+        Ok(groups)
     }
 
     /// The next page of a group; it counts as truncated if the group has not been copied yet.

@@ -39,7 +39,7 @@ const SCRATCH_DIR: &str = "aside";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a group may take to remove this node.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for fetching the number of groups from a node.
+/// The timeout for fetching the list of groups from a node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether stores could not be opened because of corruption.
@@ -56,10 +56,11 @@ pub(super) async fn leave_and_erase(config: &Config, identity: &Identity) -> any
     let scratch = config.store_path(SCRATCH_DIR);
     remove(&scratch)?;
     let host = start_empty_host(config, &scratch, identity).await?;
-    let groups = wait_for_group_count(config, identity).await;
+    let groups = wait_for_groups(config, identity).await;
     let peers = Peers::new(host.clone());
-    for group in (0..groups).map(GroupId::new) {
-        leave_group(&peers, identity, group).await;
+    // A group that is split off in the meantime is left later, like any group that has no replica here.
+    for group in &groups {
+        leave_group(&peers, identity, GroupId::new(*group)).await;
     }
     host.shutdown().await;
     let marker = config.store_path(REMOVED_MARKER);
@@ -67,7 +68,7 @@ pub(super) async fn leave_and_erase(config: &Config, identity: &Identity) -> any
     created.with_context(|| format!("cannot write `{}`", marker.display()))?;
     sync(&config.data_dir)?;
     tracing::warn!(
-        groups,
+        groups = groups.len(),
         "all groups have removed this node; restarting with empty stores"
     );
     finish(config)
@@ -113,12 +114,12 @@ async fn start_empty_host(config: &Config, scratch: &Path, identity: &Identity) 
     Ok(host)
 }
 
-/// The number of groups in the cluster, including the control group, according to the first node that responds.
-async fn wait_for_group_count(config: &Config, identity: &Identity) -> u64 {
+/// The groups of the cluster, including the control group, according to the first node that responds.
+async fn wait_for_groups(config: &Config, identity: &Identity) -> Vec<u64> {
     let mut last_reason = None;
     loop {
         for seed in &identity.seeds {
-            match timeout(STATUS_TIMEOUT, fetch_group_count(config, &seed.peer_addr)).await {
+            match timeout(STATUS_TIMEOUT, fetch_groups(config, &seed.peer_addr)).await {
                 Ok(Ok(groups)) => return groups,
                 Ok(Err(error)) => log_wait_reason(&mut last_reason, &format!("{}: {error:#}", seed.node)),
                 Err(_) => log_wait_reason(&mut last_reason, &format!("{} did not respond", seed.node)),
@@ -130,12 +131,17 @@ async fn wait_for_group_count(config: &Config, identity: &Identity) -> u64 {
 }
 
 /// Uses the peer port, where a node needs no token.
-async fn fetch_group_count(config: &Config, address: &str) -> anyhow::Result<u64> {
+async fn fetch_groups(config: &Config, address: &str) -> anyhow::Result<Vec<u64>> {
     let channel = dial(address, config.tls.as_ref()).await?;
     let status = ClusterClient::new(channel)
         .get_status(v1::GetStatusRequest {})
         .await?;
-    Ok(status.into_inner().groups + 1)
+    let status = status.into_inner();
+    Ok(match status.group_ids.is_empty() {
+        // Earlier releases report only the number.
+        true => (0..=status.groups).collect(),
+        false => status.group_ids,
+    })
 }
 
 /// Returns when a group has removed this node.

@@ -19,7 +19,7 @@ use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::Encryption;
 
 use super::node::NodeStores;
-use super::{encryption, restore};
+use super::{encryption, restore, restore_splits};
 
 /// The cluster data that a node holds.
 #[derive(Debug)]
@@ -50,10 +50,14 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
             );
         }
         data.begin_recovery()?;
-        let groups: BTreeSet<GroupId> = report.groups.iter().map(|(found, _)| found.group).collect();
-        for group in &groups {
-            salvage::catch_up((&stores.raftdb, &stores.statedb), *group, &PlanMachine)?;
+        let mut remaining: BTreeSet<GroupId> = report.groups.iter().map(|(found, _)| found.group).collect();
+        let mut groups = BTreeSet::new();
+        while let Some(group) = remaining.pop_first() {
+            salvage::catch_up((&stores.raftdb, &stores.statedb), group, &PlanMachine)?;
+            remaining.extend(restore_splits::children(&stores, group)?);
+            groups.insert(group);
         }
+        let groups = &groups & &restore_splits::reconcile(&stores)?;
         let identity =
             restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled(), None)?;
         data.end_recovery(&identity)?;
@@ -93,17 +97,26 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
         missing: Vec::new(),
         files_missing: 0,
     };
-    for group in (0..cluster.next_group).map(GroupId::new) {
-        let Some(Record::Placement(placement)) = control.get(&Key::Placement(group))? else {
-            continue;
+    let mut remaining: BTreeSet<GroupId> = (0..cluster.next_group).map(GroupId::new).collect();
+    // The control group may not have placed these yet.
+    let mut children = BTreeSet::new();
+    while let Some(group) = remaining.pop_first() {
+        let is_required = match control.get(&Key::Placement(group))? {
+            Some(Record::Placement(placement)) => placement.is_created(),
+            _ if children.contains(&group) => true,
+            _ => continue,
         };
+        for child in restore_splits::children(stores, group)? {
+            children.insert(child);
+            remaining.insert(child);
+        }
         match salvage::inspect((&stores.raftdb, &stores.statedb), group)? {
             Some(found) => {
                 let (at, files) = inspect_group(stores, group)?;
                 report.groups.push((found, at));
                 report.files_missing += files;
             }
-            None if placement.is_created() => report.missing.push(group),
+            None if is_required => report.missing.push(group),
             None => {}
         }
     }

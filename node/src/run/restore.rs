@@ -30,8 +30,8 @@ use covey_storage::{ArtifactStore, Encryption, SnapshotFile, SnapshotManifest};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use super::encryption;
 use super::node::NodeStores;
+use super::{encryption, restore_splits};
 
 /// What a restore writes, besides the identity.
 pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
@@ -108,11 +108,22 @@ fn restore_stores(
             anyhow::Ok(())
         };
         advance(GroupId::CONTROL).context("cannot apply the log of the control group")?;
-        groups.extend(created_groups(stores)?);
-        for group in groups.iter().filter(|group| **group != GroupId::CONTROL) {
-            advance(*group).with_context(|| format!("cannot apply the log of group {group}"))?;
+        let catalog = ControlState::read(&stores.statedb.group(GroupId::CONTROL).read(), 0)?;
+        // A split-off group has no log before its cut, so it is advanced only if its parent reaches that.
+        groups.extend(
+            catalog
+                .created_groups()
+                .filter(|group| catalog.slots.origin(*group).is_none()),
+        );
+        let mut remaining = groups.clone();
+        remaining.remove(&GroupId::CONTROL);
+        while let Some(group) = remaining.pop_first() {
+            advance(group).with_context(|| format!("cannot apply the log of group {group}"))?;
+            remaining.extend(restore_splits::children(stores, group)?);
         }
     }
+    restore_splits::reconcile(stores)?;
+    let groups: BTreeSet<GroupId> = stores.statedb.groups()?.into_iter().collect();
     reset_to_single_node(config, stores, &groups, encryption.is_enabled(), restore_point.at)
 }
 

@@ -7,6 +7,7 @@ use crate::output::CommandOutput;
 use crate::plan::Decision;
 use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::wrong_state;
+use crate::split::SplitCommand;
 
 /// Sets or lifts the fence.
 pub(super) fn set(draft: &mut Draft<'_>, is_fenced: bool) -> PlanResult {
@@ -14,7 +15,8 @@ pub(super) fn set(draft: &mut Draft<'_>, is_fenced: bool) -> PlanResult {
     Ok(CommandOutput::Done)
 }
 
-/// Whether a fenced group accepts a command. Replica management, model serving and access control keep working.
+/// Whether a fenced group accepts a command. Replica management, model serving and access control keep working. A cut is
+/// still published, because its slots cannot be read or mirrored until then.
 pub(super) const fn allows(command: &Command) -> bool {
     matches!(
         command,
@@ -27,6 +29,7 @@ pub(super) const fn allows(command: &Command) -> bool {
             | Command::Scale(..)
             | Command::Access(_)
             | Command::Observe(_)
+            | Command::Split(SplitCommand::Publish(_))
     )
 }
 

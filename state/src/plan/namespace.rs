@@ -95,6 +95,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError>
         )
         .into());
     }
+    split::remove_policy(draft, namespace.span)?;
     let spare = Namespace {
         name: namespace.deleted_name(),
         policy: Policy::Anywhere,

@@ -9,8 +9,8 @@ use crate::plan::field::{check_limit, conflict, ensure, invalid, wrong_state};
 use crate::plan::{namespace, topology};
 use crate::rejection::Rejection;
 use crate::row::IncomingRow;
-use crate::slot::SLOTS;
-use crate::split::{Cut, Shard, ShardState, SlotTable, SplitCommand, slot_of_key};
+use crate::slot::{SLOTS, Span};
+use crate::split::{AutoSplit, Cut, Shard, ShardState, SlotTable, SplitCommand, SplitPolicy, slot_of_key};
 use crate::state_reader::Fault;
 use crate::topology::{Cluster, Pins, Placement, Weight};
 
@@ -21,6 +21,8 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: SplitCommand) -> PlanResult
         SplitCommand::Begin(child, shard) => begin(draft, child, shard),
         SplitCommand::Cut(child) => cut(draft, child),
         SplitCommand::Publish(cut) => publish(draft, cut),
+        SplitCommand::SetTarget(first, groups) => set_target(draft, first, groups),
+        SplitCommand::SetAuto(first, auto) => set_auto(draft, first, auto),
     }
 }
 
@@ -54,6 +56,66 @@ pub(super) fn shares_entry(draft: &Draft<'_>, group: GroupId, index: u64) -> Res
 /// The control group's slot table.
 pub(super) fn table(draft: &Draft<'_>) -> Result<SlotTable, Fault> {
     Ok(draft.get(&Key::SlotTable)?.unwrap_or_default())
+}
+
+/// Removes the split settings of a namespace that is deleted.
+pub(super) fn remove_policy(draft: &mut Draft<'_>, span: Span) -> Result<(), Fault> {
+    let mut table = table(draft)?;
+    if table.policies.remove(&GroupId::new(span.first)).is_some() {
+        draft.put(Key::SlotTable, table);
+    }
+    Ok(())
+}
+
+fn set_target(draft: &mut Draft<'_>, first: GroupId, groups: u64) -> PlanResult {
+    let (span, mut table) = (span_of(draft, first)?, table(draft)?);
+    let current = table.groups(span).len() as u64;
+    ensure(groups >= current, "groups", || {
+        format!("{groups} is fewer than the namespace's {current}, and groups never merge")
+    })?;
+    let is_pending = |group: &GroupId| table.pending.contains_key(group);
+    let reserved = table.groups(span).into_iter().filter(is_pending).count() as u64;
+    let others = topology::cluster(draft)?
+        .next_group
+        .saturating_sub(current + reserved);
+    let total = usize::try_from(others.saturating_add(groups) - 1).unwrap_or(usize::MAX);
+    check_limit(total, usize::from(SLOTS), "data groups of all namespaces")?;
+    table.policies.entry(first).or_default().target = groups;
+    draft.put(Key::SlotTable, table);
+    Ok(CommandOutput::Done)
+}
+
+fn set_auto(draft: &mut Draft<'_>, first: GroupId, auto: Option<AutoSplit>) -> PlanResult {
+    span_of(draft, first)?;
+    if let Some(AutoSplit {
+        bytes,
+        load,
+        groups_max,
+    }) = auto
+    {
+        ensure(bytes > 0 || load > 0, "auto_split", || {
+            "the size and the load are both 0; set at least one".to_owned()
+        })?;
+        let is_in_range = (2..=u64::from(SLOTS)).contains(&groups_max);
+        ensure(is_in_range, "auto_split.max_groups", || {
+            format!("{groups_max} is not from 2 to {SLOTS}")
+        })?;
+    }
+    let mut table = table(draft)?;
+    table.policies.entry(first).or_default().auto = auto;
+    table
+        .policies
+        .retain(|_, policy| *policy != SplitPolicy::default());
+    draft.put(Key::SlotTable, table);
+    Ok(CommandOutput::Done)
+}
+
+/// The span of the namespace that begins with a group.
+fn span_of(draft: &Draft<'_>, first: GroupId) -> Result<Span, PlanError> {
+    let mut namespaces = namespace::all(draft)?.into_iter();
+    let found = namespaces.find(|it| it.span.first == first.get() && !it.is_deleted());
+    let found = found.ok_or_else(|| invalid("group", format!("no namespace begins with {first}")))?;
+    Ok(found.span)
 }
 
 fn reserve(draft: &mut Draft<'_>, parent: GroupId, expected: Shard) -> PlanResult {

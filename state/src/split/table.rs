@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::{Cut, Shard};
+use super::{Cut, Shard, SplitPolicy};
 use crate::entity::EntityKey;
 use crate::id::GroupId;
 use crate::slot::{Span, slot_of_entity};
@@ -25,6 +25,9 @@ pub struct SlotTable {
     /// The reserved child of each group whose split is not published yet.
     #[n(2)]
     pub pending: BTreeMap<GroupId, GroupId>,
+    /// The split settings of each namespace that has any, by its first group.
+    #[n(3)]
+    pub policies: BTreeMap<GroupId, SplitPolicy>,
 }
 
 impl SlotTable {
@@ -100,6 +103,23 @@ impl SlotTable {
             .last()
             .map_or(first.bits, |cut| cut.shard.bits);
         Some(Shard { bits, ..first })
+    }
+
+    /// The slots of every group of a namespace.
+    pub fn shards(&self, span: Span) -> BTreeMap<GroupId, Shard> {
+        let mut shards = BTreeMap::new();
+        for group in self.groups(span) {
+            // A child was added with its parent, which has a lower number.
+            let first = shards.get(&group).copied().or_else(|| self.shard(span, group));
+            let cuts = self.cuts_of(group);
+            let narrow = |first: Shard| Shard {
+                bits: cuts.last().map_or(first.bits, |cut| cut.shard.bits),
+                ..first
+            };
+            shards.extend(first.map(|first| (group, narrow(first))));
+            shards.extend(cuts.iter().map(|cut| (cut.child, cut.shard)));
+        }
+        shards
     }
 
     /// The log index at which a group shows its slots as they were at `positions`, which may predate the group. `None` if

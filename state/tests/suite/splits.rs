@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 
 use covey_state::invariants::violations;
 use covey_state::output::CommandOutput;
+use covey_state::restore::reconcile_splits;
 use covey_state::row::IncomingRow;
 use covey_state::slot::{SLOTS, Span};
-use covey_state::split::{Cut, Fragment, Fragments, Shard, SlotTable, SplitCommand, divide, slot_of_key};
+use covey_state::split::{
+    AutoSplit, Cut, Fragment, Fragments, Shard, ShardState, SlotTable, SplitCommand, divide, slot_of_key,
+};
 use covey_state::{Command, GroupId, Key, NodeId, Position, Rejection, RequestId, Value, plan};
 use proptest::prelude::*;
 
@@ -277,4 +280,107 @@ fn group_cuts_only_the_split_that_has_begun() {
             .rejection(begin(other))
             .contains("expected 0 mod 1, found 0 mod 2")
     );
+}
+
+/// A control group that has reserved the split of g2, the cut, and g2's record before and after it.
+fn reserved_split() -> (TestGroup, Cut, [ShardState; 2]) {
+    let (parent, child, node) = (GroupId::new(2), GroupId::new(3), NodeId::new(1));
+    let shard = Shard { bits: 1, residue: 1 };
+    let control = TestGroup::after([
+        init(),
+        Command::FoundGroup { group: parent, node },
+        Command::Split(SplitCommand::Reserve(parent, shard)),
+    ]);
+    let (kept, given) = shard.halves().unwrap();
+    let cut = Cut {
+        parent,
+        child,
+        shard: given,
+        index: 9,
+    };
+    let state = |shard, pending, children| ShardState {
+        shard,
+        pending,
+        children,
+        lineage: Vec::new(),
+    };
+    (
+        control,
+        cut,
+        [
+            state(shard, Some(child), Vec::new()),
+            state(kept, None, vec![cut]),
+        ],
+    )
+}
+
+#[test]
+fn restore_follows_the_parent_whether_the_control_group_is_older_or_newer() {
+    let (mut control, cut, [begun, after]) = reserved_split();
+    let reserved = control.map.clone();
+    control
+        .execute(Command::Split(SplitCommand::Publish(cut)))
+        .unwrap();
+    let node = NodeId::new(1);
+    let unaware = TestGroup::after([
+        init(),
+        Command::FoundGroup {
+            group: cut.parent,
+            node,
+        },
+    ]);
+    for start in [unaware.map, reserved, control.map] {
+        for state in [&begun, &after] {
+            let (mut map, shards) = (start.clone(), [(cut.parent, state.clone())].into());
+            for change in reconcile_splits(&map, &shards).unwrap() {
+                map.apply(change);
+            }
+            assert_eq!(violations(&map), Vec::new());
+            assert_eq!(reconcile_splits(&map, &shards).unwrap(), Vec::new());
+            let record = covey_state::StateReader::get(&map, &Key::SlotTable).unwrap();
+            let table = SlotTable::try_from(record.unwrap()).unwrap();
+            assert_eq!(table.cuts_of(cut.parent), state.children);
+            assert_eq!(table.pending.get(&cut.parent).copied(), state.pending);
+            assert_eq!(table.shards(Span::initial(2))[&cut.parent], state.shard);
+        }
+    }
+}
+
+#[test]
+fn fenced_control_group_publishes_a_cut() {
+    let (mut control, cut, _) = reserved_split();
+    control.execute(Command::Fence(true)).unwrap();
+    let published = control.execute(Command::Split(SplitCommand::Publish(cut)));
+    assert_eq!(published, Ok(CommandOutput::Number(1)));
+}
+
+#[test]
+fn invalid_split_settings_are_rejected() {
+    let (mut control, first) = (TestGroup::after([init()]), GroupId::new(1));
+    let auto = |bytes, groups_max| {
+        SplitCommand::SetAuto(
+            first,
+            Some(AutoSplit {
+                bytes,
+                load: 0,
+                groups_max,
+            }),
+        )
+    };
+    for (step, reason) in [
+        (SplitCommand::SetTarget(first, 1), "groups never merge"),
+        (SplitCommand::SetTarget(first, u64::MAX), "data groups"),
+        (
+            SplitCommand::SetTarget(GroupId::new(2), 4),
+            "no namespace begins with g2",
+        ),
+        (auto(0, 8), "both 0"),
+        (auto(1, 1), "1 is not from 2"),
+    ] {
+        assert!(
+            control.rejection(Command::Split(step)).contains(reason),
+            "{step:?}"
+        );
+    }
+    assert_eq!(control.get(&Key::SlotTable), None);
 }

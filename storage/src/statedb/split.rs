@@ -82,6 +82,15 @@ impl GroupState {
         Ok(progress.and_then(|((child, _), cursor)| cursor.is_done().then_some(child)))
     }
 
+    /// Whether the group's files may still hold data that it has given away, so that their size overstates the group's.
+    pub fn has_leftovers(&self) -> Result<bool, Error> {
+        if self.shared.read_gate().splits.leftovers.contains_key(&self.id()) {
+            return Ok(true);
+        }
+        let options = ReadOptions::default();
+        Ok(layout::read_marker(&self.shared.db, self.id(), Marker::Erased, &options)?.is_some())
+    }
+
     /// Reserves the group for a replica until it is cleared: discards an unfinished copy into it, and prevents new ones.
     pub fn claim(&self) -> Result<(), Error> {
         self.shared.write_gate().splits.claimed.insert(self.id());

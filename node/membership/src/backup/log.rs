@@ -2,6 +2,9 @@
 //!
 //! Invariant: only applied entries are served, and each page reports a time up to which no acknowledged write is missing.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use covey_cluster::Consistency;
 use covey_cluster::replay::request_of;
 use covey_proto::v1;
@@ -9,9 +12,11 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::{Command, GroupId, Timestamp};
+use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Timestamp};
 use futures::future::try_join_all;
 use uuid::Uuid;
+
+use crate::splits::wait_until_placed;
 
 /// The total entry size at which a page is full.
 const PAGE_BYTES: usize = 2 << 20;
@@ -23,9 +28,7 @@ pub async fn read(
     request: v1::ReadLogRequest,
 ) -> Result<v1::LogPage, Failure> {
     let group = GroupId::new(request.group);
-    if !context.control.current().placements.contains_key(&group) {
-        return Err(Failure::not_found("group", group.to_string()));
-    }
+    wait_until_placed(context, caller, group).await?;
     let mut last_error = match read_local(context, caller, request).await {
         Err(failure) => failure,
         page => return page,
@@ -63,11 +66,12 @@ pub async fn read_local(
         .await?;
     let mut page = v1::LogPage::default();
     if group == GroupId::CONTROL {
-        page.groups = created_groups(context, caller, point.index)
-            .await?
-            .into_iter()
-            .map(GroupId::get)
-            .collect();
+        let catalog = catalog_at(context, caller, point.index).await?;
+        page.groups = catalog.created_groups().map(GroupId::get).collect();
+        let cuts = catalog.slots.cuts.values().flatten();
+        page.split_groups = cuts.map(|cut| cut.child.get()).collect();
+    } else if let Some(state) = context.groups.statedb().group(group).shard_state()? {
+        page.groups = state.children.iter().map(|cut| cut.child.get()).collect();
     }
     page.cluster_id = local_cluster_id(context)?;
     let fill = move || {
@@ -116,30 +120,59 @@ pub async fn fence(context: &Context, caller: &Caller, request: v1::SetFenceRequ
             format!("`{expected}` is not this cluster, which is {id}"),
         ));
     }
-    let propose = |group| {
-        context
-            .groups
-            .propose_unique(caller, group, Command::Fence(request.fenced))
-    };
-    let index = propose(GroupId::CONTROL).await?.position.index;
-    let others = created_groups(context, caller, index)
-        .await?
-        .into_iter()
-        .filter(|group| *group != GroupId::CONTROL);
-    try_join_all(others.map(propose)).await?;
+    let command = Command::Fence(request.fenced);
+    let applied = context
+        .groups
+        .propose_unique(caller, GroupId::CONTROL, command)
+        .await?;
+    let catalog = catalog_at(context, caller, applied.position.index).await?;
+    let can_split = catalog
+        .cluster
+        .as_ref()
+        .is_some_and(|it| it.version >= ClusterVersion::V3);
+    let mut known: BTreeSet<GroupId> = catalog.created_groups().collect();
+    let mut next: Vec<GroupId> = known
+        .iter()
+        .copied()
+        .filter(|it| *it != GroupId::CONTROL)
+        .collect();
+    while !next.is_empty() {
+        let mut fences = Vec::new();
+        for group in next {
+            fences.push(fence_group(context, caller, group, (request.fenced, can_split)));
+        }
+        next = try_join_all(fences).await?.concat();
+        next.retain(|child| known.insert(*child));
+    }
     tracing::warn!(fenced = request.fenced, by = %caller.by, "cluster fence updated");
     Ok(())
 }
 
-/// The existing groups as of at least this control group index.
-async fn created_groups(context: &Context, caller: &Caller, index: u64) -> Result<Vec<GroupId>, Failure> {
+/// Sets a data group's fence, and returns the groups that it has split off. Any later child inherits the fence.
+async fn fence_group(
+    context: &Context,
+    caller: &Caller,
+    group: GroupId,
+    (is_fenced, can_split): (bool, bool),
+) -> Result<Vec<GroupId>, Failure> {
+    wait_until_placed(context, caller, group).await?;
+    let (groups, command) = (&context.groups, Command::Fence(is_fenced));
+    groups.propose_unique(caller, group, command).await?;
+    // Nodes of earlier releases cannot read the key.
+    if !can_split {
+        return Ok(Vec::new());
+    }
+    let read = groups.get(caller, group, Key::Shard, Consistency::Linearizable);
+    Ok(match read.await? {
+        Some(Record::Shard(state)) => state.children.iter().map(|cut| cut.child).collect(),
+        _ => Vec::new(),
+    })
+}
+
+/// The catalog as of at least this control group index.
+async fn catalog_at(context: &Context, caller: &Caller, index: u64) -> Result<Arc<ControlState>, Failure> {
     let is_applied = |control: &ControlState| control.index >= index;
-    Ok(context
-        .control
-        .wait_for(is_applied, caller.deadline)
-        .await?
-        .created_groups()
-        .collect())
+    context.control.wait_for(is_applied, caller.deadline).await
 }
 
 fn local_cluster_id(context: &Context) -> Result<String, Failure> {

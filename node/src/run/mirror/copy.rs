@@ -1,6 +1,7 @@
 //! Copies a whole group, or a file of the artifact store, from a cluster into the stores of its mirror.
 //!
-//! Invariant: a group's local state is replaced only after the whole snapshot and its referenced files are received and verified.
+//! Invariant: a group's local state is replaced only after the whole snapshot and its referenced files are received and verified,
+//! and after every group that it has split off has a state.
 
 use std::fs;
 use std::path::Path;
@@ -75,6 +76,9 @@ pub(super) async fn group(
     for artifact in &referenced {
         file(source, &stores.artifacts, artifact).await?;
     }
+    if group != GroupId::CONTROL {
+        missing_children(source, stores, &end.groups, staging).await?;
+    }
     let applied = Some(end.applied);
     stores.statedb.group(group).install(
         &SnapshotManifest {
@@ -86,6 +90,22 @@ pub(super) async fn group(
     )?;
     stores.statedb.flush()?;
     Ok(fs::remove_dir_all(staging)?)
+}
+
+/// Copies those of a group's children that have no state yet, staging them under `staging`.
+async fn missing_children(
+    source: &Client,
+    stores: &NodeStores,
+    children: &[u64],
+    staging: &Path,
+) -> anyhow::Result<()> {
+    for child in children.iter().copied().map(GroupId::new) {
+        if stores.statedb.group(child).applied()?.is_none() {
+            let staging = staging.join(child.to_string());
+            Box::pin(group(source, stores, (child, &staging))).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Fetches the chunks of a file, unless all of them are already stored.

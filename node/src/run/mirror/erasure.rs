@@ -1,4 +1,4 @@
-//! Purges data that the source cluster has erased from the mirror's files.
+//! Purges data that the source cluster has erased, or moved in a split, from the mirror's files.
 //!
 //! Invariant: a group counts as cleaned only after unreferenced chunks are gone, so a crash in between repeats both.
 
@@ -17,6 +17,11 @@ pub(super) fn clean(stores: &NodeStores) -> anyhow::Result<()> {
     let mut pending = Vec::new();
     for group in stores.statedb.groups()? {
         let state = stores.statedb.group(group);
+        // The leftovers of a split may include erased entities.
+        while state.split_step()?.is_some() {}
+        if state.has_leftovers()? {
+            stores.statedb.compact_erased(group)?;
+        }
         let clock = state
             .read()
             .get(&Key::Clock)?

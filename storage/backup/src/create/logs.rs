@@ -3,6 +3,8 @@
 //!
 //! Invariant: a backup records a cut or a predecessor only if it has that log range for every group.
 
+use std::collections::BTreeSet;
+
 use covey_proto::v1;
 use prost::Message as _;
 use tonic::Code;
@@ -10,6 +12,9 @@ use tonic::Code;
 use super::writer::BackupWriter;
 use super::{CreateError, Source};
 use crate::{Backup, BackupChunk};
+
+/// How often the logs are read again because groups were added in the meantime.
+const CUT_ATTEMPTS_MAX: usize = 32;
 
 /// How far a log is read.
 #[derive(Clone, Copy)]
@@ -23,28 +28,37 @@ enum LogBound {
 impl BackupWriter<'_> {
     /// Stores the logs after the group copies and returns the timestamp of the cut, or `None` if a log is unavailable.
     pub(super) async fn cut(&mut self, source: &impl Source) -> Result<Option<i64>, CreateError> {
-        // Fetch only the cluster's time and groups, without entries.
-        let request = v1::ReadLogRequest {
-            group: 0,
-            first: u64::MAX,
-        };
-        let now = match source.read_log(request).await {
-            Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-            reply => reply?,
-        };
-        if !now.groups.iter().all(|group| self.groups.contains_key(group)) {
-            return Ok(None);
-        }
-        let mut groups = self.groups.clone();
-        for (group, copy) in &mut groups {
-            let end = LogBound::Time(now.complete_until_micros);
-            let Some(pages) = self.copy_log(source, (*group, copy.index + 1), end).await? else {
-                return Ok(None);
+        for _ in 0..CUT_ATTEMPTS_MAX {
+            // Fetch only the cluster's time and groups, without entries.
+            let request = v1::ReadLogRequest {
+                group: 0,
+                first: u64::MAX,
             };
-            copy.log_after = pages;
+            let now = match source.read_log(request).await {
+                Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+                reply => reply?,
+            };
+            let mut needed: BTreeSet<u64> = now.groups.iter().copied().collect();
+            let mut groups = self.groups.clone();
+            for (group, copy) in &mut groups {
+                let (start, end) = (
+                    (*group, copy.index + 1),
+                    LogBound::Time(now.complete_until_micros),
+                );
+                let Some(pages) = self.copy_log(source, start, end, &mut needed).await? else {
+                    return Ok(None);
+                };
+                copy.log_after = pages;
+            }
+            needed.retain(|group| !groups.contains_key(group));
+            if needed.is_empty() {
+                self.groups = groups;
+                return Ok(Some(now.complete_until_micros));
+            }
+            // Their snapshots are newer than this cut, so a later one is needed.
+            self.copy_with_children(source, needed).await?;
         }
-        self.groups = groups;
-        Ok(Some(now.complete_until_micros))
+        Ok(None)
     }
 
     /// Stores the logs between an earlier backup's group copies and these. Returns false if a log was truncated.
@@ -55,15 +69,14 @@ impl BackupWriter<'_> {
     ) -> Result<bool, CreateError> {
         let mut groups = self.groups.clone();
         for (group, copy) in &mut groups {
-            let first = earlier
-                .manifest
-                .groups
-                .get(group)
-                .map_or(0, |previous| previous.index + 1);
-            let Some(pages) = self
-                .copy_log(source, (*group, first), LogBound::Index(copy.index))
-                .await?
-            else {
+            // Replaying the parent's log creates a split-off group at its cut.
+            let previous = earlier.manifest.groups.get(group).map(|previous| previous.index);
+            let last = previous.or_else(|| self.origins.get(group).copied());
+            let (start, end) = (
+                (*group, last.map_or(0, |last| last + 1)),
+                LogBound::Index(copy.index),
+            );
+            let Some(pages) = self.copy_log(source, start, end, &mut BTreeSet::new()).await? else {
                 return Ok(false);
             };
             copy.log_before = pages;
@@ -72,12 +85,14 @@ impl BackupWriter<'_> {
         Ok(true)
     }
 
-    /// Stores a group's log pages starting at `first`. Returns `None` if those entries were truncated.
+    /// Stores a group's log pages starting at `first`, and adds the groups that they name to `named`. Returns `None` if those
+    /// entries were truncated.
     async fn copy_log(
         &mut self,
         source: &impl Source,
         (group, mut first): (u64, u64),
         end: LogBound,
+        named: &mut BTreeSet<u64>,
     ) -> Result<Option<Vec<BackupChunk>>, CreateError> {
         let mut pages = Vec::new();
         loop {
@@ -94,6 +109,7 @@ impl BackupWriter<'_> {
             if page.cut {
                 return Ok(None);
             }
+            named.extend(&page.groups);
             first += page.entries.len() as u64;
             let is_last = match end {
                 LogBound::Index(index) => first > index,

@@ -19,6 +19,8 @@ pub(super) struct BackupWriter<'a> {
     pub(super) added: BTreeMap<u64, u64>,
     pub(super) groups: BTreeMap<u64, Group>,
     pub(super) artifacts: References,
+    /// The index of the cut at which the log of each split-off group begins.
+    pub(super) origins: BTreeMap<u64, u64>,
 }
 
 impl<'a> BackupWriter<'a> {
@@ -28,6 +30,7 @@ impl<'a> BackupWriter<'a> {
             added: BTreeMap::new(),
             groups: BTreeMap::new(),
             artifacts: References::default(),
+            origins: BTreeMap::new(),
         }
     }
 
@@ -41,9 +44,7 @@ impl<'a> BackupWriter<'a> {
         let mut missing: BTreeSet<u64> = source.groups().await?;
         missing.remove(&CONTROL);
         loop {
-            for group in missing {
-                self.copy_group(source, group).await?;
-            }
+            self.copy_with_children(source, missing).await?;
             let catalog = self.copy_group(source, CONTROL).await?;
             let current = catalog.groups.iter().copied();
             missing = current.filter(|group| !self.groups.contains_key(group)).collect();
@@ -51,6 +52,21 @@ impl<'a> BackupWriter<'a> {
                 return Ok(catalog);
             }
         }
+    }
+
+    /// Copies these data groups, and every group that one of the copies has split off. The catalog may not list those yet.
+    pub(super) async fn copy_with_children(
+        &mut self,
+        source: &impl Source,
+        mut missing: BTreeSet<u64>,
+    ) -> Result<(), CreateError> {
+        while let Some(group) = missing.pop_first() {
+            let end = self.copy_group(source, group).await?;
+            self.origins.extend(end.origin_index.map(|index| (group, index)));
+            let children = end.groups.into_iter();
+            missing.extend(children.filter(|child| !self.groups.contains_key(child)));
+        }
+        Ok(())
     }
 
     /// Copies a group, replacing any earlier copy.

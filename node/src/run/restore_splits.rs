@@ -1,0 +1,55 @@
+//! Prepares stores whose groups are from different points in time, after a restore, promotion or recovery.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use covey_runtime::control::ControlState;
+use covey_state::GroupId;
+use covey_state::restore::reconcile_splits;
+use covey_state::split::ShardState;
+
+use super::node::NodeStores;
+
+/// Makes the catalog list exactly the splits that the parents have, and erases the groups that it does not list afterwards.
+/// Returns the listed groups. The call may be repeated.
+pub(super) fn reconcile(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>> {
+    let control = stores.statedb.group(GroupId::CONTROL);
+    let changes = reconcile_splits(&control.read(), &shard_states(stores)?)?;
+    if !changes.is_empty() {
+        let applied = control.applied()?.context("the control group is empty")?;
+        let mut batch = control.batch();
+        for change in changes {
+            batch.stage(change);
+        }
+        batch.commit(applied)?;
+        stores.statedb.flush()?;
+    }
+    let catalog = ControlState::read(&control.read(), 0)?;
+    anyhow::ensure!(catalog.cluster.is_some(), "the data contains no cluster");
+    let listed: BTreeSet<GroupId> = catalog.placements.into_keys().collect();
+    let stored = stores
+        .statedb
+        .groups()?
+        .into_iter()
+        .chain(stores.raftdb.groups()?);
+    for group in stored.collect::<BTreeSet<_>>().difference(&listed) {
+        covey_cluster::restore::erase((&stores.raftdb, &stores.statedb), *group)?;
+    }
+    Ok(listed)
+}
+
+/// The groups that a group's local state has split off.
+pub(super) fn children(stores: &NodeStores, group: GroupId) -> anyhow::Result<Vec<GroupId>> {
+    let state = stores.statedb.group(group).shard_state()?;
+    let cuts = state.into_iter().flat_map(|state| state.children);
+    Ok(cuts.map(|cut| cut.child).collect())
+}
+
+fn shard_states(stores: &NodeStores) -> anyhow::Result<BTreeMap<GroupId, ShardState>> {
+    let mut states = BTreeMap::new();
+    for group in stores.statedb.groups()? {
+        let state = stores.statedb.group(group).shard_state()?;
+        states.extend(state.map(|state| (group, state)));
+    }
+    Ok(states)
+}

@@ -1,0 +1,146 @@
+"""Shard splits on real nodes: under load, with a node down, and across backups, mirrors and recovery."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
+
+import pandas as pd
+from manual import Shell, commands
+
+import covey
+
+PAGE = "docs/operations/shard-splits.md"
+IDS = list(range(200))
+START = pd.Timestamp.now("UTC").floor("s") - pd.Timedelta("1d")
+DEFINITIONS = (
+    covey.Entity(name="card", join_keys={"id": "int64"}),
+    covey.FeatureView(
+        name="payments",
+        entity="card",
+        columns=[covey.Column("amount", "float64")],
+        aggregates=[covey.Aggregate("amount", "sum", "7d")],
+    ),
+    covey.FeatureService(name="totals", views=[covey.Selection("payments")]),
+)
+
+
+def start(shell: Shell, number: int, flags: str = "") -> None:
+    listen = f"--api-listen 127.0.0.1:74{number - 1}0 --peer-listen 127.0.0.1:74{number - 1}1"
+    shell.run(f"covey start --data-dir n{number} {listen} {flags} &")
+
+
+def connect(shell: Shell, number: int) -> covey.Client:
+    return covey.connect(shell.localize(f"http://127.0.0.1:74{number - 1}0"), timeout=60)
+
+
+def start_cluster(shell: Shell, nodes: int) -> None:
+    """Starts nodes with one data group, in which every card has one payment."""
+    shell.run("covey init --data-dir n1 --groups 1")
+    for number in range(1, nodes + 1):
+        start(shell, number, "--join 127.0.0.1:7400" if number > 1 else "")
+        shell.run(f"covey node wait n{number}")
+    with connect(shell, 1) as client:
+        client.apply(*DEFINITIONS)
+        pay(client, 1)
+
+
+def pay(client: covey.Client, number: int) -> None:
+    """Adds 1 to every card's sum. A duplicated write would add more."""
+    rows = pd.DataFrame({"id": IDS, "amount": 1.0, "event_time": START + pd.Timedelta(seconds=number)})
+    client.push("payments", rows, count_again=True)
+
+
+def totals(client: covey.Client) -> set[float]:
+    features = client.features("totals", pd.DataFrame({"id": IDS}))
+    (column,) = (name for name in features.columns if "sum" in name)
+    return set(features[column].to_pylist())
+
+
+def check_restored(shell: Shell, number: int, groups: int, total: int) -> None:
+    """Starts a restored node, and checks its data and that it can write and split."""
+    start(shell, number)
+    with connect(shell, number) as client:
+        assert client.split_namespace("default", groups, wait=False) == groups
+        assert totals(client) == {total}
+        assert client.split_namespace("default", groups + 1) == groups + 1
+        pay(client, total + 1)
+        assert totals(client) == {total + 1}
+    shell.kill(-1)
+
+
+def test_one_group_becomes_sixteen_under_load_and_a_stopped_node_catches_up(shell: Shell) -> None:
+    start_cluster(shell, 3)
+    is_done = threading.Event()
+
+    def write_and_read() -> int:
+        with connect(shell, 2) as client:
+            count = 1
+            while count == 1 or not is_done.is_set():
+                count += 1
+                pay(client, count)
+                assert totals(client) == {count}
+            return count
+
+    with ThreadPoolExecutor() as pool:
+        load = pool.submit(write_and_read)
+        try:
+            shell.run("covey namespace split default --groups 8")
+            shell.kill(2)
+            shell.run("covey namespace split default --groups 16")
+        finally:
+            is_done.set()
+        total = load.result()
+    assert shell.json("covey namespace show default")["groups"] == "1-16"
+    slots = {shell.json(f"covey group show g{group}")["slots"] for group in range(1, 17)}
+    assert slots == {f"{residue} mod 16" for residue in range(16)}
+    start(shell, 3)
+    shell.wait_for("covey verify > /dev/null 2>&1 && echo equal || true", "equal")
+    with connect(shell, 3) as client:
+        assert totals(client) == {total}
+
+
+def test_backups_mirrors_and_recovery_follow_splits(shell: Shell) -> None:
+    start_cluster(shell, 1)
+    shell.run("covey backup create backups")
+    shell.run("covey mirror follow --data-dir n2 &")
+    shell.wait_for("covey mirror status --data-dir n2 --output json | tr -d ' ' || true", '"as_of":"20')
+    # The restore point, its number of groups and its total.
+    points = []
+    with connect(shell, 1) as client:
+        for total, groups in (2, 1), (3, 4):
+            client.split_namespace("default", groups)
+            pay(client, total)
+            points.append((datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ"), groups, total))
+        pay(client, 4)
+    # Backups are named by the second.
+    shell.wait_for("covey backup create backups > /dev/null 2>&1 && echo created || true", "created")
+    shell.kill(-1)
+    shell.run("covey mirror promote --data-dir n2")
+    shell.run("covey mirror fence --lift")
+    shell.kill(0)
+    check_restored(shell, 2, 4, 4)
+    for number, (at, groups, total) in enumerate(points, 3):
+        shell.run(f"covey restore backups --data-dir n{number} --as-of {at}")
+        check_restored(shell, number, groups, total)
+    shell.run("covey restore backups --data-dir n5")
+    check_restored(shell, 5, 4, 4)
+    shell.run("covey recover --data-dir n1 --accept-loss")
+    check_restored(shell, 1, 4, 4)
+
+
+def test_documented_commands_run_and_invalid_ones_are_rejected(shell: Shell) -> None:
+    start_cluster(shell, 1)
+    for command in commands(PAGE):
+        output = shell.run(command)
+        assert ("34359738368" in output) == ("--size-mib" in command)
+    for command, reason in {
+        "group split g0": "not a data group",
+        "group split g99": "g99",
+        "namespace split default --groups 8": "never merge",
+        "namespace split missing --groups 2": "missing",
+        "namespace auto-split default --load 0": "both 0",
+    }.items():
+        assert reason in shell.run(f"! covey {command} 2>&1")
+    assert shell.json("covey status")["groups"] == 16
