@@ -181,7 +181,11 @@ impl LoadedJob {
         };
         let caller = &Caller::internal(NAME);
         let plan = plan::resolve(context, caller, service).await?;
-        let groups: BTreeSet<GroupId> = plan.views.iter().flat_map(|view| view.view.span.iter()).collect();
+        let groups: BTreeSet<GroupId> = plan
+            .views
+            .iter()
+            .flat_map(|view| view.view.span.roots())
+            .collect();
         let points = covey_features::snapshot::pin(context, caller, groups).await?;
         Ok(Freshness::AtLeast(points.into_iter().collect()))
     }

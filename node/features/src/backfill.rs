@@ -9,6 +9,7 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::group_client::GroupWalk;
 use covey_state::backfill::BackfillProgress;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::lifecycle::LifecycleCommand;
@@ -21,25 +22,36 @@ const TURN: Duration = Duration::from_secs(1);
 /// The size of a step. A request that shares a CPU with a step can wait until it ends, and each step costs a log sync.
 const STEP_ROWS: u64 = 512;
 
-/// For each view ID, the schema version that was checked and the number of groups that need no backfill for it.
+/// For each view ID, the schema version that was checked and the number of the span's groups that, with their descendants, need no
+/// backfill for it.
 type Checked = BTreeMap<ViewId, (u32, u64)>;
+
+/// The walks by view ID, schema version and group of the span, so that a turn continues where the previous one ended.
+type Walks = BTreeMap<(ViewId, u32, GroupId), GroupWalk>;
 
 /// Runs as long as the node does.
 pub async fn run(ctx: Context) {
     let (mut changes, mut checked) = (ctx.control.changes(), Checked::new());
+    let (mut backfills, mut conversions) = (Walks::new(), Walks::new());
     while !matches!(timeout(TURN, changes.changed()).await, Ok(Err(_))) {
         let catalog = ctx.control.current();
         if catalog.version() < ClusterVersion::V3 {
             continue;
         }
         checked.retain(|id, _| catalog.views.values().any(|view| view.id == *id));
+        for walks in [&mut backfills, &mut conversions] {
+            walks.retain(|(id, version, _), _| {
+                let mut views = catalog.views.values();
+                views.any(|view| view.id == *id && view.schema_version == *version)
+            });
+        }
         for (name, view) in &catalog.views {
             if view.phase != Phase::Active || !ctx.groups.leads(GroupId::CONTROL) {
                 continue;
             }
             let outcome = match view.backfill() {
-                Some(progress) => take_turn(&ctx, view, progress).await,
-                None => reorganize(&ctx, view, &mut checked).await,
+                Some(progress) => take_turn(&ctx, view, progress, &mut backfills).await,
+                None => reorganize(&ctx, view, &mut checked, &mut conversions).await,
             };
             if let Err(failure) = outcome {
                 tracing::warn!(view = %name, %failure, "backfill interrupted; it will be resumed");
@@ -49,17 +61,23 @@ pub async fn run(ctx: Context) {
 }
 
 /// Takes a turn of a backfill that no feature waits for: a conversion, or one after the retention was shortened.
-async fn reorganize(ctx: &Context, view: &InstalledView, checked: &mut Checked) -> Result<(), Failure> {
+async fn reorganize(
+    ctx: &Context,
+    view: &InstalledView,
+    checked: &mut Checked,
+    walks: &mut Walks,
+) -> Result<(), Failure> {
     let (version, groups) = checked.entry(view.id).or_default();
     if std::mem::replace(version, view.schema_version) != view.schema_version {
         *groups = 0;
     }
     let end = Instant::now() + TURN;
     while *groups < view.span.groups && Instant::now() < end {
-        let (group, caller) = (
-            GroupId::new(view.span.first + *groups),
-            Caller::internal("backfill"),
-        );
+        let (walk, caller) = (walk_of(walks, view, *groups), Caller::internal("backfill"));
+        let Some(group) = walk.current() else {
+            *groups += 1;
+            continue;
+        };
         let keys = vec![Key::Columnar(view.id), Key::Backfill(view.id)];
         let records = ctx
             .groups
@@ -71,9 +89,16 @@ async fn reorganize(ctx: &Context, view: &InstalledView, checked: &mut Checked) 
             }
             tracing::info!(view = %view.definition.name, %group, "sealed history into column blocks");
         }
-        *groups += 1;
+        walk.advance(&ctx.groups, &caller).await?;
     }
     Ok(())
+}
+
+/// The walk over the span's group at this position and its descendants.
+fn walk_of<'a>(walks: &'a mut Walks, view: &InstalledView, position: u64) -> &'a mut GroupWalk {
+    let root = GroupId::new(view.span.first + position);
+    let walk = walks.entry((view.id, view.schema_version, root));
+    walk.or_insert_with(|| GroupWalk::new(root))
 }
 
 /// Proposes one step at a time, which leaves the other groups and CPUs to requests. Adds to `rows`, and returns whether the group
@@ -100,18 +125,23 @@ async fn run_steps(
 }
 
 /// Takes a turn of a backfill for new aggregates, and reports its progress.
-async fn take_turn(ctx: &Context, view: &InstalledView, progress: &BackfillProgress) -> Result<(), Failure> {
+async fn take_turn(
+    ctx: &Context,
+    view: &InstalledView,
+    progress: &BackfillProgress,
+    walks: &mut Walks,
+) -> Result<(), Failure> {
     let (mut rows, mut groups, end) = (progress.rows, progress.groups, Instant::now() + TURN);
-    while groups < view.span.groups
-        && run_steps(
-            ctx,
-            (GroupId::new(view.span.first + groups), view.id),
-            end,
-            &mut rows,
-        )
-        .await?
-    {
-        groups += 1;
+    while groups < view.span.groups {
+        let walk = walk_of(walks, view, groups);
+        let Some(group) = walk.current() else {
+            groups += 1;
+            continue;
+        };
+        if !run_steps(ctx, (group, view.id), end, &mut rows).await? {
+            break;
+        }
+        walk.advance(&ctx.groups, &Caller::internal("backfill")).await?;
     }
     let report = LifecycleCommand::ReportBackfill {
         view: view.definition.name.clone(),

@@ -1,11 +1,16 @@
 //! The consistency of reads that involve several groups.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::{Consistency, ReadPoint};
 use covey_proto::v1;
 use covey_proto::v1::consistency::Kind;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 use covey_state::GroupId;
 
 /// The consistency of a read that involves several groups.
@@ -37,6 +42,14 @@ impl Freshness {
                 }
                 Self::AtLeast(positions)
             }
+        }
+    }
+
+    /// The catalog to route by. It has every group with a position, because a lagging parent would return a child's older rows.
+    pub(crate) async fn catalog(&self, ctx: &Context, caller: &Caller) -> Result<Arc<ControlState>, Failure> {
+        match self {
+            Self::AtLeast(positions) => ctx.groups.catalog_for(caller, positions).await,
+            Self::Linearizable | Self::Bounded(_) | Self::Local => Ok(ctx.control.current()),
         }
     }
 

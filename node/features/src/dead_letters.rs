@@ -63,14 +63,14 @@ pub async fn list(
         false => Query::Letters { view: view.id, limit },
     };
     let bounds = Bounds::fresh(Consistency::Linearizable);
-    let queries = view
-        .span
+    let groups = groups_of(ctx, caller, view).await?;
+    let queries = groups
         .iter()
-        .map(|group| (group, bounds, query.clone()))
+        .map(|group| (*group, bounds, query.clone()))
         .collect();
     let found = group::run_queries(ctx, caller, queries).await?;
     let mut letters = Vec::new();
-    for (group, (reply, _)) in view.span.iter().zip(found) {
+    for (group, (reply, _)) in groups.into_iter().zip(found) {
         letters.extend(entries_of(reply)?.into_iter().map(|entry| (group, entry)));
     }
     letters.sort_by_key(|(group, found)| (found.letter.at, *group, found.place));
@@ -91,7 +91,7 @@ pub async fn counts(
     if ctx.control.current().version() < ClusterVersion::V3 {
         return Ok(None);
     }
-    let (groups, keys): (Vec<GroupId>, _) = (view.span.iter().collect(), [Key::LetterCounts(view.id)]);
+    let (groups, keys) = (groups_of(ctx, caller, view).await?, [Key::LetterCounts(view.id)]);
     let found = ctx
         .groups
         .get_in_groups(caller, &groups, &keys, Consistency::Linearizable)
@@ -112,7 +112,11 @@ pub(crate) async fn counts_by_view(
     if catalog.version() < ClusterVersion::V3 {
         return Ok(totals);
     }
-    let groups: BTreeSet<GroupId> = catalog.views.values().flat_map(|view| view.span.iter()).collect();
+    let groups: BTreeSet<GroupId> = catalog
+        .views
+        .values()
+        .flat_map(|view| catalog.slots.groups(view.span))
+        .collect();
     let first = Key::LetterCounts(ViewId::new(0));
     let groups = Vec::from_iter(groups);
     let found = ctx
@@ -141,7 +145,7 @@ pub(crate) async fn receipts(
     let now = ctx.clock.now();
     let keys: Vec<Key> = ids.iter().flat_map(|id| Receipt::keys(*id, now)).collect();
     let (keys_per_id, mut receipts) = (keys.len() / ids.len().max(1), Vec::new());
-    let groups: Vec<GroupId> = view.span.iter().collect();
+    let groups = groups_of(ctx, caller, view).await?;
     let found = ctx
         .groups
         .get_in_groups(caller, &groups, &keys, Consistency::Linearizable);
@@ -153,6 +157,15 @@ pub(crate) async fn receipts(
         }
     }
     Ok(receipts)
+}
+
+/// The groups that may hold a view's dead letters, in ascending order. A dead letter stays in its group when that is split.
+pub async fn groups_of(
+    ctx: &Context,
+    caller: &Caller,
+    view: &InstalledView,
+) -> Result<Vec<GroupId>, Failure> {
+    Ok(ctx.groups.fresh_catalog(caller).await?.slots.groups(view.span))
 }
 
 async fn query_group(

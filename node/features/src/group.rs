@@ -12,6 +12,8 @@ mod dead_letters;
 mod hosted;
 mod nearest;
 mod new_rows;
+mod ownership;
+mod pages;
 mod peer;
 #[cfg(test)]
 mod replay;
@@ -26,7 +28,7 @@ use std::sync::Arc;
 use covey_state::entity::EntityKey;
 use covey_state::load::RetiredState;
 use covey_state::row::RowVersion;
-use covey_state::{ClusterVersion, Fault, GroupId, Row, StateReader, ViewId, history};
+use covey_state::{Fault, GroupId, Row, StateReader, ViewId, history};
 use serde::{Deserialize, Serialize};
 
 pub use batch::serve_batch;
@@ -38,6 +40,7 @@ pub(crate) use nearest::{
     FilteredNeighbours, FilteredQuery, NearestQuery as Nearest, Neighbours, SCANNED_ROWS_MAX, TopK,
 };
 pub use new_rows::{NewRows, NewRowsQuery};
+pub use pages::Pages;
 use peer::encode_schema;
 pub use peer::serve;
 pub use replicas::{run_queries, run_query};
@@ -45,8 +48,6 @@ pub use spine::{SpinePage, SpineRow, SpineRows};
 pub use traces::{Search, TraceMatches, key_to_string};
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, Purpose};
 
@@ -126,31 +127,8 @@ pub enum Reply {
     Bulk(bulk::BulkReply),
     /// See [`Query::FilteredNearest`].
     FilteredNearest(FilteredNeighbours),
-}
-
-/// Reads a page of a view's history as of a group's log index. Before cluster version 3, ties are neither kept nor counted.
-pub async fn read_history(
-    ctx: &Context,
-    caller: &Caller,
-    (group, index): (GroupId, u64),
-    page: SpinePage,
-) -> Result<SpineRows, Failure> {
-    let keep_ties = page.keep_ties;
-    let query = match ctx.control.current().version() >= ClusterVersion::V3 {
-        true => Query::History(page, keep_ties),
-        false => Query::Spine(page),
-    };
-    match run_query(ctx, caller, group, Bounds::through(index), query)
-        .await?
-        .0
-    {
-        Reply::Spine(rows) => Ok(rows),
-        Reply::History(rows, skipped_ties) => Ok(SpineRows { skipped_ties, ..rows }),
-        _ => Err(Failure::internal(
-            "reading history",
-            "unexpected reply type from a group",
-        )),
-    }
+    /// To any query: the group has given away slots that it needs. [`run_queries`] turns this into an error.
+    Moved,
 }
 
 impl Query {

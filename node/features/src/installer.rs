@@ -10,7 +10,6 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Command, GroupId};
-use futures::future::try_join_all;
 use tokio_util::sync::CancellationToken;
 
 /// How often to check for new schemas, in addition to each change of the catalog.
@@ -51,11 +50,8 @@ async fn install_all(ctx: &Context) {
 
 async fn install(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
     let caller = &Caller::internal("schema-installer");
-    try_join_all(view.span.iter().map(|group| {
-        ctx.groups
-            .propose_unique(caller, group, Command::InstallSchema(view.clone()))
-    }))
-    .await?;
+    let command = Command::InstallSchema(view.clone());
+    ctx.groups.broadcast(caller, view.span, &command).await?;
     let activate = Command::ActivateView {
         name: view.definition.name.clone(),
         schema_version: view.schema_version,

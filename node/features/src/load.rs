@@ -16,7 +16,6 @@ use covey_state::load::LoadCommand;
 use covey_state::output::CommandOutput;
 use covey_state::source::SourceRecord;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
-use futures::future::try_join_all;
 
 /// Opens a load, and returns its id once every group accepts its rows.
 pub async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
@@ -36,7 +35,7 @@ pub async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId,
 /// Replaces a view's rows with those of a load. Returns the schema version that has them.
 pub async fn switch(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<u32, Failure> {
     let span = fetch_view(ctx, caller, name).await?.span;
-    let whole_from = crate::snapshot::pin(ctx, caller, span.iter().collect()).await?;
+    let whole_from = crate::snapshot::pin(ctx, caller, span.roots().collect()).await?;
     let switch = LoadCommand::Switch(name.to_owned(), load, whole_from);
     let CommandOutput::View(_, version) = commit_step(ctx, caller, switch).await? else {
         return Err(Failure::internal("ending a load", "the response has no version"));
@@ -129,12 +128,7 @@ async fn fetch_view(ctx: &Context, caller: &Caller, name: &str) -> Result<Instal
 
 /// Proposes an idempotent command to every group of a view.
 async fn broadcast(ctx: &Context, view: &InstalledView, command: &Command) -> Result<(), Failure> {
-    let caller = &internal_caller();
-    let proposals = view
-        .span
-        .iter()
-        .map(|group| ctx.groups.propose_unique(caller, group, command.clone()));
-    try_join_all(proposals).await.map(drop)
+    ctx.groups.broadcast(&internal_caller(), view.span, command).await
 }
 
 /// The internal caller for one step.

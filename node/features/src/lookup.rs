@@ -15,6 +15,7 @@ use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 use covey_state::catalog::RequestFeature;
 use covey_state::entity::EntityKey;
 use covey_state::read::{Cutoff, ReadTime};
+use covey_state::split::SlotTable;
 use covey_state::{DataType, GroupId, Timestamp, Value};
 
 use crate::group::{FeatureStatus, ViewRead, ViewValues};
@@ -94,8 +95,9 @@ pub fn split_by_group(
     table: &TableRows,
     range: Range<usize>,
     read_times: &ReadTimes,
+    slots: &SlotTable,
 ) -> Result<Vec<GroupReads>, Failure> {
-    split((plan, 0), (table, (&[], &[])), range, read_times)
+    split((plan, 0), (table, (&[], &[])), range, read_times, slots)
 }
 
 /// Like [`split_by_group`], for any stage and all rows. `vectors` has the results of the earlier stages.
@@ -103,9 +105,16 @@ pub(crate) fn split_stage(
     (plan, stage): (&ServicePlan, usize),
     (table, vectors): (&TableRows, &Vectors),
     read_times: &ReadTimes,
+    slots: &SlotTable,
 ) -> Result<Vec<GroupReads>, Failure> {
     let looked_up = (plan.names.as_slice(), vectors.columns.as_slice());
-    split((plan, stage), (table, looked_up), 0..table.len(), read_times)
+    split(
+        (plan, stage),
+        (table, looked_up),
+        0..table.len(),
+        read_times,
+        slots,
+    )
 }
 
 fn split(
@@ -113,15 +122,10 @@ fn split(
     (table, looked_up): (&TableRows, LookedUp<'_>),
     range: Range<usize>,
     read_times: &ReadTimes,
+    slots: &SlotTable,
 ) -> Result<Vec<GroupReads>, Failure> {
     let mut group_reads: Vec<GroupReads> = Vec::new();
-    let end = plan
-        .views
-        .iter()
-        .map(|view| view.view.span.end())
-        .max()
-        .unwrap_or(0);
-    let mut position_of_group: Vec<Option<usize>> = vec![None; usize::try_from(end).unwrap_or(0)];
+    let mut position_of_group: Vec<Option<usize>> = Vec::new();
     for view in plan.views_in(stage) {
         let keys = key_columns(view, table, looked_up)?;
         // For each key seen so far: the position of its group and its entity index there.
@@ -132,9 +136,12 @@ fn split(
                 Entry::Occupied(seen) => *seen.get(),
                 Entry::Vacant(new) => {
                     let Some(entity) = keys.entity(row)? else { continue };
-                    let group = view.view.span.group_of_entity(&entity);
-                    let slot = &mut position_of_group[usize::try_from(group.get()).unwrap_or(0)];
-                    let position = *slot.get_or_insert_with(|| {
+                    let group = slots.group_of_entity(view.view.span, &entity);
+                    let number = usize::try_from(group.get()).unwrap_or(0);
+                    if position_of_group.len() <= number {
+                        position_of_group.resize((number + 1).next_power_of_two(), None);
+                    }
+                    let position = *position_of_group[number].get_or_insert_with(|| {
                         group_reads.push(GroupReads::new(group));
                         group_reads.len() - 1
                     });
@@ -371,7 +378,7 @@ mod tests {
             .collect();
         let table = table(origins, vec![Value::Int64(7); 6]);
         let mut vectors = Vectors::new(&plan, &table, 0..6).unwrap();
-        for reads in split_by_group(&plan, &table, 0..6, &now).unwrap() {
+        for reads in split_by_group(&plan, &table, 0..6, &now, &SlotTable::default()).unwrap() {
             let found = |row| text(&reads.reads[0].entity(row).to_string());
             let column: Vec<Value> = (0..reads.reads[0].rows.len()).map(found).collect();
             let statuses = vec![FeatureStatus::Present; column.len()];
@@ -405,7 +412,7 @@ mod tests {
             let table = table(origins, vec![Value::Int64(7); rows]);
             let mut copied = Vectors::new(&plan, &table, 0..rows).unwrap();
             let mut results = Vec::new();
-            for reads in split_by_group(&plan, &table, 0..rows, &now).unwrap() {
+            for reads in split_by_group(&plan, &table, 0..rows, &now, &SlotTable::default()).unwrap() {
                 let destination = reads.destinations[0].clone();
                 let column: Vec<Value> = destination
                     .rows
@@ -429,7 +436,7 @@ mod tests {
     fn row_indexes_are_relative_to_the_range() {
         let (plan, now) = (plan(), now());
         let table = table(vec![text("JFK"); 3], vec![Value::Null; 3]);
-        let reads = split_by_group(&plan, &table, 2..3, &now).unwrap();
+        let reads = split_by_group(&plan, &table, 2..3, &now, &SlotTable::default()).unwrap();
         assert_eq!(reads[0].destinations[0].rows, [0]);
     }
 
@@ -447,7 +454,9 @@ mod tests {
         let (plan, now) = (plan(), now());
         let wrong = table(vec![Value::Int64(3)], vec![text("seven")]);
         assert_eq!(
-            split_by_group(&plan, &wrong, 0..1, &now).unwrap_err().to_string(),
+            split_by_group(&plan, &wrong, 0..1, &now, &SlotTable::default())
+                .unwrap_err()
+                .to_string(),
             "entities is invalid: join key `origin` of row 0 must be string and is int64"
         );
         assert_eq!(
@@ -456,7 +465,7 @@ mod tests {
         );
         let unrelated = TableRows::new("entities", vec!["x".to_owned()], vec![vec![Value::Null]]).unwrap();
         assert_eq!(
-            split_by_group(&plan, &unrelated, 0..1, &now)
+            split_by_group(&plan, &unrelated, 0..1, &now, &SlotTable::default())
                 .unwrap_err()
                 .to_string(),
             "entities is invalid: join key `origin` (string) of view `weather` is missing; given: `x`"

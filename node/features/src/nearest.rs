@@ -12,6 +12,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
+use covey_state::split::SlotTable;
 use covey_state::value::vector::{Similarity, Vector};
 use covey_state::vector_index::{EFFORT_MAX, VectorIndex};
 use covey_state::{ClusterVersion, DataType, GroupId, Key, Record, Rejection, Value};
@@ -87,25 +88,40 @@ type Part = (FilteredNeighbours, Vec<ReadPoint>);
 pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Result<Found, Failure> {
     let (view, column, freshness) = (search.view, search.column, search.freshness);
     let query = prepare(ctx, caller, search).await?;
-    let mut remaining: Vec<GroupId> = view.span.iter().collect();
+    loop {
+        let catalog = freshness.catalog(ctx, caller).await?;
+        let found = search_all(ctx, caller, (view, column, freshness), &query, &catalog.slots).await;
+        if let Some(found) = ctx.groups.unless_moved(caller, &catalog.slots, found).await? {
+            return Ok(found);
+        }
+    }
+}
+
+/// Searches the groups that the table lists for the view.
+async fn search_all(
+    ctx: &Context,
+    caller: &Caller,
+    (view, column, freshness): (&InstalledView, &str, &Freshness),
+    query: &FilteredQuery,
+    slots: &SlotTable,
+) -> Result<Found, Failure> {
+    let mut remaining: Vec<(GroupId, Bounds)> = Vec::new();
+    for group in slots.groups(view.span) {
+        let bounds = Bounds::fresh(freshness.for_group(group)).with_load_of(view, group);
+        remaining.push((group, bounds.whole(slots, group)));
+    }
     let mut parts: Vec<Part> = Vec::new();
     let mut state = None;
     if index_of(view, column).is_some() {
-        let groups = remaining
-            .iter()
-            .map(|group| (*group, freshness.for_group(*group)));
-        let local: Vec<_> = groups
-            .filter(|(group, level)| ctx.groups.serves(*group, *level))
-            .collect();
-        let is_whole = |point: &ReadPoint| {
-            view.loads
-                .whole_from
-                .get(&point.group)
-                .is_none_or(|from| *from <= point.index)
+        let mut local = remaining.clone();
+        local.retain(|(group, bounds)| ctx.groups.serves(*group, bounds.consistency));
+        let is_whole = |points: &[ReadPoint]| {
+            let mut searched = local.iter().zip(points);
+            searched.all(|((_, bounds), point)| bounds.min_index <= point.index)
         };
-        match vector_index::search(ctx, caller, &query, &local).await? {
-            Some(part) if part.1.iter().all(is_whole) => {
-                remaining.retain(|group| local.iter().all(|(searched, _)| searched != group));
+        match vector_index::search(ctx, caller, query, &local).await? {
+            Some(part) if is_whole(&part.1) => {
+                remaining.retain(|(group, _)| local.iter().all(|(searched, _)| searched != group));
                 parts.push(part);
             }
             _ if local.is_empty() => {}
@@ -119,7 +135,7 @@ pub async fn search(ctx: &Context, caller: &Caller, search: Search<'_>) -> Resul
             .get_or_create(&view.definition.name)
             .record_request();
     } else {
-        parts.extend(Box::pin(search_groups(ctx, caller, (view, freshness), &query, remaining)).await?);
+        parts.extend(Box::pin(search_groups(ctx, caller, query, remaining)).await?);
     }
     let found = merge(&query.nearest, parts, state);
     caller.record_staleness(found.read_point.staleness);
@@ -242,14 +258,20 @@ async fn read_stored_vector(
     (view, column): (&InstalledView, usize),
     (entity, freshness): (&EntityKey, &Freshness),
 ) -> Result<Vector, Failure> {
-    let group = view.span.group_of_entity(entity);
-    let key = Key::Latest(entity.clone(), view.id);
-    // Only the leader is guaranteed to have all rows of a bulk load.
-    let consistency = match view.loads.since_version {
-        0 => freshness.for_group(group),
-        _ => Consistency::Linearizable,
+    let found = loop {
+        let catalog = freshness.catalog(ctx, caller).await?;
+        let group = catalog.slots.group_of_entity(view.span, entity);
+        let keys = vec![Key::Latest(entity.clone(), view.id)];
+        // Only the leader is guaranteed to have all rows of a bulk load.
+        let consistency = match view.loads.since_version {
+            0 => freshness.for_group(group),
+            _ => Consistency::Linearizable,
+        };
+        let records = ctx.groups.get_owned(caller, group, keys, consistency).await;
+        if let Some(mut records) = ctx.groups.unless_moved(caller, &catalog.slots, records).await? {
+            break records.pop().flatten();
+        }
     };
-    let found = ctx.groups.get(caller, group, key, consistency).await?;
     let value = match found {
         Some(Record::Row(row)) => row.values.into_iter().nth(column),
         _ => None,
@@ -264,15 +286,11 @@ async fn read_stored_vector(
 async fn search_groups(
     ctx: &Context,
     caller: &Caller,
-    (view, freshness): (&InstalledView, &Freshness),
     query: &FilteredQuery,
-    groups: Vec<GroupId>,
+    groups: Vec<(GroupId, Bounds)>,
 ) -> Result<Vec<Part>, Failure> {
     let query = for_cluster_version(ctx.control.current().version(), query)?;
-    let query_for = |group| {
-        let bounds = Bounds::fresh(freshness.for_group(group)).with_load_of(view, group);
-        (group, bounds, query.clone())
-    };
+    let query_for = |(group, bounds): (GroupId, Bounds)| (group, bounds, query.clone());
     let replies = group::run_queries(ctx, caller, groups.into_iter().map(query_for).collect()).await?;
     let mut parts = Vec::with_capacity(replies.len());
     for (reply, point) in replies {
@@ -291,7 +309,7 @@ async fn search_groups(
         };
         if found.neighbours.is_cut {
             let what = format!(
-                "rows scanned by a search in group {} (declare an index, or move the view's entity to its own namespace with more groups)",
+                "rows scanned by a search in group {} (declare an index, or split the group)",
                 point.group
             );
             let limit = SCANNED_ROWS_MAX;

@@ -11,11 +11,12 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::read::Cutoff;
 use covey_state::registry::SignatureField;
 use covey_state::revision::ServiceRef;
+use covey_state::split::SlotTable;
 use covey_state::{GroupId, Timestamp};
 
 use crate::consistency::{Freshness, ReadPoints};
-use crate::group::{self, Bounds, FeatureStatus, Query, Reply};
-use crate::lookup::{self, ReadTimes, Times, Vectors};
+use crate::group::{self, Bounds, FeatureStatus, Query, Reply, ViewValues};
+use crate::lookup::{self, ReadDestination, ReadTimes, Times, Vectors};
 use crate::plan;
 use crate::{future, retention, snapshot, transform};
 
@@ -138,34 +139,14 @@ async fn execute(
     let bytes = memory::estimate_table(rows.len(), plan.names.len());
     caller.reserve(&ctx.memory.requests, group::READING, bytes)?;
     let mut vectors = Vectors::unfilled(&plan, rows, 0..rows.len())?;
-    let reads = lookup::split_by_group(&plan, rows, 0..rows.len(), &read_times)?;
-    let to_query = |reads: lookup::GroupReads| {
-        let with_load = |bounds: Bounds, read: &group::ViewRead| bounds.with_load_of(&read.view, reads.group);
-        let bounds = reads
-            .reads
-            .iter()
-            .fold(Bounds::fresh(consistency.for_group(reads.group)), with_load);
-        (
-            reads.destinations,
-            (reads.group, bounds, Query::Vectors(reads.reads)),
-        )
+    let (read_point, results) = loop {
+        let catalog = consistency.catalog(ctx, caller).await?;
+        let (planned, table) = ((&*plan, &consistency), (rows, &read_times));
+        let read = read_first_stage(ctx, caller, planned, table, &catalog.slots).await;
+        if let Some(read) = ctx.groups.unless_moved(caller, &catalog.slots, read).await? {
+            break read;
+        }
     };
-    let (destinations, mut queries): (Vec<_>, Vec<_>) = reads.into_iter().map(to_query).unzip();
-    if is_chained {
-        pin_later_stages(&plan, &consistency, &mut queries);
-    }
-    let replies = group::run_queries(ctx, caller, queries).await?;
-    let (mut read_point, mut results) = (ReadPoints::default(), Vec::new());
-    replies.iter().for_each(|(_, point)| read_point.add(point));
-    for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
-        let Reply::Vectors(values) = reply else {
-            return Err(Failure::internal(
-                "reading features",
-                "unexpected reply type from a group",
-            ));
-        };
-        results.extend(destinations.into_iter().zip(values));
-    }
     vectors.fill_all(rows.len(), results);
     if is_chained {
         let (pinned, table) = ((&*plan, &read_point.positions), (rows, &read_times));
@@ -188,21 +169,61 @@ async fn execute(
     })
 }
 
+/// Reads the views whose join keys are in `rows`.
+async fn read_first_stage(
+    ctx: &Context,
+    caller: &Caller,
+    (plan, consistency): (&ServicePlan, &Freshness),
+    (rows, read_times): (&TableRows, &ReadTimes),
+    slots: &SlotTable,
+) -> Result<(ReadPoints, Vec<(ReadDestination, ViewValues)>), Failure> {
+    let reads = lookup::split_by_group(plan, rows, 0..rows.len(), read_times, slots)?;
+    let to_query = |reads: lookup::GroupReads| {
+        let with_load = |bounds: Bounds, read: &group::ViewRead| bounds.with_load_of(&read.view, reads.group);
+        let bounds = reads
+            .reads
+            .iter()
+            .fold(Bounds::fresh(consistency.for_group(reads.group)), with_load);
+        (
+            reads.destinations,
+            (reads.group, bounds, Query::Vectors(reads.reads)),
+        )
+    };
+    let (destinations, mut queries): (Vec<_>, Vec<_>) = reads.into_iter().map(to_query).unzip();
+    if plan.stages() > 1 {
+        pin_later_stages(plan, consistency, slots, &mut queries);
+    }
+    let replies = group::run_queries(ctx, caller, queries).await?;
+    let (mut read_point, mut results) = (ReadPoints::default(), Vec::new());
+    replies.iter().for_each(|(_, point)| read_point.add(point));
+    for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
+        let Reply::Vectors(values) = reply else {
+            return Err(Failure::internal(
+                "reading features",
+                "unexpected reply type from a group",
+            ));
+        };
+        results.extend(destinations.into_iter().zip(values));
+    }
+    Ok((read_point, results))
+}
+
 /// Extends the first stage's queries to every group that a later stage may read, so that one call yields all log positions.
 fn pin_later_stages(
     plan: &ServicePlan,
     consistency: &Freshness,
+    slots: &SlotTable,
     queries: &mut Vec<(GroupId, Bounds, Query)>,
 ) {
     for read in plan.views.iter().filter(|read| read.stage > 0) {
-        for group in read.view.span.iter() {
+        for group in slots.groups(read.view.span) {
             let known = queries.iter().position(|(known, ..)| *known == group);
             let position = known.unwrap_or_else(|| {
                 queries.push((group, Bounds::fresh(consistency.for_group(group)), Query::Point));
                 queries.len() - 1
             });
             let bounds = &mut queries[position].1;
-            *bounds = bounds.with_load_of(&read.view, group);
+            *bounds = bounds.with_load_of(&read.view, group).whole(slots, group);
         }
     }
 }

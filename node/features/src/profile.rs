@@ -31,12 +31,23 @@ pub async fn compute(
     let catalog = ctx.control.current();
     let installed = catalog.views.get(view);
     let installed = installed.ok_or_else(|| ctx.control.missing("view", view))?;
-    let queries = installed.span.iter().map(|group| {
-        let bounds = Bounds::fresh(Consistency::Local).with_load_of(installed, group);
-        (group, bounds, Query::Current(installed.id))
-    });
+    let replies = loop {
+        let (routed, mut queries) = (ctx.control.current(), Vec::new());
+        for group in routed.slots.groups(installed.span) {
+            let bounds = Bounds::fresh(Consistency::Local).with_load_of(installed, group);
+            queries.push((
+                group,
+                bounds.whole(&routed.slots, group),
+                Query::Current(installed.id),
+            ));
+        }
+        let replies = group::run_queries(ctx, caller, queries).await;
+        if let Some(replies) = ctx.groups.unless_moved(caller, &routed.slots, replies).await? {
+            break replies;
+        }
+    };
     let mut groups = Vec::new();
-    for (reply, _) in group::run_queries(ctx, caller, queries.collect()).await? {
+    for (reply, _) in replies {
         let Reply::Current(rows) = reply else {
             return Err(Failure::internal(
                 "profiling a view",

@@ -8,6 +8,7 @@ mod columns;
 mod commands;
 mod completion;
 mod fanout;
+mod fragments;
 mod limit;
 mod mapping;
 mod packing;

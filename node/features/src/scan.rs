@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::{mem, vec};
 
-use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -18,9 +17,9 @@ use covey_state::catalog::InstalledView;
 use covey_state::{DataType, GroupId, Timestamp, Value};
 use futures::stream::{self, Stream};
 
-use super::group::{self, Bounds, Query, READING, Reply, SpinePage, SpineRow};
+use super::group::{Pages, Query, READING, SpinePage, SpineRow};
 use super::push::EVENT_TIME;
-use super::schema;
+use super::{schema, snapshot};
 
 pub(crate) use narrowing::CREATED_TIME_POSITION;
 
@@ -42,10 +41,10 @@ pub struct Scan {
     caller: Caller,
     view: Arc<InstalledView>,
     scope: ScanScope,
-    /// The remaining groups, with the current one last.
-    groups: Vec<GroupId>,
-    /// The log index at which the current group is read.
-    index: Option<u64>,
+    /// The groups that were not started yet with their log indexes, last first; `None` until they are pinned.
+    groups: Option<Vec<(GroupId, u64)>>,
+    /// The remaining pages of the current group.
+    pages: Option<Pages>,
     /// The names and types of the page's columns.
     values: Vec<(String, DataType)>,
     page: SpinePage,
@@ -92,13 +91,13 @@ impl Scan {
                 keep_ties: true,
             },
             values: self::columns(&view).split_off(view.join_keys.len() + 1),
-            groups: view.span.iter().collect(),
+            groups: None,
             memory: ctx.memory.requests.reserve(caller.holder(), READING, 0)?,
             ctx: ctx.clone(),
             caller: caller.clone(),
             view,
             scope,
-            index: None,
+            pages: None,
             rows: Vec::new().into_iter(),
         })
     }
@@ -114,59 +113,38 @@ impl Scan {
     /// The rows, as tables of [`Self::columns`]. There is at least one table, and only that one may be empty.
     pub fn tables(self) -> impl Stream<Item = Result<Vec<Vec<Value>>, Failure>> + Send {
         stream::try_unfold((self, true), |(mut scan, is_first)| async move {
-            while scan.rows.len() == 0 && !scan.groups.is_empty() {
-                scan.read().await?;
-            }
+            while scan.rows.len() == 0 && scan.read().await? {}
             let is_done = scan.rows.len() == 0 && !is_first;
             Ok((!is_done).then(|| (scan.table(), (scan, false))))
         })
     }
 
-    /// Reads the next page of the current group.
-    async fn read(&mut self) -> Result<(), Failure> {
-        let Some(group) = self.groups.last().copied() else {
-            return Ok(());
-        };
+    /// Reads the next page. Returns whether there was one.
+    async fn read(&mut self) -> Result<bool, Failure> {
         let (ctx, caller) = (&self.ctx, &self.caller.attempt());
-        let index = match self.index {
-            Some(index) => index,
-            None => {
-                let fresh = Bounds::fresh(Consistency::Linearizable);
-                group::run_query(ctx, caller, group, fresh, Query::Point)
-                    .await?
-                    .1
-                    .index
-            }
-        };
-        let page = match self.scope {
-            ScanScope::History => group::read_history(ctx, caller, (group, index), self.page.clone()).await?,
-            ScanScope::Newest => match group::run_query(
-                ctx,
-                caller,
-                group,
-                Bounds::through(index),
-                Query::Newest(self.page.clone()),
-            )
-            .await?
-            {
-                (Reply::Spine(page), _) => page,
-                _ => {
-                    return Err(Failure::internal(
-                        "reading rows",
-                        "unexpected reply type from a group",
-                    ));
-                }
-            },
-        };
-        let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
-        self.memory
-            .resize(READING, (bytes + 2 * bytes.min(TABLE_BYTES)) as u64)?;
-        self.index = page.next.is_some().then_some(index);
-        if page.next.is_none() {
-            self.groups.pop();
+        if self.groups.is_none() {
+            let roots = self.view.span.roots().collect();
+            let pinned = snapshot::pin(ctx, caller, roots).await?;
+            self.groups = Some(pinned.into_iter().collect());
         }
-        (self.page.after, self.rows) = (page.next, page.rows.into_iter());
-        Ok(())
+        loop {
+            if let Some(pages) = &mut self.pages
+                && let Some(page) = pages.next_rows(ctx, caller).await?
+            {
+                let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
+                self.memory
+                    .resize(READING, (bytes + 2 * bytes.min(TABLE_BYTES)) as u64)?;
+                self.rows = page.rows.into_iter();
+                return Ok(true);
+            }
+            let Some(pinned) = self.groups.as_mut().and_then(Vec::pop) else {
+                return Ok(false);
+            };
+            self.pages = Some(match self.scope {
+                ScanScope::History => Pages::history(ctx, pinned, self.page.clone()),
+                ScanScope::Newest => Pages::new(pinned, Query::Newest(self.page.clone())),
+            });
+        }
     }
 
     fn table(&mut self) -> Vec<Vec<Value>> {

@@ -115,9 +115,9 @@ pub async fn version(
             hint: "build a new version of anything derived from them".to_owned(),
         }));
     }
-    let group = view.span.iter().find(|group| ctx.groups.hosts(*group));
+    let group = view.span.roots().find(|group| ctx.groups.hosts(*group));
     let group = group
-        .or_else(|| view.span.iter().next())
+        .or_else(|| view.span.roots().next())
         .expect("a namespace has groups");
     let key = Key::Schema(view.id, schema_version);
     match ctx.groups.get(caller, group, key, Consistency::Local).await? {

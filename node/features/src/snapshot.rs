@@ -13,29 +13,46 @@ use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::read::Cutoff;
+use covey_state::slot::Span;
+use covey_state::split::SlotTable;
 use covey_state::{GroupId, Timestamp, Value};
 
 use crate::group::{self, Bounds, Query, READING, Reply};
 use crate::lookup::{self, ReadTimes, Times, Vectors};
 use crate::{future, retention, transform};
 
-/// A log index of each group that includes every acknowledged write.
+/// A log index that includes every acknowledged write, for each of these groups and their descendants.
+///
+/// A pinned group's child is pinned too if and only if its cut is at or before the group's index.
 pub async fn pin(
     ctx: &Context,
     caller: &Caller,
-    groups: BTreeSet<GroupId>,
+    roots: BTreeSet<GroupId>,
 ) -> Result<BTreeMap<GroupId, u64>, Failure> {
-    let bounds = Bounds::fresh(Consistency::Linearizable);
-    let queries = groups
-        .iter()
-        .map(|group| (*group, bounds, Query::Point))
-        .collect();
-    let replies = group::run_queries(ctx, caller, queries).await?;
-    Ok(groups
-        .into_iter()
-        .zip(replies)
-        .map(|(group, (_, point))| (group, point.index))
-        .collect())
+    loop {
+        let (catalog, mut groups) = (ctx.control.current(), BTreeSet::new());
+        for root in &roots {
+            groups.extend(catalog.slots.family(*root));
+        }
+        let mut queries = Vec::with_capacity(groups.len());
+        for group in &groups {
+            let bounds = Bounds::fresh(Consistency::Linearizable).whole(&catalog.slots, *group);
+            queries.push((*group, bounds, Query::Point));
+        }
+        let replies = group::run_queries(ctx, caller, queries).await;
+        if let Some(replies) = ctx.groups.unless_moved(caller, &catalog.slots, replies).await? {
+            let indexes = replies.into_iter().map(|(_, point)| point.index);
+            return Ok(groups.into_iter().zip(indexes).collect());
+        }
+    }
+}
+
+/// The pinned groups of one namespace, for [`group::Pages`]. The table must know them; see `GroupClient::catalog_for`.
+pub fn in_namespace(slots: &SlotTable, span: Span, indexes: &BTreeMap<GroupId, u64>) -> Vec<(GroupId, u64)> {
+    let groups = slots.groups(span).into_iter();
+    groups
+        .filter_map(|group| Some((group, *indexes.get(&group)?)))
+        .collect()
 }
 
 /// The feature columns for `rows`, each row as of its timestamp in `times`. The caller holds the memory.
@@ -72,19 +89,25 @@ pub(crate) async fn read_stages(
     (rows, read_times): (&TableRows, &ReadTimes),
     vectors: &mut Vectors,
 ) -> Result<(), Failure> {
-    for stage in first..plan.stages() {
+    let mut stage = first;
+    while stage < plan.stages() {
+        let catalog = ctx.groups.catalog_for(caller, indexes).await?;
         let (mut destinations, mut queries) = (Vec::new(), Vec::new());
-        for reads in lookup::split_stage((plan, stage), (rows, &*vectors), read_times)? {
-            let Some(index) = indexes.get(&reads.group) else {
+        for reads in lookup::split_stage((plan, stage), (rows, &*vectors), read_times, &catalog.slots)? {
+            let Some(index) = catalog.slots.position(indexes, reads.group) else {
                 return Err(Failure::invalid(
                     "snapshot",
                     format!("it has no log index for {}", reads.group),
                 ));
             };
             destinations.push(reads.destinations);
-            queries.push((reads.group, Bounds::through(*index), Query::Vectors(reads.reads)));
+            queries.push((reads.group, Bounds::through(index), Query::Vectors(reads.reads)));
         }
-        let replies = group::run_queries(ctx, caller, queries).await?;
+        let replies = group::run_queries(ctx, caller, queries).await;
+        let Some(replies) = ctx.groups.unless_moved(caller, &catalog.slots, replies).await? else {
+            continue;
+        };
+        stage += 1;
         for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
             let Reply::Vectors(values) = reply else {
                 return Err(Failure::internal(

@@ -14,14 +14,16 @@ mod table_search;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Instant;
 
-use covey_cluster::{Consistency, ReadPoint};
+use covey_cluster::ReadPoint;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::group_client::last_cut;
 use covey_runtime::memory::Lease;
 use covey_state::catalog::InstalledView;
 use covey_state::slot::Span;
+use covey_state::split::ShardState;
 use covey_state::value::vector::Similarity;
 use covey_state::vector_index::VectorIndex;
 use covey_state::{DataType, GroupId, Key, Record, Row, StateReader, ViewId};
@@ -31,7 +33,7 @@ use serde::{Deserialize, Serialize};
 
 pub use maintenance::run;
 
-use crate::group::{FilteredNeighbours, FilteredQuery, Nearest};
+use crate::group::{Bounds, FilteredNeighbours, FilteredQuery, Nearest};
 use crate::nearest::filter::Source;
 use crate::nearest::vector_column;
 use table::Table;
@@ -75,6 +77,8 @@ struct Spec {
 /// One index on this node. Only its maintenance task changes it.
 struct Index {
     spec: Spec,
+    /// The groups of the view's namespace.
+    groups: Mutex<Arc<[GroupId]>>,
     feed: Arc<RowFeed>,
     table: RwLock<Table>,
     /// A summary of the table, which can be read without waiting for it.
@@ -134,25 +138,25 @@ pub(crate) async fn search(
     ctx: &Context,
     caller: &Caller,
     query: &FilteredQuery,
-    groups: &[(GroupId, Consistency)],
+    groups: &[(GroupId, Bounds)],
 ) -> Result<Option<(FilteredNeighbours, Vec<ReadPoint>)>, Failure> {
     let Some(index) = Indexes::find(ctx, &query.nearest).filter(|_| !groups.is_empty()) else {
         return Ok(None);
     };
     let (host, statedb) = (ctx.groups.host(), ctx.groups.statedb());
     let mut reads = Vec::with_capacity(groups.len());
-    for (group, consistency) in groups {
-        reads.push(host.read(*group, *consistency, caller.deadline));
+    for (group, bounds) in groups {
+        reads.push(host.read(*group, bounds.consistency, caller.deadline));
     }
     let points: Vec<ReadPoint> = try_join_all(reads).await?;
     let bounded = |point: ReadPoint| ctx.groups.bound_staleness(point);
     let points: Vec<ReadPoint> = points.into_iter().map(bounded).collect();
-    let groups: Vec<GroupId> = points.iter().map(|point| point.group).collect();
+    let searched: Vec<GroupId> = points.iter().map(|point| point.group).collect();
     let started = Instant::now();
-    let mut found = index.search(statedb, query, &groups, Execution::Inline);
+    let mut found = index.search(statedb, query, &searched, Execution::Inline);
     if matches!(found, Err(Declined::NotInline)) {
         let (index, statedb, query) = (Arc::clone(&index), statedb.clone(), query.clone());
-        let work = move || index.search(&statedb, &query, &groups, Execution::Blocking);
+        let work = move || index.search(&statedb, &query, &searched, Execution::Blocking);
         found = ctx.compute.run_now(work).await;
     }
     ctx.metrics
@@ -161,8 +165,22 @@ pub(crate) async fn search(
         .get_or_create(&index.spec.name)
         .record_time(started.elapsed());
     // A replica that was deleted in the meantime has left the index too.
-    let is_valid = points.iter().all(|point| host.is_read_valid(point));
+    let is_valid = points.iter().all(|point| host.is_read_valid(point))
+        && groups
+            .iter()
+            .all(|(group, bounds)| knows_all_cuts(ctx, *group, *bounds));
     Ok(found.ok().filter(|_| is_valid).map(|found| (found, points)))
+}
+
+/// Whether neither the local replica nor the catalog has a cut that the query does not account for. After such a cut, the index
+/// may attribute some of the group's rows to the child.
+fn knows_all_cuts(ctx: &Context, group: GroupId, bounds: Bounds) -> bool {
+    let known = bounds.cuts_through.unwrap_or(0);
+    let Ok(state) = ShardState::read(&ctx.groups.statedb().group(group).read()) else {
+        return false;
+    };
+    state.is_none_or(|state| state.children.iter().all(|cut| cut.index <= known))
+        && last_cut(&ctx.control.current().slots, group) <= known
 }
 
 impl IndexState {
@@ -229,11 +247,16 @@ impl Indexes {
 }
 
 impl Index {
+    fn groups(&self) -> Arc<[GroupId]> {
+        let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(&*groups)
+    }
+
     /// The table's progress, including the changes that it does not have yet.
     fn progress(&self) -> Progress {
         // A change leaves the feed after the table's progress includes it, so this order misses none.
         let listed = self.feed.backlog();
-        let is_tracked = self.spec.span.iter().all(|group| self.feed.is_tracked(group));
+        let is_tracked = self.groups().iter().all(|group| self.feed.is_tracked(*group));
         let table = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let unlinked = table.unlinked + listed;
         let state = match is_tracked {

@@ -13,6 +13,7 @@ mod pages;
 mod quorum;
 mod read;
 mod remote;
+mod routing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,10 +25,10 @@ use covey_state::access::Method;
 use covey_state::audit::Origin;
 use covey_state::output::{CommandOutput, decode_outcome};
 use covey_state::registry::Artifact;
-use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, slot};
+use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, Timestamp, slot};
 use covey_storage::{GroupView, StateDb};
 use futures::future::{FutureExt as _, try_join_all};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 pub use batch::BATCH_GROUPS_MAX;
@@ -38,6 +39,7 @@ pub use read::{collect, same_kind, same_named};
 pub use remote::{
     PAGE_RECORDS_MAX, consistency_of, decode, decode_record, encode, encode_record, wire_consistency,
 };
+pub use routing::{GroupWalk, last_cut};
 
 use crate::artifacts::Artifacts;
 use crate::caller::Caller;
@@ -64,6 +66,8 @@ pub struct GroupClient {
     reads: Arc<[AtomicU64]>,
     empty_scans: empty_scans::EmptyScans,
     quorum: Arc<quorum::Quorum>,
+    /// Held while a request publishes a split.
+    publishing: Arc<Semaphore>,
 }
 
 /// The client's dependencies.
@@ -97,6 +101,7 @@ impl GroupClient {
             reads: (0..counters).map(|_| AtomicU64::new(0)).collect(),
             empty_scans: empty_scans::EmptyScans::default(),
             quorum: Arc::new(quorum::Quorum::new()),
+            publishing: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -120,7 +125,8 @@ impl GroupClient {
         slot::group_of_name(name, self.parts.groups)
     }
 
-    /// The groups of the namespace `default` in ascending order. They store all named objects other than rows.
+    /// The groups that the namespace `default` was created with, in ascending order. They store all named objects; rows may be in their
+    /// descendants.
     pub fn data_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         (1..=self.parts.groups).map(GroupId::new)
     }
@@ -139,23 +145,39 @@ impl GroupClient {
         id: RequestId,
         command: Command,
     ) -> Result<AppliedCommand, Failure> {
-        let mut at = self.parts.clock.stamp().await?;
+        let mut request = self.request(caller, id, command);
+        self.submit(caller, group, &mut request).await
+    }
+
+    /// The request for [`Self::submit`], which sets its timestamp and version.
+    pub fn request(&self, caller: &Caller, id: RequestId, command: Command) -> Request {
+        Request {
+            id,
+            at: Timestamp::MIN,
+            by: caller.by.to_string(),
+            version: ClusterVersion::V1,
+            origin: self.origin_of(caller, &command),
+            command,
+        }
+    }
+
+    /// Like [`Self::propose`], for a caller that may need the command again.
+    pub async fn submit(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        request: &mut Request,
+    ) -> Result<AppliedCommand, Failure> {
+        request.at = self.parts.clock.stamp().await?;
         // Peers report their disk usage along with their clocks.
-        self.parts.disks.admit(&command, || self.members(group))?;
-        let files = command.files();
+        self.parts.disks.admit(&request.command, || self.members(group))?;
+        let files = request.command.files();
         if !files.is_empty() {
             self.replicate_files(caller, group, &files).boxed().await?;
             // Backups cut the log by these timestamps, so the entry must not predate a long copy.
-            at = self.parts.clock.stamp().await?;
+            request.at = self.parts.clock.stamp().await?;
         }
-        let request = Request {
-            id,
-            at,
-            by: caller.by.to_string(),
-            version: self.version_for(&command),
-            origin: self.origin_of(caller, &command),
-            command,
-        };
+        request.version = self.version_for(&request.command);
         request.check_version()?;
         let entry = Bytes::from(request.encode());
         let request = format!("{:032x}", caller.request_id);

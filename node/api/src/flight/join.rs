@@ -55,9 +55,12 @@ pub(super) async fn plan(session: &Session, mut rows: TicketRows) -> Result<Plan
     })
 }
 
-/// The groups that store a service's views.
+/// The groups that, with their descendants, store a service's views.
 pub(super) fn groups(plan: &ServicePlan) -> BTreeSet<GroupId> {
-    plan.views.iter().flat_map(|read| read.view.span.iter()).collect()
+    plan.views
+        .iter()
+        .flat_map(|read| read.view.span.roots())
+        .collect()
 }
 
 /// Describes the columns that a service needs.

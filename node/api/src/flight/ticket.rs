@@ -66,7 +66,7 @@ pub(super) fn snapshot(ticket: &TicketRows) -> Result<&TicketSnapshot, Failure> 
     ticket.snapshot.as_ref().ok_or_else(missing)
 }
 
-/// Takes a snapshot of these groups that includes every acknowledged write.
+/// Takes a snapshot of these groups and their descendants that includes every acknowledged write.
 pub(super) async fn pin(session: &Session, groups: BTreeSet<GroupId>) -> Result<TicketSnapshot, Failure> {
     let ctx = &session.ctx;
     let indexes = covey_features::snapshot::pin(ctx, &session.caller, groups).await?;

@@ -56,7 +56,7 @@ pub(super) async fn plan(
     }
     available.push((CREATED_TIME.to_owned(), DataType::Timestamp));
     let (_, columns) = project(&shared, &available)?;
-    let pinned = ticket::pin(session, view.span.iter().collect()).await?;
+    let pinned = ticket::pin(session, view.span.roots().collect()).await?;
     let tickets = ticket::indexes(&pinned).into_iter().map(|(group, index)| {
         let snapshot = Some(TicketSnapshot {
             groups: vec![group.get()],
@@ -101,7 +101,7 @@ pub(super) async fn read(session: &Session, rows: &TicketRows) -> Result<Replies
         ticket::check_view(scan.view(), snapshot.view_ids.first().copied())?;
         let pinned = ticket::indexes(snapshot).pop_first();
         let (group, index) = pinned.ok_or_else(|| Failure::invalid("ticket", "it names no group"))?;
-        scan.restrict(group, index)?;
+        scan.restrict(group, index).await?;
         if wants_created_time(rows) {
             scan.add_created_time();
         }

@@ -145,6 +145,10 @@ async fn days(
         Some(_) | None => list_days(context, caller, deployment, group).await?,
     };
     let days = Arc::new(Days { days, change });
+    // A stale replica may lack days that `change` includes.
+    if caller.has_fallen_back() {
+        return Ok(days);
+    }
     context.results.insert(
         key,
         Arc::clone(&days),

@@ -18,6 +18,7 @@ use covey_state::dataset::{
     TARGET_TIME_COLUMN,
 };
 use covey_state::entity::EntityKey;
+use covey_state::split::SlotTable;
 use covey_state::{ClusterVersion, DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
 
@@ -26,7 +27,7 @@ use super::examples::{Census, ExampleColumn, ExampleSchema, ends};
 use super::inputs::Build;
 use super::with_step_deadline;
 use crate::group::bulk::{BulkQuery, BulkReply, GridQuery, GridSeries};
-use crate::group::{self, Bounds, Query, READING, Reply};
+use crate::group::{Pages, Query, READING, Reply};
 use crate::push::EVENT_TIME;
 use crate::{arrays, schema, snapshot};
 
@@ -68,9 +69,9 @@ pub async fn grid_rows(
     as_of: Timestamp,
 ) -> Result<Vec<RecordBatch>, Failure> {
     let view = schema::usable(ctx, caller, &grid.view).await?;
-    let log_indexes = snapshot::pin(ctx, caller, view.span.iter().collect()).await?;
+    let log_indexes = snapshot::pin(ctx, caller, view.span.roots().collect()).await?;
     let grid = grid.at_origin(grid.latest_origin(as_of));
-    let mut examples = GridExamples::new(&grid, &view, None, &log_indexes)?;
+    let mut examples = GridExamples::new(&grid, &view, None, &log_indexes, &ctx.control.current().slots)?;
     examples.read_chunk(ctx, caller).await?;
     let mut batches = Vec::new();
     while let Some(batch) = examples.take(usize::MAX)? {
@@ -121,7 +122,14 @@ impl GridExamples {
         let view = build.inputs.schemas.get(&grid.view);
         let view = view.ok_or_else(|| Failure::not_found("view", &grid.view))?;
         let label = build.spec.label.as_deref();
-        let mut examples = Self::new(grid, view, label, &build.inputs.pinned.log_indexes)?;
+        let catalog = build.ctx.control.current();
+        let mut examples = Self::new(
+            grid,
+            view,
+            label,
+            &build.inputs.pinned.log_indexes,
+            &catalog.slots,
+        )?;
         check_inputs(&examples.schema, &build.inputs.plan)?;
         let [start, end] = ends(part).map(|bound| match bound {
             Some(SpinePosition::Grid(number)) => Some(*number),
@@ -136,9 +144,9 @@ impl GridExamples {
         view: &InstalledView,
         label: Option<&str>,
         log_indexes: &BTreeMap<GroupId, u64>,
+        slots: &SlotTable,
     ) -> Result<Self, Failure> {
         let position = label.map(|name| label_column(view, name, grid.function));
-        let pinned = log_indexes.iter().map(|(group, index)| (*group, *index));
         Ok(Self {
             schema: example_schema(view, label)?,
             query: GridQuery {
@@ -148,7 +156,7 @@ impl GridExamples {
                 label: position.transpose()?,
                 after: EntityKey(Vec::new()),
             },
-            log_indexes: pinned.filter(|(group, _)| view.span.contains(*group)).collect(),
+            log_indexes: snapshot::in_namespace(slots, view.span, log_indexes),
             chunk_origins: 1,
             chunk: Chunk::default(),
         })
@@ -281,14 +289,12 @@ impl Chunk {
 async fn scan_group(
     ctx: &Context,
     caller: &Caller,
-    (group, index): (GroupId, u64),
-    mut query: GridQuery,
+    pinned: (GroupId, u64),
+    query: GridQuery,
 ) -> Result<Vec<GridSeries>, Failure> {
     let mut series = Vec::new();
-    loop {
-        let step = with_step_deadline(caller);
-        let bulk = Query::Bulk(BulkQuery::Grid(Box::new(query.clone())));
-        let (reply, _) = group::run_query(ctx, &step, group, Bounds::through(index), bulk).await?;
+    let mut pages = Pages::new(pinned, Query::Bulk(BulkQuery::Grid(Box::new(query))));
+    while let Some(reply) = pages.next(ctx, &with_step_deadline(caller)).await? {
         let Reply::Bulk(BulkReply::Grid(page)) = reply else {
             return Err(Failure::internal(
                 "reading a spine",
@@ -296,11 +302,8 @@ async fn scan_group(
             ));
         };
         series.extend(page.series);
-        match series.last().filter(|_| page.has_more) {
-            Some(last) => query.after = last.entity.clone(),
-            None => return Ok(series),
-        }
     }
+    Ok(series)
 }
 
 /// The join keys, the horizon and the target time, which together identify an example at an origin, and then the label.

@@ -51,9 +51,10 @@ impl Build<'_> {
         part_rows.map_or(default, |rows| (rows / MARKS_PER_PART_MIN).clamp(1, default))
     }
 
-    /// The pinned log index of a group.
+    /// The log index at which a group shows the pinned state, also if it was split off later.
     pub(super) fn log_index(self, group: GroupId) -> u64 {
-        self.inputs.pinned.log_indexes.get(&group).copied().unwrap_or(0)
+        let (catalog, indexes) = (self.ctx.control.current(), &self.inputs.pinned.log_indexes);
+        catalog.slots.position(indexes, group).unwrap_or(0)
     }
 
     /// Queries a group at its pinned log index. The memory that the query reserves is released when it returns.
@@ -86,7 +87,7 @@ impl BuildInputs {
         {
             schemas.insert(view.to_owned(), schema::usable(ctx, caller, view).await?);
         }
-        let mut groups: BTreeSet<GroupId> = schemas.values().flat_map(|view| view.span.iter()).collect();
+        let mut groups: BTreeSet<GroupId> = schemas.values().flat_map(|view| view.span.roots()).collect();
         let mut labels = None;
         if let Spine::Served { deployment, .. } = &spec.spine {
             groups.extend(crate::prediction_log::layout(ctx, deployment).all());
@@ -150,7 +151,8 @@ pub(super) async fn definitions(
     pinned: &PinnedInputs,
     service: ServiceRef<'_>,
 ) -> Result<(FeatureService, Schemas), Failure> {
-    let (catalog, mut schemas) = (ctx.control.current(), Schemas::new());
+    let catalog = ctx.groups.catalog_for(caller, &pinned.log_indexes).await?;
+    let mut schemas = Schemas::new();
     for (name, version) in &pinned.view_versions {
         let view = catalog
             .views

@@ -7,6 +7,7 @@ mod grouping;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
 use arrow_select::concat::concat;
@@ -21,6 +22,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::assembly::BuildMemory;
 use super::examples::ExampleSchema;
 use super::inputs::Build;
+use super::with_step_deadline;
 use crate::group::bulk::{BulkQuery, BulkReply, FeatureRead};
 use crate::group::{Query, Reply, ViewRead};
 use crate::lookup::{ReadTimes, Times};
@@ -117,17 +119,32 @@ async fn read_view(
     (keys, examples): (Vec<(ArrayRef, DataType)>, &RecordBatch),
     memory: &BuildMemory,
 ) -> Result<Vec<ArrayRef>, Failure> {
-    let (plan, at, compute) = (view.clone(), Arc::clone(examples.column(0)), &build.ctx.compute);
-    let grouping = Arc::new(compute.run(move || Grouping::new(plan, &keys, at)).await?);
+    let (ctx, compute) = (build.ctx, &build.ctx.compute);
     let data_types = &build.inputs.plan.data_types[view.first..view.first + view.sources.len()];
-    let chunks = grouping
-        .chunks(CHUNK_VALUES_MAX.div_ceil(data_types.len()))
-        .into_iter();
-    let reads: Vec<_> = chunks
-        .map(|chunk| read_chunk(build, (&grouping, data_types), chunk, memory))
-        .collect();
-    let concurrency = compute.slots().clamp(2, CONCURRENT_CHUNKS_MAX);
-    let batches: Vec<Vec<RecordBatch>> = stream::iter(reads).buffered(concurrency).try_collect().await?;
+    let (grouping, batches) = loop {
+        let (catalog, charged) = (ctx.control.current(), AtomicU64::new(0));
+        let (plan, keys, at) = (view.clone(), keys.clone(), Arc::clone(examples.column(0)));
+        let routed = Arc::clone(&catalog);
+        let grouping = compute.run(move || Grouping::new(plan, &keys, at, &routed.slots));
+        let grouping = Arc::new(grouping.await?);
+        let mut reads = Vec::new();
+        for chunk in grouping.chunks(CHUNK_VALUES_MAX.div_ceil(data_types.len())) {
+            reads.push(read_chunk(
+                build,
+                (&grouping, data_types),
+                chunk,
+                (memory, &charged),
+            ));
+        }
+        let concurrency = compute.slots().clamp(2, CONCURRENT_CHUNKS_MAX);
+        let read: Result<Vec<Vec<RecordBatch>>, Failure> =
+            stream::iter(reads).buffered(concurrency).try_collect().await;
+        let step = with_step_deadline(build.caller);
+        match ctx.groups.unless_moved(&step, &catalog.slots, read).await? {
+            Some(batches) => break (grouping, batches),
+            None => memory.release(charged.load(Ordering::Relaxed)),
+        }
+    };
     let batches: Vec<RecordBatch> = batches.into_iter().flatten().collect();
     let read_bytes: u64 = batches.iter().map(|batch| arrays::bytes(batch.columns())).sum();
     let (data_types, shared) = (data_types.to_vec(), Arc::clone(&grouping));
@@ -139,12 +156,12 @@ async fn read_view(
     Ok(columns)
 }
 
-/// Reads consecutive grouped rows. They are halved until their strings fit into a reply.
+/// Reads consecutive grouped rows. They are halved until their strings fit into a reply. `charged` sums what is charged to `memory`.
 async fn read_chunk(
     build: Build<'_>,
     (grouping, data_types): (&Arc<Grouping>, &[DataType]),
     (group, rows): (GroupId, Range<usize>),
-    memory: &BuildMemory,
+    (memory, charged): (&BuildMemory, &AtomicU64),
 ) -> Result<Vec<RecordBatch>, Failure> {
     let (mut batches, mut first, mut length) = (Vec::new(), rows.start, rows.len());
     while first < rows.end {
@@ -157,7 +174,9 @@ async fn read_chunk(
             .await;
         match query(build, group, read, data_types).await? {
             Some(batch) => {
-                memory.charge(arrays::bytes(batch.columns()))?;
+                let bytes = arrays::bytes(batch.columns());
+                memory.charge(bytes)?;
+                charged.fetch_add(bytes, Ordering::Relaxed);
                 batches.push(batch);
                 first = end;
             }

@@ -57,7 +57,7 @@ pub async fn for_model(
         service.revision,
     );
     inputs.plan.check_available(&model.signature)?;
-    let groups = inputs.plan.views.iter().flat_map(|read| read.view.span.iter());
+    let groups = inputs.plan.views.iter().flat_map(|read| read.view.span.roots());
     let others = groups
         .filter(|group| !dataset.log_indexes.contains_key(group))
         .collect();

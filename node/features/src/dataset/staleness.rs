@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -11,7 +10,7 @@ use covey_state::entity::EntityKey;
 use covey_state::{ClusterVersion, GroupId, Key, Timestamp, ViewId};
 use tokio::time::timeout;
 
-use crate::group::{self, Bounds, NewRowsQuery, Query, Reply};
+use crate::group::{NewRowsQuery, Pages, Query, Reply};
 
 const REBUILD: &str = "rebuild it with `covey dataset rebuild` or `Client.rebuild_dataset`";
 
@@ -127,20 +126,14 @@ async fn count(
 ) -> Result<BTreeMap<ViewId, u64>, Failure> {
     let mut counts = BTreeMap::new();
     for (group, index) in indexes {
-        let mut next = Some(Key::history_from(
-            EntityKey(Vec::new()),
-            ViewId::new(0),
-            Timestamp::MAX,
-        ));
-        while let Some(from) = next {
-            let query = Query::NewRows(NewRowsQuery {
-                views: views.clone(),
-                index: *index,
-                from,
-            });
-            let bounds = Bounds::fresh(Consistency::Linearizable);
-            let (Reply::NewRows(page), _) = group::run_query(ctx, caller, *group, bounds, query).await?
-            else {
+        let query = Query::NewRows(NewRowsQuery {
+            views: views.clone(),
+            index: *index,
+            from: Key::history_from(EntityKey(Vec::new()), ViewId::new(0), Timestamp::MAX),
+        });
+        let mut pages = Pages::new((*group, *index), query);
+        while let Some(reply) = pages.next(ctx, caller).await? {
+            let Reply::NewRows(page) = reply else {
                 return Err(Failure::internal(
                     "counting new rows",
                     "unexpected reply type from a group",
@@ -149,7 +142,6 @@ async fn count(
             for (view, rows) in page.counts {
                 *counts.entry(view).or_default() += rows;
             }
-            next = page.next;
         }
     }
     Ok(counts)

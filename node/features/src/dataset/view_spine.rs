@@ -24,10 +24,10 @@ use super::assembly::{BuildMemory, COPIES};
 use super::examples::{Census, ExampleColumn, ExampleSchema, MARKS, not_binary};
 use super::inputs::Build;
 use super::with_step_deadline;
-use crate::arrays;
 use crate::group::bulk::{BulkQuery, BulkReply, ExampleOutput, ExamplePage, ExampleQuery};
-use crate::group::{self, Query, Reply, SpinePage};
+use crate::group::{Pages, Query, Reply, SpinePage};
 use crate::push::EVENT_TIME;
+use crate::{arrays, snapshot};
 
 /// The average number of examples between the marks of a small view.
 const MARK_SPACING: u64 = 64;
@@ -39,7 +39,8 @@ pub(super) struct ViewSpine {
     pub(super) schema: ExampleSchema,
     /// The query for all examples of the set.
     query: ExampleQuery,
-    groups: Vec<GroupId>,
+    /// The view's groups with their pinned log indexes.
+    groups: Vec<(GroupId, u64)>,
     /// The bounds of the unread ranges.
     bounds: VecDeque<Option<ViewPosition>>,
     /// The estimated number of examples in a range.
@@ -109,11 +110,11 @@ impl ViewSpine {
             Some(SpinePosition::View(position)) => Some(position.clone()),
             _ => None,
         };
-        let groups = inputs.pinned.log_indexes.keys().copied();
+        let catalog = build.ctx.control.current();
         Ok(Self {
             schema,
             query,
-            groups: groups.filter(|group| view.span.contains(*group)).collect(),
+            groups: snapshot::in_namespace(&catalog.slots, view.span, &inputs.pinned.log_indexes),
             bounds: part.bounds.iter().map(position).collect(),
             range_rows: (part.rows as usize / part.bounds.len().saturating_sub(1).max(1)).max(1),
             buffered: None,
@@ -232,36 +233,33 @@ impl ViewSpine {
 /// Reads the pages of one group sequentially. Without `memory`, only their counts and positions are kept.
 async fn scan_group(
     build: Build<'_>,
-    group: GroupId,
-    mut query: ExampleQuery,
+    pinned: (GroupId, u64),
+    query: ExampleQuery,
     memory: Option<&BuildMemory>,
 ) -> Result<Vec<ExamplePage>, Failure> {
-    let (mut pages, is_bulk) = (Vec::new(), build.is_bulk());
+    let mut scan = match build.is_bulk() {
+        true => Pages::new(pinned, Query::Bulk(BulkQuery::Examples(Box::new(query.clone())))),
+        false => Pages::new(pinned, Query::Spine(query.page.clone())),
+    };
+    let mut pages = Vec::new();
     loop {
-        let mut page = if is_bulk {
-            let bulk = Query::Bulk(BulkQuery::Examples(Box::new(query.clone())));
-            let Reply::Bulk(BulkReply::Examples(mut page)) = build.query(group, bulk).await? else {
+        let step = with_step_deadline(build.caller);
+        let mut page = match scan.next(build.ctx, &step).await? {
+            None => return Ok(pages),
+            Some(Reply::Bulk(BulkReply::Examples(page))) => *page,
+            Some(Reply::Spine(found)) => query.convert(found)?,
+            Some(_) => {
                 return Err(Failure::internal(
                     "reading a spine",
                     "unexpected response type from a group",
                 ));
-            };
-            query.cursor = page.next.take();
-            *page
-        } else {
-            let (step, pinned) = (with_step_deadline(build.caller), (group, build.log_index(group)));
-            let mut found = group::read_history(build.ctx, &step, pinned, query.page.clone()).await?;
-            query.page.after = found.next.take();
-            query.convert(found)?
+            }
         };
         match (memory, &page.rows) {
             (Some(memory), Some(rows)) => memory.charge(COPIES * arrays::bytes(rows.0.columns()))?,
             _ => page.rows = None,
         }
         pages.push(page);
-        if query.cursor.is_none() && query.page.after.is_none() {
-            return Ok(pages);
-        }
     }
 }
 

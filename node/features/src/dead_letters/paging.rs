@@ -99,7 +99,8 @@ impl Page {
             letters: Vec::new(),
             next_token: String::new(),
         };
-        let groups: Vec<GroupId> = page.view.span.iter().filter(|group| *group >= first).collect();
+        let mut groups = super::groups_of(ctx, caller, &page.view).await?;
+        groups.retain(|group| *group >= first);
         for group in groups {
             let from = if group == first { position } else { (0, 0) };
             let query = Query::LetterDetails(LetterQuery::From(page.view.id, from));

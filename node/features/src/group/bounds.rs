@@ -1,8 +1,10 @@
 //! The state of a group that a query may see.
 
 use covey_cluster::Consistency;
+use covey_runtime::group_client::last_cut;
 use covey_state::GroupId;
 use covey_state::catalog::InstalledView;
+use covey_state::split::SlotTable;
 
 /// The bounds of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,8 +13,11 @@ pub struct Bounds {
     pub consistency: Consistency,
     /// The last log index whose rows are visible; `None` for all rows.
     pub through: Option<u64>,
-    /// A replica that has not applied this index has only part of a bulk load, regardless of the consistency level.
-    pub(super) min_index: u64,
+    /// A replica that has not applied this index has only part of a bulk load, or still has a child's rows. It applies at every
+    /// consistency level.
+    pub(crate) min_index: u64,
+    /// For a query of the whole group, the log index up to which the caller has accounted for its cuts. A later cut fails the query.
+    pub(crate) cuts_through: Option<u64>,
 }
 
 impl Bounds {
@@ -22,6 +27,7 @@ impl Bounds {
             consistency,
             through: None,
             min_index: 0,
+            cuts_through: None,
         }
     }
 
@@ -38,6 +44,20 @@ impl Bounds {
         let loaded = view.loads.whole_from.get(&group).copied().unwrap_or(0);
         Self {
             min_index: self.min_index.max(loaded),
+            ..self
+        }
+    }
+
+    /// These bounds, for a query of exactly the slots that the table lists for the group.
+    pub(crate) fn whole(self, slots: &SlotTable, group: GroupId) -> Self {
+        self.after_cuts(last_cut(slots, group))
+    }
+
+    /// These bounds, for a query of exactly the slots that the group owned at a log index.
+    pub(super) fn after_cuts(self, index: u64) -> Self {
+        Self {
+            min_index: self.min_index.max(index),
+            cuts_through: Some(index),
             ..self
         }
     }

@@ -13,7 +13,7 @@ use covey_storage::GroupView;
 use futures::future::join_all;
 
 use super::usage::UsageRecorder;
-use super::{Query, READING, Reply, ViewRead, execute_query};
+use super::{Query, READING, Reply, ViewRead, execute_query, ownership};
 
 /// Queries for at most this many rows in total run inline, because a thread handoff would take longer.
 const INLINE_ROWS_MAX: usize = 16;
@@ -30,6 +30,8 @@ pub(super) struct LocalQuery {
     pub(super) view: GroupView,
     /// The last log index whose rows are visible; `None` for all rows.
     pub(super) through: Option<u64>,
+    /// See [`super::Bounds::cuts_through`].
+    pub(super) cuts_through: Option<u64>,
     pub(super) query: Arc<Query>,
 }
 
@@ -126,6 +128,9 @@ impl LocalQuery {
         fail::fail_point!("features::read", |_| Err(Failure::Storage(
             covey_storage::Error::Injected("features::read")
         )));
+        if ownership::has_moved(group, &self.query, self.cuts_through)? {
+            return Ok(Reply::Moved);
+        }
         let started = Instant::now();
         let reply = execute_query(group, &self.query, self.through, reserve)?;
         usage.record_reply(&self.query, &reply, started.elapsed());

@@ -59,6 +59,7 @@ pub(super) async fn serve_with_schemas(
     let group = GroupId::new(request.group);
     let bounds = Bounds {
         through: (request.through > 0).then_some(request.through),
+        cuts_through: request.cuts_through,
         ..Bounds::fresh(group_client::consistency_of(group, request.consistency.as_ref()))
     };
     let query: Query = group_client::decode(&request.reads)?;
@@ -93,7 +94,7 @@ async fn query_local(
     (mut query, schemas): (Query, PeerSchemas),
 ) -> Result<(Reply, ReadPoint), Failure> {
     if let Query::FilteredNearest(search) = &query {
-        let groups = [(group, bounds.consistency)];
+        let groups = [(group, bounds)];
         if let Some((found, points)) = Box::pin(vector_index::search(ctx, caller, search, &groups)).await? {
             return Ok((Reply::FilteredNearest(found), points[0]));
         }
@@ -114,6 +115,7 @@ async fn query_local(
     let local_query = LocalQuery {
         view,
         through: bounds.through,
+        cuts_through: bounds.cuts_through,
         query: Arc::clone(&query),
     };
     let mut replies = hosted::read(ctx, caller, vec![local_query]).await;
@@ -162,6 +164,7 @@ pub(super) fn peer_request(group: GroupId, bounds: Bounds, query: &Query) -> Rea
         group: group.get(),
         consistency: Some(group_client::wire_consistency(group, bounds.consistency)),
         through: bounds.through.unwrap_or(0),
+        cuts_through: bounds.cuts_through,
         reads: group_client::encode(query),
         schemas: Vec::new(),
     }

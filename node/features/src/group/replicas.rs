@@ -6,7 +6,7 @@ use covey_cluster::ReadPoint;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::GroupId;
+use covey_state::{GroupId, Rejection};
 use futures::future::join;
 
 use super::hosted::{self, LocalQuery};
@@ -29,7 +29,8 @@ pub async fn run_query(
 }
 
 /// Queries several groups and returns the replies in the same order. All groups with a local replica are read from one store
-/// snapshot, so their replies are mutually consistent.
+/// snapshot, so their replies are mutually consistent. Fails with [`Rejection::Moved`] if the queries were routed by an outdated
+/// slot table.
 pub async fn run_queries(
     ctx: &Context,
     caller: &Caller,
@@ -54,6 +55,9 @@ pub async fn run_queries(
                 .await?
                 .remove(0);
         }
+        if matches!(reply.0, Reply::Moved) {
+            return Err(Rejection::Moved(group).into());
+        }
     }
     Ok(replies)
 }
@@ -76,6 +80,7 @@ async fn query_replicas(
         Some(LocalQuery {
             view: view.clone(),
             through: bounds.through,
+            cuts_through: bounds.cuts_through,
             query: Arc::clone(query),
         })
     });

@@ -9,7 +9,7 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::group_client::same_kind;
+use covey_runtime::group_client::{GroupWalk, same_kind};
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::lifecycle::LifecycleCommand;
@@ -98,11 +98,15 @@ async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(),
     broadcast(ctx, view, &Command::Load(LoadCommand::Close(id))).await?;
     broadcast(ctx, view, &Command::Load(LoadCommand::Clear(id, Vec::new()))).await?;
     let empty_key = || EntityKey(Vec::new());
-    for group in view.span.iter() {
-        clear(ctx, (group, id), Key::Latest(empty_key(), id)).await?;
-        // An entity whose events are all deleted has no current row.
-        if !view.definition.event_key.is_empty() {
-            clear(ctx, (group, id), Key::Event(empty_key(), id, empty_key())).await?;
+    for root in view.span.roots() {
+        let mut walk = GroupWalk::new(root);
+        while let Some(group) = walk.current() {
+            clear(ctx, (group, id), Key::Latest(empty_key(), id)).await?;
+            // An entity whose events are all deleted has no current row.
+            if !view.definition.event_key.is_empty() {
+                clear(ctx, (group, id), Key::Event(empty_key(), id, empty_key())).await?;
+            }
+            walk.advance(&ctx.groups, &internal_caller()).await?;
         }
     }
     Ok(())

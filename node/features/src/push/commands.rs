@@ -9,7 +9,7 @@ use covey_state::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::dead_letter::{Provenance, TracedPush};
 use covey_state::row::IncomingRow;
 use covey_state::slot::slot_of;
-use covey_state::{ClusterVersion, Command, DataType, Timestamp, Value};
+use covey_state::{ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
 
 use super::mapping::{self, InputColumns, MappedRows};
 use super::routing::{self, Part};
@@ -50,6 +50,8 @@ pub(super) struct RowMetadata {
     pub(super) copies: Vec<u32>,
     /// The stored columns that the request does not have.
     omitted: BTreeSet<usize>,
+    /// The group that stores the rows without a valid join key.
+    pub(super) keyless: Option<GroupId>,
     pub(super) version: ClusterVersion,
 }
 
@@ -61,6 +63,7 @@ impl RowMetadata {
             deleted: BTreeSet::new(),
             copies: Vec::new(),
             omitted: BTreeSet::new(),
+            keyless: None,
             version,
         }
     }
@@ -98,11 +101,12 @@ fn split(
     let (table, mut sizes) = (push.rows, routing::row_sizes(push.rows));
     let skipped = push.skipped.filter(|skipped| skipped.contains(&true));
     let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
-    let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
+    let keyless = view.span.root_of_slot(slot_of(view.definition.name.as_bytes()));
     let is_v1 = version < ClusterVersion::V2;
     let mut metadata = RowMetadata {
         copies: if is_v1 { Vec::new() } else { push.copies.to_vec() },
         omitted: omitted_columns(version, view, table),
+        keyless: Some(keyless),
         ..RowMetadata::new(version)
     };
     if push.bulk
@@ -146,8 +150,8 @@ fn split(
         parts.iter_mut().for_each(|part| part.remove(skipped));
     }
     if let Some(trace) = trace {
-        let others = view.span.iter().filter(|group| *group != keyless).collect();
-        trace.attach(&mut parts, raw, (&keyless_rows, others));
+        // The parts for `keyless` get notes too, which only its descendants receive.
+        trace.attach(&mut parts, raw, (&keyless_rows, view.span.roots().collect()));
     }
     (metadata.faults, metadata.deleted) = (faults, deleted);
     Ok((parts, metadata))

@@ -31,14 +31,15 @@ pub(super) async fn admit(
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }
-    let mut new_rows = 0;
+    let (routed, mut new_rows) = (ctx.groups.fresh_catalog(caller).await?, 0);
     for part in parts {
         let keys = response_keys(id.part(part.number), now);
+        let family = routed.slots.family(part.group);
         let responses = ctx
             .groups
-            .get_many(caller, part.group, keys, Consistency::Linearizable)
+            .get_in_groups(caller, &family, &keys, Consistency::Linearizable)
             .await?;
-        if responses.iter().all(Option::is_none) {
+        if responses.iter().flatten().all(Option::is_none) {
             new_rows += part.origins.len();
         }
     }

@@ -1,6 +1,6 @@
 //! Splits the rows of a request into commands for one group: of up to 1,000 rows, or 10,000 in a bulk push. Pure.
 //!
-//! Invariant: the parts depend only on the request, never on the view's schema or the load. So a retry is split in the same way,
+//! Invariant: the parts depend only on the request, never on the view's schema, the load or shard splits. So a retry is split in the same way,
 //! and each group recognizes the parts that it has already applied.
 
 use std::collections::HashMap;
@@ -25,7 +25,7 @@ pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// Rows for one group in one command.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Part {
-    /// The group.
+    /// The group of the span. Its descendants may own some of the rows.
     pub group: GroupId,
     /// The number of the part within the request.
     pub number: u32,
@@ -136,7 +136,7 @@ pub(super) fn parts_by_entity(
     for row in 0..sizes.len() {
         let number = *numbers.entry(ByKey(keys, row)).or_insert_with(|| {
             let key = entity_key(keys.iter().map(|column| &column[row]), key_types.iter().copied());
-            let group = key.as_ref().map_or(keyless, |key| span.group_of_entity(key));
+            let group = key.as_ref().map_or(keyless, |key| span.root_of_entity(key));
             entities.push((group, key, entities.len(), 0));
             entities.len() - 1
         });
@@ -230,7 +230,7 @@ pub(super) fn sequences(parts: Vec<Part>, is_ordered: bool) -> Vec<Vec<Part>> {
 /// The group of a row's entity within `span`; `None` if the key is invalid.
 pub(crate) fn group_of_row(row: &IncomingRow, data_types: &[DataType], span: Span) -> Option<GroupId> {
     let key = entity_key(row.key.iter(), data_types.iter().copied())?;
-    Some(span.group_of_entity(&key))
+    Some(span.root_of_entity(&key))
 }
 
 #[cfg(test)]

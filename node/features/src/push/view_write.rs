@@ -1,6 +1,5 @@
 //! The write to one view: its commands, and their proposal to the groups.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -8,16 +7,15 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::ClusterVersion;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
-use covey_state::output::CommandOutput;
-use covey_state::{ClusterVersion, RequestId};
 use futures::stream::{self, StreamExt};
 
-use super::commands::{RowMetadata, ViewRows, command, split_into_parts};
+use super::commands::{RowMetadata, ViewRows, split_into_parts};
 use super::routing::{self, Part};
-use super::warnings::{self, AffectedRows, PaddedKeys};
-use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout};
+use super::warnings::PaddedKeys;
+use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout, fragments};
 
 /// The maximum number of in-flight commands per request and view.
 const PARTS_IN_FLIGHT_MAX: usize = 16;
@@ -167,59 +165,10 @@ async fn propose_in_order(
 ) -> (PushSummary, Option<Failure>) {
     let mut summary = PushSummary::default();
     for part in parts {
-        match propose_part(ctx, caller, target, (id.part(part.number), part)).await {
-            Ok(written) => summary.add(written, 0),
-            Err(failure) => return (summary, Some(failure)),
+        let numbered = (id.part(part.number), part);
+        if let Err(failure) = fragments::write(ctx, caller, target, numbered, &mut summary).await {
+            return (summary, Some(failure));
         }
     }
     (summary, None)
-}
-
-async fn propose_part(
-    ctx: &Context,
-    caller: &Caller,
-    (view, metadata): (&InstalledView, &RowMetadata),
-    (id, mut part): (RequestId, Part),
-) -> Result<PushSummary, Failure> {
-    let command = command((view, metadata), &mut part);
-    let applied = ctx.groups.propose(caller, part.group, id, command).await?;
-    let CommandOutput::Rows {
-        accepted,
-        refused,
-        present,
-        warnings,
-    } = applied.response
-    else {
-        let source = format!("unexpected response to a push: {:?}", applied.response);
-        return Err(Failure::internal("pushing rows", source));
-    };
-    let origin = |ordinal: u32| {
-        part.origins
-            .get(ordinal as usize)
-            .map_or(u64::from(ordinal), |row| *row as u64)
-    };
-    Ok(PushSummary {
-        accepted: u64::from(accepted),
-        present: u64::from(present),
-        compared: !metadata.copies.is_empty(),
-        supports_bulk: metadata.version >= ClusterVersion::V3,
-        rejected: refused
-            .into_iter()
-            .map(|row| (origin(row.ordinal), row.reason))
-            .collect(),
-        warnings: warnings
-            .into_iter()
-            .map(|(warning, (count, first))| {
-                (
-                    warnings::message(warning, &view.definition).to_owned(),
-                    AffectedRows {
-                        count: count.into(),
-                        first: origin(first),
-                    },
-                )
-            })
-            .collect(),
-        positions: BTreeMap::from([(applied.position.group, applied.position.index)]),
-        views: BTreeMap::new(),
-    })
 }

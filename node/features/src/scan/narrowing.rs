@@ -1,5 +1,7 @@
 //! Narrows a scan to one group and some columns, for clients that read a view in parallel.
 
+use std::collections::BTreeMap;
+
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::{DataType, GroupId};
@@ -16,13 +18,15 @@ impl Scan {
         &self.view
     }
 
-    /// Reads only this group. History is read as of `index`; the newest rows are at least that recent.
-    pub fn restrict(&mut self, group: GroupId, index: u64) -> Result<(), Failure> {
-        if !self.view.span.contains(group) {
+    /// Reads only the entities that this group owned at `index`. History is read as of `index`; the newest rows are at least that recent.
+    pub async fn restrict(&mut self, group: GroupId, index: u64) -> Result<(), Failure> {
+        let position = BTreeMap::from([(group, index)]);
+        let catalog = self.ctx.groups.catalog_for(&self.caller, &position).await?;
+        if !self.view.span.contains(catalog.slots.root(group)) {
             let reason = format!("view `{}` has no rows in {group}", self.view.definition.name);
             return Err(Failure::invalid("group", reason));
         }
-        (self.groups, self.index) = (vec![group], Some(index));
+        self.groups = Some(vec![(group, index)]);
         Ok(())
     }
 

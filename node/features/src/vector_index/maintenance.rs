@@ -2,13 +2,14 @@
 //! low-priority job threads.
 //!
 //! An index follows every group of its view. A group without a local replica has no rows here, so replica moves need no handling
-//! of their own: they arrive as changed rows, or as a replaced group.
+//! of their own: they arrive as changed rows, or as a replaced group. After a split, the parent and the child are loaded again.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::memory::{LeaseOwner, Purpose};
 use covey_state::entity::EntityKey;
@@ -19,7 +20,7 @@ use futures::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::table::{Generation, Table, Update};
@@ -106,6 +107,7 @@ fn create(ctx: &Context, spec: Spec) -> (Arc<Index>, Arc<Notify>) {
     let threads = Handle::current().metrics().num_workers() + 2 * ctx.compute.slots() + SPARE_THREADS;
     let lease = ctx.memory.requests.reserve(OWNER, INDEXING, 0);
     let index = Index {
+        groups: Mutex::new(ctx.control.current().slots.groups(spec.span).into()),
         feed: ctx
             .groups
             .statedb()
@@ -128,6 +130,7 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
     let (mut load, mut backoff): (Option<Load>, Duration) = (None, RETRY_MIN);
     let mut inspection = Instant::now() + INSPECTION_INTERVAL;
     loop {
+        let epoch = index.update_groups(&ctx.control.current());
         let is_due = inspection <= Instant::now();
         if is_due {
             inspection = Instant::now() + INSPECTION_INTERVAL;
@@ -152,7 +155,11 @@ async fn maintain(ctx: &Context, index: &Arc<Index>, changed: &Notify) {
             Ok(Next::Link | Next::Wait) => {
                 backoff = RETRY_MIN;
                 // A timeout leads to the inspection.
-                let _ = timeout_at(inspection, changed.notified()).await;
+                let is_split = move |catalog: &ControlState| catalog.slots.epoch != epoch;
+                tokio::select! {
+                    () = changed.notified() => {}
+                    _ = ctx.control.wait_for(is_split, inspection) => {}
+                }
                 continue;
             }
             Err(Interruption::Retry(failure)) => {
@@ -252,6 +259,13 @@ enum Interruption {
 }
 
 impl Index {
+    /// Follows the groups in a catalog, and returns the epoch of its slot table.
+    fn update_groups(&self, catalog: &ControlState) -> u64 {
+        let groups = catalog.slots.groups(self.spec.span).into();
+        *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
+        catalog.slots.epoch
+    }
+
     /// Copies a batch of changed rows into the table, and a page of a group that is not loaded.
     fn step(&self, statedb: &StateDb, load: Option<Load>) -> Result<Next, Interruption> {
         let has_more = self.copy_changes(statedb)?;
@@ -291,12 +305,8 @@ impl Index {
 
     /// Returns whether the batch was full.
     fn copy_changes(&self, statedb: &StateDb) -> Result<bool, Interruption> {
-        let tracked: Vec<GroupId> = self
-            .spec
-            .span
-            .iter()
-            .filter(|group| self.feed.is_tracked(*group))
-            .collect();
+        let mut tracked = self.groups().to_vec();
+        tracked.retain(|group| self.feed.is_tracked(*group));
         let changes = self.feed.changes(&tracked, self.batch_rows()).unwrap_or_default();
         if changes.is_empty() {
             return Ok(false);
@@ -319,9 +329,11 @@ impl Index {
 
     /// Starts the scan of a group that needs one. Untracked groups come first, so that one that fails does not block the others.
     fn begin_load(&self) -> Option<Load> {
-        let untracked = self.spec.span.iter().find(|group| !self.feed.is_tracked(*group));
-        let group =
-            untracked.or_else(|| self.spec.span.iter().find(|group| !self.read().is_loaded(*group)))?;
+        // Children come before their parents, so that rows that have moved are not deleted first.
+        let groups = self.groups();
+        let newest_first = || groups.iter().rev().copied();
+        let untracked = newest_first().find(|group| !self.feed.is_tracked(*group));
+        let group = untracked.or_else(|| newest_first().find(|group| !self.read().is_loaded(*group)))?;
         let version = self.write().begin_load(group);
         self.publish(&self.read());
         self.feed.track(group);
@@ -397,7 +409,7 @@ impl Index {
     fn publish(&self, table: &Table) {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let (rows, unlinked) = (table.rows(), table.unlinked().len());
-        let state = match self.spec.span.iter().all(|group| table.is_loaded(group)) {
+        let state = match self.groups().iter().all(|group| table.is_loaded(*group)) {
             true => IndexState::of_backlog(unlinked, rows),
             false => progress.state.max(IndexState::Building),
         };
@@ -411,8 +423,8 @@ impl Index {
     /// Frees the table and its memory.
     fn discard(&self, state: IndexState) {
         let contents = self.write().take();
-        for group in self.spec.span.iter() {
-            self.feed.untrack(group);
+        for group in self.groups().iter() {
+            self.feed.untrack(*group);
         }
         drop(contents);
         self.lease.shrink_to(0);

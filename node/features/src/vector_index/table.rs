@@ -195,6 +195,11 @@ impl Table {
     /// Writes and deletes rows. After an error the table must be discarded.
     pub(super) fn apply(&mut self, updates: Vec<Update>) -> Result<(), Failure> {
         for (group, entity, row) in updates {
+            // Entities move only to groups with larger numbers, so this update is from a former owner.
+            let entry = self.slot_of(&entity).and_then(|slot| self.entries[slot].as_ref());
+            if entry.is_some_and(|entry| entry.group > group) {
+                continue;
+            }
             let stored = row
                 .as_ref()
                 .and_then(|row| Some((row, row.values.get(self.spec.column)?)));
@@ -281,14 +286,17 @@ impl Table {
         if known.is_none() {
             self.value_bytes += key_bytes(&entity);
             self.slots.insert(entity, slot);
-            *self.group_rows.entry(group).or_default() += 1;
         }
+        *self.group_rows.entry(group).or_default() += 1;
         let previous = self.entries[slot].replace(Entry {
             vector: vector.clone(),
             group,
             event_time: row.event_time,
             version: self.selections.record_change(slot),
         });
+        if let Some(previous) = &previous {
+            *self.group_rows.entry(previous.group).or_default() -= 1;
+        }
         // A row whose other columns change keeps its links.
         if previous.is_none_or(|previous| previous.vector != *vector) {
             self.for_each_graph(|graph, unlinked| {

@@ -1,6 +1,7 @@
 //! Finds entities in training sets whose spine is another view. Such a file has the entities' features but not their join keys.
 
-use covey_features::group::{self, SpinePage, SpineRow, key_to_string};
+use covey_features::group::{Pages, SpinePage, SpineRow, key_to_string};
+use covey_features::snapshot;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -27,7 +28,7 @@ pub(super) async fn search(
 ) -> Result<ContainsEntity, Failure> {
     let is_joined =
         |(view, _): &(InstalledView, _)| manifest.view_versions.contains_key(&view.definition.name);
-    let catalog = ctx.control.current();
+    let catalog = ctx.groups.catalog_for(caller, &manifest.log_indexes).await?;
     let (view, timestamp, from, until) = match &manifest.spec.spine {
         Spine::View {
             view,
@@ -77,9 +78,8 @@ pub(super) async fn search(
         keep_ties: manifest.spec.keep_ties,
     };
     let is_match = |row: &SpineRow| join_keys(row, &sources).is_some_and(|keys| target.keys.contains(&keys));
-    let indexes = manifest.log_indexes.iter();
-    for (group, index) in indexes.filter(|(group, _)| view.span.contains(**group)) {
-        if any_example(ctx, caller, (*group, *index), page.clone(), &is_match).await? {
+    for pinned in snapshot::in_namespace(&catalog.slots, view.span, &manifest.log_indexes) {
+        if any_example(ctx, caller, pinned, page.clone(), &is_match).await? {
             return Ok(ContainsEntity::Yes);
         }
     }
@@ -107,20 +107,19 @@ fn sources(view: &InstalledView, names: &[String]) -> Option<(Vec<Source>, Vec<u
 async fn any_example(
     ctx: &Context,
     caller: &Caller,
-    (group, index): (GroupId, u64),
-    mut page: SpinePage,
+    pinned: (GroupId, u64),
+    page: SpinePage,
     is_match: &(impl Fn(&SpineRow) -> bool + Sync),
 ) -> Result<bool, Failure> {
+    let mut pages = Pages::history(ctx, pinned, page);
     loop {
         // Memory for a page from another node is released after the page has been read.
         let step = &caller.attempt();
-        let found = group::read_history(ctx, step, (group, index), page.clone()).await?;
+        let Some(found) = pages.next_rows(ctx, step).await? else {
+            return Ok(false);
+        };
         if found.rows.iter().any(is_match) {
             return Ok(true);
-        }
-        match found.next {
-            None => return Ok(false),
-            after => page.after = after,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
+use covey_features::dead_letters;
 use covey_features::group::{self, Bounds, Query, Reply, Search, TraceMatches};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -30,24 +31,7 @@ pub(super) async fn erase_rows(
     for (view, id, keys) in with_ids.collect::<Vec<_>>() {
         let name = &view.definition.name;
         for entity in keys {
-            let group = view.span.group_of_entity(entity);
-            let search = Search::Rows {
-                view: id,
-                entity: entity.clone(),
-            };
-            let TraceMatches::Rows(rows) = find(ctx, caller, group, search).await? else {
-                return Err(unexpected_response());
-            };
-            let entity = entity.clone();
-            let erasure = Erasure::Rows { view: id, entity };
-            match report
-                .propose(ctx, caller, (group, (ObjectKind::View, name)), erasure)
-                .await
-            {
-                // A load may have ended before the group learned of it.
-                Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => {}
-                result => drop(result?),
-            }
+            let rows = erase_entity(ctx, caller, (view, id), entity, report).await?;
             report.record("rows", name, rows);
         }
         let key_strings = |key: &EntityKey| key.0.iter().map(ToString::to_string).collect();
@@ -56,6 +40,45 @@ pub(super) async fn erase_rows(
         erase_dead_letters(ctx, caller, (view, id, &search), report).await?;
     }
     erase_raw_events(ctx, caller, target, report).await
+}
+
+/// Erases an entity's rows under one of a view's ids, and returns their number. The entity's former owners come first, because their
+/// logs and files may still hold the rows.
+async fn erase_entity(
+    ctx: &Context,
+    caller: &Caller,
+    (view, id): (&InstalledView, ViewId),
+    entity: &EntityKey,
+    report: &mut Report,
+) -> Result<u64, Failure> {
+    let (mut next, mut erased) = (Some(view.span.root_of_entity(entity)), 0);
+    while let Some(group) = next {
+        let search = Search::Rows {
+            view: id,
+            entity: entity.clone(),
+        };
+        let TraceMatches::Rows(rows) = find(ctx, caller, group, search).await? else {
+            return Err(unexpected_response());
+        };
+        // During a split, the parent and the child may count the same rows.
+        erased = rows.max(erased);
+        let erasure = Erasure::Rows {
+            view: id,
+            entity: entity.clone(),
+        };
+        let object = (ObjectKind::View, view.definition.name.as_str());
+        match report.propose(ctx, caller, (group, object), erasure).await {
+            // A load may have ended before the group learned of it.
+            Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => {}
+            result => drop(result?),
+        }
+        let cuts = ctx.groups.cuts(caller, group).await?;
+        next = cuts
+            .iter()
+            .find(|cut| cut.shard.owns(entity))
+            .map(|cut| cut.child);
+    }
+    Ok(erased)
 }
 
 /// Erases the dead letters that hold the entities' events in the other views of their streams.
@@ -91,9 +114,9 @@ async fn erase_dead_letters(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let name = &view.definition.name;
-    let letters = view
-        .span
-        .iter()
+    let groups = dead_letters::groups_of(ctx, caller, view).await?;
+    let letters = groups
+        .into_iter()
         .map(|group| find_dead_letters(ctx, caller, group, search));
     for (group, mut letters) in try_join_all(letters).await? {
         while !letters.is_empty() {
@@ -131,7 +154,7 @@ pub(super) async fn erase_predictions(
     target: &Target,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let (catalog, mut groups) = (ctx.control.current(), Vec::new());
+    let (catalog, mut groups) = (ctx.groups.fresh_catalog(caller).await?, Vec::new());
     for root in ctx.groups.data_groups() {
         groups.extend(catalog.slots.family(root));
     }

@@ -22,7 +22,11 @@ impl GroupClient {
     /// The other nodes with a replica of the group, in the order in which a read with this consistency should try them.
     pub fn nearest(&self, group: GroupId, consistency: Consistency) -> Vec<NodeId> {
         let catalog = self.parts.control.current();
-        let placement = catalog.placements.get(&group);
+        // Until a split is published, the child has its parent's members.
+        let placement = catalog.placements.get(&group).or_else(|| {
+            let (parent, _) = catalog.slots.pending.iter().find(|(_, child)| **child == group)?;
+            catalog.placements.get(parent)
+        });
         let mut replicas: BTreeSet<NodeId> = placement
             .into_iter()
             .flat_map(|placement| placement.members())

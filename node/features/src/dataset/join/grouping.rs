@@ -13,6 +13,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ViewPlan;
 use covey_state::entity::EntityKey;
 use covey_state::read::Cutoff;
+use covey_state::split::SlotTable;
 use covey_state::{DataType, GroupId, Timestamp, Value};
 
 use crate::arrays;
@@ -38,7 +39,12 @@ struct GroupedEntity {
 
 impl Grouping {
     /// Groups examples by their join key columns, which are given with their types. `at` holds their times.
-    pub(super) fn new(plan: ViewPlan, keys: &[(ArrayRef, DataType)], at: ArrayRef) -> Result<Self, Failure> {
+    pub(super) fn new(
+        plan: ViewPlan,
+        keys: &[(ArrayRef, DataType)],
+        at: ArrayRef,
+        slots: &SlotTable,
+    ) -> Result<Self, Failure> {
         let at = arrays::micros(&at);
         let (mut ids, mut first_rows) = (vec![0_u32; at.len()], vec![0_u32]);
         for (array, data_type) in keys {
@@ -56,7 +62,7 @@ impl Grouping {
         // For each ID, the next free grouped row; `None` if the ID has no entity.
         let mut next: Vec<Option<usize>> = vec![None; first_rows.len()];
         let (mut entities, mut total) = (Vec::with_capacity(first_rows.len()), 0);
-        for (group, key, id) in sorted_entities(&plan, keys, first_rows)? {
+        for (group, key, id) in sorted_entities(&plan, keys, first_rows, slots)? {
             next[id] = Some(total);
             let rows = total..total + counts[id];
             total = rows.end;
@@ -144,6 +150,7 @@ fn sorted_entities(
     plan: &ViewPlan,
     keys: &[(ArrayRef, DataType)],
     first_rows: Vec<u32>,
+    slots: &SlotTable,
 ) -> Result<Vec<(GroupId, EntityKey, usize)>, Failure> {
     let (count, first_rows) = (first_rows.len(), UInt32Array::from(first_rows));
     let mut columns = Vec::with_capacity(keys.len());
@@ -168,7 +175,7 @@ fn sorted_entities(
     let entity = |id: usize| {
         let values = columns.iter().map(|column| &column[id]);
         let key = entity_key(values, plan.keys.iter().map(|key| key.data_type))?;
-        Some((plan.view.span.group_of_entity(&key), key, id))
+        Some((slots.group_of_entity(plan.view.span, &key), key, id))
     };
     let mut entities: Vec<_> = (0..count).filter_map(entity).collect();
     entities.sort_unstable();
@@ -209,7 +216,13 @@ mod tests {
             Arc::new(StringArray::from(origins.to_vec())) as ArrayRef,
             DataType::String,
         )];
-        let grouping = Grouping::new(plan(), &keys, arrays::timestamps(times.to_vec())).unwrap();
+        let grouping = Grouping::new(
+            plan(),
+            &keys,
+            arrays::timestamps(times.to_vec()),
+            &SlotTable::default(),
+        )
+        .unwrap();
         for rows_max in 1..7 {
             let mut grouped = Vec::new();
             for (group, rows) in grouping.chunks(rows_max) {
@@ -218,7 +231,7 @@ mod tests {
                 assert!(
                     read.entities
                         .iter()
-                        .all(|key| read.view.span.group_of_entity(key) == group)
+                        .all(|key| read.view.span.root_of_entity(key) == group)
                 );
                 let row = |row| (read.entity(row).clone(), read.rows[row].1.at().micros());
                 grouped.extend((0..read.rows.len()).map(row));
@@ -236,9 +249,14 @@ mod tests {
             Arc::new(Int64Array::from(vec![None, Some(3)])) as ArrayRef,
             DataType::Int64,
         )];
-        let error = Grouping::new(plan(), &keys, arrays::timestamps(vec![1, 2]))
-            .err()
-            .unwrap();
+        let error = Grouping::new(
+            plan(),
+            &keys,
+            arrays::timestamps(vec![1, 2]),
+            &SlotTable::default(),
+        )
+        .err()
+        .unwrap();
         let expected = "entities is invalid: join key `origin` of row 1 must be string and is int64";
         assert_eq!(error.to_string(), expected);
     }

@@ -6,12 +6,14 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_state::event::Event;
+use covey_state::split::SlotTable;
 use covey_state::{GroupId, Key, Row, Timestamp, Value};
 use futures::future::try_join_all;
 
 use super::decide::{Intent, StoredVersion};
 use super::entry::{Entry, EventId, RowShape};
-use crate::group::{self, Bounds, Query, READING, Reply, SpinePage, SpineRow};
+use crate::group::{self, Bounds, Pages, Query, READING, Reply, SpinePage, SpineRow};
+use crate::snapshot;
 use crate::sources::files::sorter::Sorter;
 use crate::sources::session::IngestSession;
 use crate::sources::{IngestError, READER};
@@ -22,9 +24,30 @@ pub(super) async fn versions(
     shape: &RowShape,
     intents: &[Intent],
 ) -> Result<Vec<Option<StoredVersion>>, Failure> {
+    let context = &session.context;
+    loop {
+        let catalog = context.control.current();
+        let found = routed_versions(session, shape, intents, &catalog.slots).await;
+        let caller = Caller::internal(READER);
+        if let Some(found) = context
+            .groups
+            .unless_moved(&caller, &catalog.slots, found)
+            .await?
+        {
+            return Ok(found);
+        }
+    }
+}
+
+async fn routed_versions(
+    session: &IngestSession,
+    shape: &RowShape,
+    intents: &[Intent],
+    slots: &SlotTable,
+) -> Result<Vec<Option<StoredVersion>>, Failure> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     for (index, intent) in intents.iter().enumerate() {
-        let group = session.view.span.group_of_entity(&intent.id.entity);
+        let group = slots.group_of_entity(session.view.span, &intent.id.entity);
         by_group.entry(group).or_default().push(index);
     }
     let mut reads = Vec::new();
@@ -52,7 +75,7 @@ async fn versions_in_group(
         .map(|id| Key::Event(id.entity.clone(), view.id, id.event.clone()))
         .collect();
     let events = groups
-        .get_many(&caller, group, keys, Consistency::Linearizable)
+        .get_owned(&caller, group, keys, Consistency::Linearizable)
         .await?;
     let (mut versions, mut live, mut keys) = (Vec::new(), Vec::new(), Vec::new());
     for (index, record) in events.into_iter().enumerate() {
@@ -98,23 +121,25 @@ pub(super) async fn add_all_rows(
     entries: &mut Sorter<Entry>,
 ) -> Result<(), IngestError> {
     let context = &session.context;
-    for group in session.view.span.iter() {
-        let (caller, fresh) = (Caller::internal(READER), Bounds::fresh(Consistency::Linearizable));
-        let (_, point) = group::run_query(context, &caller, group, fresh, Query::Point).await?;
-        let mut after = None;
+    let roots = session.view.span.roots().collect();
+    let indexes = snapshot::pin(context, &Caller::internal(READER), roots).await?;
+    for pinned in indexes {
+        let first = SpinePage {
+            view: session.view.id,
+            timestamp: None,
+            from: Timestamp::MIN,
+            until: Timestamp::MAX,
+            columns: positions(session),
+            after: None,
+            keep_ties: true,
+        };
+        let mut pages = Pages::history(context, pinned, first);
         loop {
             // Each page has its own deadline and memory.
             let caller = Caller::internal(READER);
-            let page = SpinePage {
-                view: session.view.id,
-                timestamp: None,
-                from: Timestamp::MIN,
-                until: Timestamp::MAX,
-                columns: positions(session),
-                after,
-                keep_ties: true,
+            let Some(page) = pages.next_rows(context, &caller).await? else {
+                break;
             };
-            let page = group::read_history(context, &caller, (group, point.index), page).await?;
             let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
             caller.reserve(&context.memory.requests, READING, 2 * bytes as u64)?;
             let (rows, shape) = (page.rows, shape.clone());
@@ -124,10 +149,6 @@ pub(super) async fn add_all_rows(
                 .run(move || rows.into_iter().map(entry).collect::<Vec<_>>());
             entries.extend(reduced.await).await?;
             session.heartbeat().await?;
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
         }
     }
     Ok(())
