@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display};
 use std::ops::ControlFlow;
+use std::sync::LazyLock;
 
 use anyhow::Context as _;
 use covey_state::catalog::InstalledView;
@@ -15,8 +16,11 @@ use covey_state::id::ViewId;
 use covey_state::invariants::violations;
 use covey_state::monitor::WindowCounts;
 use covey_state::read::{AsOf, ReadTime, aggregates};
+use covey_state::split::Shard;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, Hop, MINUTE};
 use covey_state::{Command, Key, MemoryState, Record, Row, StateReader, Timestamp, Value};
+
+use crate::splits::{BITS_MAX, slot_of};
 
 /// The view that rows are pushed to.
 pub(crate) const VIEW: ViewId = ViewId::new(1);
@@ -24,8 +28,15 @@ pub(crate) const VIEW: ViewId = ViewId::new(1);
 /// Its only schema version.
 pub(crate) const SCHEMA_VERSION: u32 = 1;
 
-/// The keys of its rows.
-pub(crate) const KEYS: [&str; 3] = ["ash", "elm", "oak"];
+/// The keys of its rows, which the first group keeps in every split.
+pub(crate) static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let kept = Shard {
+        bits: BITS_MAX,
+        residue: 0,
+    };
+    let keys = (0..u16::MAX).map(|number| format!("ash-{number}"));
+    keys.filter(|key| kept.contains(slot_of(key))).take(3).collect()
+});
 
 /// The (length, hop) of its windows, one for each hop size.
 pub(crate) const WINDOWS: [(i64, i64); 3] = [(HOUR, 5 * MINUTE), (DAY, HOUR), (20 * DAY, DAY)];
@@ -79,17 +90,7 @@ impl Counts {
     /// Extracts the payload of a push or flush command.
     pub(crate) fn from_command(command: &Command) -> Option<Self> {
         match command {
-            Command::PushRows { rows, .. } => {
-                let facts = rows.iter().map(|row| match (&row.key[..], &row.values[..]) {
-                    ([Value::String(key)], [Value::Int64(amount)]) => Some(Fact {
-                        key: key.clone(),
-                        at: row.event_time.micros(),
-                        amount: *amount,
-                    }),
-                    _ => None,
-                });
-                facts.collect::<Option<_>>().map(Self::Rows)
-            }
+            Command::PushRows { .. } => pushed_facts(command, VIEW).map(Self::Rows),
             Command::FlushDrift {
                 source,
                 sequence,
@@ -232,6 +233,22 @@ impl Debug for Ledger {
     }
 }
 
+/// The rows of a command that pushes to this view.
+pub(crate) fn pushed_facts(command: &Command, target: ViewId) -> Option<Vec<Fact>> {
+    let Command::PushRows { view, rows, .. } = command else {
+        return None;
+    };
+    let facts = rows.iter().map(|row| match (&row.key[..], &row.values[..]) {
+        ([Value::String(key)], [Value::Int64(amount)]) if *view == target => Some(Fact {
+            key: key.clone(),
+            at: row.event_time.micros(),
+            amount: *amount,
+        }),
+        _ => None,
+    });
+    facts.collect()
+}
+
 /// Loads a group's entire state into memory.
 pub(crate) fn load_state(view: &dyn StateReader) -> anyhow::Result<MemoryState> {
     let (min_entity, min_view) = (EntityKey(Vec::new()), ViewId::new(0));
@@ -253,10 +270,12 @@ pub(crate) fn load_state(view: &dyn StateReader) -> anyhow::Result<MemoryState> 
 
 /// The (key, timestamp) pairs at which windows are read.
 fn read_points() -> impl Iterator<Item = (&'static str, i64)> {
-    KEYS.into_iter().flat_map(|key| READ_TIMES.map(|at| (key, at)))
+    KEYS.iter()
+        .flat_map(|key| READ_TIMES.map(|at| (key.as_str(), at)))
 }
 
-fn fact(entity: &EntityKey, row: &Row) -> anyhow::Result<Fact> {
+/// Decodes a stored row.
+pub(crate) fn fact(entity: &EntityKey, row: &Row) -> anyhow::Result<Fact> {
     match (&entity.0[..], &row.values[..]) {
         ([KeyPart::String(key)], [Value::Int64(amount)]) => Ok(Fact {
             key: key.clone(),

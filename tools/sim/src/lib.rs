@@ -21,6 +21,7 @@ mod machine;
 mod network;
 mod node;
 mod rng;
+mod splits;
 mod trace;
 mod workload;
 mod world;

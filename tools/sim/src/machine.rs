@@ -7,7 +7,8 @@ use covey_state::{Command, NodeId, Request};
 use covey_storage::{Error, GroupBatch};
 
 use crate::event::{Applied, Event};
-use crate::ledger::Counts;
+use crate::ledger::{Counts, pushed_facts};
+use crate::splits::{SPLIT_VIEW, SplitEvent, slot_of};
 use crate::trace::Trace;
 
 /// The state machine of one node.
@@ -24,18 +25,38 @@ impl StateMachine for TracedMachine {
             .as_ref()
             .and_then(|request| created_version(request, &response));
         let counts = request.as_ref().and_then(|request| counts(request, &response));
-        self.trace.event(Event::Applied(Applied {
-            node: self.node,
-            index: position.index,
-            term: position.term,
-            entry: crc32c::crc32c(entry),
-            answer: crc32c::crc32c(&response),
-            request: request.map(|request| request.id.to_string()).unwrap_or_default(),
-            made,
-            counts,
-        }));
+        if let Some(cut) = batch.cut() {
+            self.trace.split_event(SplitEvent::Cut(self.node, cut));
+        }
+        if let Some(stored) = request
+            .as_ref()
+            .and_then(|request| stored_rows(position, request, &response))
+        {
+            self.trace.split_event(stored);
+        }
+        self.trace.event_in(
+            position.group,
+            Event::Applied(Applied {
+                node: self.node,
+                index: position.index,
+                term: position.term,
+                entry: crc32c::crc32c(entry),
+                answer: crc32c::crc32c(&response),
+                request: request.map(|request| request.id.to_string()).unwrap_or_default(),
+                made,
+                counts,
+            }),
+        );
         Ok(response)
     }
+}
+
+/// The rows of a push to the split view that its response covers.
+fn stored_rows(position: LogPosition, request: &Request, response: &[u8]) -> Option<SplitEvent> {
+    let mut facts = pushed_facts(&request.command, SPLIT_VIEW)?;
+    let shard = decode_success(response)?.fragment().0;
+    facts.retain(|fact| shard.contains(slot_of(&fact.key)));
+    Some(SplitEvent::Stored(position.group, position.index, facts))
 }
 
 /// The version that a request has created.

@@ -182,8 +182,14 @@ fn print_report(report: &Report) {
     let seed = report.schedule.seed;
     match &report.outcome {
         Ok(summary) => println!(
-            "seed {seed} held for {} in {:.2?}: {} faults, {:?}, messages {:?}, trace {:016x}",
-            summary.duration, report.elapsed, summary.faults, summary.tally, summary.messages, summary.hash
+            "seed {seed} held for {} in {:.2?}: {} faults, {} groups, {:?}, messages {:?}, trace {:016x}",
+            summary.duration,
+            report.elapsed,
+            summary.faults,
+            summary.groups,
+            summary.tally,
+            summary.messages,
+            summary.hash
         ),
         Err(failure) => println!("seed {seed} failed: {failure}"),
     }
@@ -286,7 +292,7 @@ fn bugs(seeds: u64) -> bool {
         let many = Command::new(program)
             .args(["--bug", &bug.to_string(), "many", "--seeds", &seeds])
             .status();
-        run_many.is_ok_and(|status| status.code() == Some(1))
+        many.is_ok_and(|status| status.code() == Some(1))
     });
     found.fold(true, |all, found| all && found)
 }

@@ -23,10 +23,11 @@ use crate::machine::TracedMachine;
 use crate::network::Network;
 use crate::rng::SimRng;
 use crate::sim_time::SimTime;
+use crate::splits::{Gateway, Hosts, SPAN, SplitControl};
 use crate::trace::Trace;
 use crate::workload::MODELS;
 
-/// The only Raft group in a simulation.
+/// The first Raft group, from which all others are split.
 pub(crate) const GROUP: GroupId = GroupId::new(1);
 
 /// The environment shared by all simulated nodes.
@@ -35,6 +36,8 @@ pub(crate) struct SimEnv {
     pub(crate) root_dir: PathBuf,
     pub(crate) config: HostConfig,
     pub(crate) network: Network,
+    pub(crate) hosts: Hosts,
+    pub(crate) control: SplitControl,
     pub(crate) trace: Trace,
 }
 
@@ -100,16 +103,27 @@ impl Node {
             .map(|running| (&running.host, &running.runtime))
     }
 
-    pub(crate) fn status(&self) -> Option<GroupStatus> {
-        self.running.as_ref()?.host.group(GROUP)
+    /// The node's access to all groups.
+    pub(crate) fn gateway(&self) -> Gateway {
+        Gateway {
+            local: self.id,
+            hosts: self.env.hosts.clone(),
+            network: self.env.network.clone(),
+            control: self.env.control.clone(),
+            trace: self.env.trace.clone(),
+        }
     }
 
-    pub(crate) fn log(&self) -> Option<GroupLog> {
-        Some(self.running.as_ref()?.raftdb.group(GROUP))
+    pub(crate) fn status(&self, group: GroupId) -> Option<GroupStatus> {
+        self.running.as_ref()?.host.group(group)
     }
 
-    pub(crate) fn view(&self) -> Option<GroupView> {
-        Some(self.running.as_ref()?.statedb.group(GROUP).read())
+    pub(crate) fn log(&self, group: GroupId) -> Option<GroupLog> {
+        Some(self.running.as_ref()?.raftdb.group(group))
+    }
+
+    pub(crate) fn view(&self, group: GroupId) -> Option<GroupView> {
+        Some(self.running.as_ref()?.statedb.group(group).read())
     }
 
     pub(crate) fn statedb(&self) -> Option<StateDb> {
@@ -132,7 +146,7 @@ impl Node {
             statedb: statedb.clone(),
             snapshot_dir: directory.join("snapshots"),
         };
-        let durable = read_durable(&raftdb, &statedb)?;
+        self.report_start(&raftdb, &statedb)?;
         let identity = Identity {
             cluster: Uuid::from_u128(1),
             node: self.id,
@@ -156,12 +170,6 @@ impl Node {
             .enable_time()
             .start_paused(true)
             .build()?;
-        let incarnation = self.incarnation;
-        trace.event(Event::Started {
-            node: self.id,
-            incarnation,
-            durable,
-        });
         let (host, origin) = runtime.block_on(async {
             let starting = Host::start(config, identity, stores, machine);
             let host = tokio::select! {
@@ -175,6 +183,7 @@ impl Node {
             anyhow::Ok((host, Instant::now()))
         })?;
         network.open(self.id, host.peer_service(), runtime.handle().clone());
+        self.env.hosts.insert(self.id, host.clone(), statedb.clone());
         self.running = Some(RunningNode {
             runtime,
             host,
@@ -190,12 +199,27 @@ impl Node {
         Ok(())
     }
 
+    /// Reports the on-disk state of every group that exists or is reserved.
+    fn report_start(&self, raftdb: &RaftDb, statedb: &StateDb) -> anyhow::Result<()> {
+        let table = self.env.control.table();
+        for group in table.groups(SPAN).into_iter().chain(table.pending.into_values()) {
+            let started = Event::Started {
+                node: self.id,
+                incarnation: self.incarnation,
+                durable: read_durable(raftdb, statedb, group)?,
+            };
+            self.env.trace.event_in(group, started);
+        }
+        Ok(())
+    }
+
     /// Simulates a power failure of the node.
     pub(crate) fn crash(&mut self) -> anyhow::Result<()> {
         let Some(running) = self.running.take() else {
             return Ok(());
         };
         self.env.network.close(self.id);
+        self.env.hosts.remove(self.id);
         let before = self.directory();
         self.incarnation += 1;
         let after = self.directory();
@@ -269,21 +293,25 @@ async fn commit(committer: &Committer) -> Infallible {
     }
 }
 
-/// Reads a node's on-disk state.
-fn read_durable(raftdb: &RaftDb, statedb: &StateDb) -> anyhow::Result<Durable> {
+/// Reads the on-disk state of a replica.
+fn read_durable(raftdb: &RaftDb, statedb: &StateDb, group: GroupId) -> anyhow::Result<Durable> {
     let vote = raftdb
-        .group(GROUP)
+        .group(group)
         .vote()?
         .map(|stored| unseal::<wire::Vote>(&stored));
     let vote = vote.transpose()?;
-    let view = statedb.group(GROUP).read();
+    let view = statedb.group(group).read();
     let mut durable = Durable {
         term: vote.as_ref().map_or(0, |vote| vote.term),
         candidate: vote.map(|vote| NodeId::new(vote.node)),
         applied: position(&view)?,
-        ledger: Ledger::read(&view)?,
         ..Durable::default()
     };
+    // Only the first group has the data of the main workload.
+    if group != GROUP {
+        return Ok(durable);
+    }
+    durable.ledger = Ledger::read(&view)?;
     for model in MODELS {
         durable.counts.insert(model.to_owned(), count(&view, model)?);
     }

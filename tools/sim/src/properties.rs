@@ -11,6 +11,7 @@ mod log_matching;
 mod membership_safety;
 mod monotonic_reads;
 mod replication_factor;
+mod split_safety;
 mod state_machine_safety;
 mod vote_durability;
 mod window_counts;
@@ -22,6 +23,7 @@ use covey_proto::peer::v1 as wire;
 use covey_state::NodeId;
 use covey_storage::GroupLog;
 
+pub(crate) use self::split_safety::SplitSafety;
 use crate::event::{Appended, Event, Read};
 use crate::sim_time::SimTime;
 
@@ -70,7 +72,7 @@ pub trait Property {
     fn check(&mut self, scene: &StepView<'_>) -> Result<(), String>;
 }
 
-/// All properties.
+/// All properties of one group.
 pub struct Properties(Vec<Box<dyn Property>>);
 
 impl Default for Properties {

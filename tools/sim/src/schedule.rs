@@ -8,6 +8,7 @@ use covey_state::NodeId;
 use crate::network::Weather;
 use crate::rng::SimRng;
 use crate::sim_time::SimTime;
+use crate::splits::GROUPS_MAX;
 
 /// A fault.
 #[derive(Debug, Clone, PartialEq)]
@@ -28,9 +29,9 @@ pub enum Fault {
     Reset,
     /// Syncs of a node take this many milliseconds.
     SlowDisk(NodeId, u64, u64),
-    /// A node takes a snapshot.
+    /// A node takes a snapshot of a random group.
     Snapshot(NodeId),
-    /// Leadership is transferred to a node.
+    /// The leadership of a random group is transferred to a node.
     Transfer(NodeId),
     /// A node gives up its replica for this many milliseconds, to a spare node if there is one.
     Leave(NodeId, u64),
@@ -39,6 +40,10 @@ pub enum Fault {
     /// The time of the clients, and with it that of the group, advances by more than a day. From then on, the clients use the
     /// newest cluster version.
     NextDay,
+    /// The widest group is split in two.
+    Divide,
+    /// A node loses power the first number of milliseconds after it next applies a cut, for the second number.
+    CrashAfterCut(NodeId, u64, u64),
 }
 
 impl fmt::Display for Fault {
@@ -57,6 +62,13 @@ impl fmt::Display for Fault {
             Self::Leave(node, ms) => write!(f, "{node} leaves the group for {ms} ms"),
             Self::Rebuild(node) => write!(f, "the replica of {node} is rebuilt"),
             Self::NextDay => write!(f, "a day goes by"),
+            Self::Divide => write!(f, "a group is split"),
+            Self::CrashAfterCut(node, delay_ms, ms) => {
+                write!(
+                    f,
+                    "{node} has no power for {ms} ms, {delay_ms} ms after its next cut"
+                )
+            }
         }
     }
 }
@@ -90,6 +102,9 @@ const WARMUP_MS: u64 = 3_000;
 /// The time that a cluster needs to elect a new leader.
 const REELECTION_MS: u64 = 4_000;
 
+/// Groups are split in the runs whose seeds have this remainder and modulus. Odd seeds start at the newest cluster version.
+const SPLIT_SEEDS: (u64, u64) = (3, 4);
+
 impl Schedule {
     /// Generates the schedule for a seed.
     pub fn from_seed(seed: u64) -> Self {
@@ -116,6 +131,10 @@ impl Schedule {
             };
             faults.push((SimTime::from_ms(at), next));
             at += rng.gen_range(1, 2 * pause_ms) + if only_leases { REELECTION_MS } else { 0 };
+        }
+        if seed % SPLIT_SEEDS.1 == SPLIT_SEEDS.0 {
+            faults.extend(random_splits(seed, nodes, fault_phase_ms));
+            faults.sort_by_key(|(at, _)| *at);
         }
         Self {
             seed,
@@ -144,10 +163,34 @@ impl Schedule {
         });
     }
 
+    /// Whether any group is split.
+    pub fn has_splits(&self) -> bool {
+        self.faults.iter().any(|(_, fault)| *fault == Fault::Divide)
+    }
+
     /// The ids of the nodes.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
         (1..=self.nodes).map(NodeId::new)
     }
+}
+
+/// The splits that turn one group into [`GROUPS_MAX`]. Some crash one or all nodes while they start the child.
+fn random_splits(seed: u64, nodes: u64, fault_phase_ms: u64) -> Vec<(SimTime, Fault)> {
+    let (mut rng, mut faults) = (SimRng::new(seed, "splits"), Vec::new());
+    for _ in 1..GROUPS_MAX {
+        let at = SimTime::from_ms(rng.gen_range(WARMUP_MS, fault_phase_ms - 1));
+        faults.push((at, Fault::Divide));
+        let victims: Vec<NodeId> = match rng.gen_range(0, 19) {
+            0 => (1..=nodes).map(NodeId::new).collect(),
+            1..7 => vec![random_node(&mut rng, nodes)],
+            _ => Vec::new(),
+        };
+        for node in victims {
+            let crash = Fault::CrashAfterCut(node, rng.gen_range(0, 16), rng.gen_range(5, 2_500));
+            faults.push((at, crash));
+        }
+    }
+    faults
 }
 
 fn random_node(rng: &mut SimRng, nodes: u64) -> NodeId {

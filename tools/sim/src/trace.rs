@@ -6,11 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_proto::peer::v1::Frame;
 use covey_proto::peer::v1::envelope::Body;
-use covey_state::NodeId;
+use covey_state::{GroupId, NodeId};
 
 use crate::event::Event;
 use crate::network::Direction;
+use crate::node::GROUP;
 use crate::sim_time::SimTime;
+use crate::splits::SplitEvent;
 
 /// The trace of a run. Clones share it.
 #[derive(Debug, Clone)]
@@ -22,9 +24,10 @@ struct TraceState {
     hash: u64,
     /// Whether lines are printed.
     verbose: bool,
-    events: Vec<Event>,
-    /// Outstanding vote requests, by link and correlation ID.
-    pending_votes: BTreeSet<((NodeId, NodeId), u64)>,
+    events: Vec<(GroupId, Event)>,
+    split_events: Vec<SplitEvent>,
+    /// Outstanding vote requests, by link, group and correlation ID.
+    pending_votes: BTreeSet<((NodeId, NodeId), GroupId, u64)>,
 }
 
 /// The offset basis and prime of 64-bit FNV-1a.
@@ -39,6 +42,7 @@ impl Trace {
             hash: FNV_BASIS,
             verbose,
             events: Vec::new(),
+            split_events: Vec::new(),
             pending_votes: BTreeSet::new(),
         })))
     }
@@ -57,35 +61,59 @@ impl Trace {
         self.lock().add(&line.to_string());
     }
 
-    /// Adds an event, which the properties see after the step.
+    /// Adds an event of the first group.
     pub(crate) fn event(&self, event: Event) {
+        self.event_in(GROUP, event);
+    }
+
+    /// Adds an event, which the group's properties see after the step.
+    pub(crate) fn event_in(&self, group: GroupId, event: Event) {
         let mut state = self.lock();
-        state.add(&event.to_string());
-        state.events.push(event);
+        state.add(&format!("{group} {event}"));
+        state.events.push((group, event));
+    }
+
+    /// Adds an event for the split invariants.
+    pub(crate) fn split_event(&self, event: SplitEvent) {
+        let mut state = self.lock();
+        state.add(&format!("{event:?}"));
+        state.split_events.push(event);
     }
 
     /// The events since the last call.
-    pub(crate) fn take_events(&self) -> Vec<Event> {
+    pub(crate) fn take_events(&self) -> Vec<(GroupId, Event)> {
         std::mem::take(&mut self.lock().events)
+    }
+
+    /// The split events since the last call.
+    pub(crate) fn take_split_events(&self) -> Vec<SplitEvent> {
+        std::mem::take(&mut self.lock().split_events)
     }
 
     /// Adds the messages of a stream between hosts; `link` is the (client, server) pair.
     pub(crate) fn frame(&self, link: (NodeId, NodeId), direction: Direction, frame: &Frame) {
         for envelope in &frame.envelopes {
             if let Some(body) = &envelope.body {
-                self.message(link, direction, envelope.correlation, body);
+                let group = GroupId::new(envelope.group);
+                self.message(link, direction, (group, envelope.correlation), body);
             }
         }
     }
 
-    fn message(&self, link: (NodeId, NodeId), direction: Direction, correlation: u64, body: &Body) {
+    fn message(
+        &self,
+        link: (NodeId, NodeId),
+        direction: Direction,
+        (group, correlation): (GroupId, u64),
+        body: &Body,
+    ) {
         let (from, to) = match direction {
             Direction::Request => link,
             Direction::Reply => (link.1, link.0),
         };
         let mut state = self.lock();
-        state.add(&format!("{from}->{to} {correlation} {}", describe(body)));
-        let request_key = (link, correlation);
+        state.add(&format!("{from}->{to} {group} {correlation} {}", describe(body)));
+        let request_key = (link, group, correlation);
         match (direction, body) {
             (Direction::Request, Body::Vote(_)) => drop(state.pending_votes.insert(request_key)),
             // A pre-vote response looks the same, but is not a vote.
@@ -94,11 +122,14 @@ impl Trace {
                 let was_pending = state.pending_votes.remove(&request_key);
                 drop(state);
                 if let Some(vote) = reply.vote.filter(|_| was_pending && reply.granted) {
-                    self.event(Event::Granted {
-                        node: from,
-                        term: vote.term,
-                        candidate: NodeId::new(vote.node),
-                    });
+                    self.event_in(
+                        group,
+                        Event::Granted {
+                            node: from,
+                            term: vote.term,
+                            candidate: NodeId::new(vote.node),
+                        },
+                    );
                 }
             }
             _ => {}

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use covey_cluster::{Consistency, Error, ReadPoint};
 use covey_state::output::CommandOutput;
-use covey_state::{Command, NodeId, Request};
+use covey_state::{Command, NodeId, Request, Timestamp};
 use covey_storage::StateDb;
 use tokio::time::Instant;
 
@@ -102,7 +102,7 @@ impl Workload {
         }
     }
 
-    /// The requests that create the view and the models.
+    /// The requests that create the views and the models.
     pub(crate) fn setup_requests() -> Vec<Bytes> {
         requests::setup_requests()
     }
@@ -110,6 +110,11 @@ impl Workload {
     /// Advances the time of the clients by a day.
     pub(crate) fn next_day(&mut self) {
         self.requests.next_day();
+    }
+
+    /// The time of the clients.
+    pub(crate) fn clock(&self, now: SimTime) -> Timestamp {
+        self.requests.clock(now)
     }
 
     /// Whether all clients are idle.
@@ -222,8 +227,8 @@ impl Workload {
                 (Event::Appended(appended), &mut self.tally.appends)
             }
             (_, Some(response)) => {
-                let accepted = match response {
-                    CommandOutput::Rows { accepted, .. } => Some(u64::from(accepted)),
+                let accepted = match response.fragment().1 {
+                    CommandOutput::Rows { accepted, .. } => Some(u64::from(*accepted)),
                     _ => None,
                 };
                 let counted = Counted {
@@ -313,7 +318,7 @@ impl Workload {
             return op;
         }
         // Clients only use nodes that have a replica.
-        let up: Vec<&Node> = nodes.iter().filter(|node| node.status().is_some()).collect();
+        let up: Vec<&Node> = nodes.iter().filter(|node| node.status(GROUP).is_some()).collect();
         let Some(node) = self.rng.pick(&up) else {
             return op;
         };

@@ -1,24 +1,28 @@
 //! The simulation loop. Steps the nodes, network, clients and faults until the cluster has recovered or a property is violated.
 
+mod checks;
 mod faults;
 mod membership;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use covey_cluster::{Consistency, HostConfig};
-use covey_state::NodeId;
+use covey_state::topology::Placement;
+use covey_state::{GroupId, NodeId};
 
+use self::checks::GroupChecks;
 use self::membership::Membership;
 use crate::event::{Event, Recounted};
 use crate::ledger::{Ledger, load_state};
 use crate::network::Network;
-use crate::node::{Node, SimEnv, position};
-use crate::properties::{ObservedNode, Properties, StepView, Violation};
+use crate::node::{GROUP, Node, SimEnv, position};
+use crate::properties::{SplitSafety, Violation};
 use crate::rng::SimRng;
 use crate::schedule::{Fault, Schedule};
 use crate::sim_time::SimTime;
+use crate::splits::{Hosts, SplitClients, SplitControl};
 use crate::trace::Trace;
 use crate::workload::{Tally, Workload};
 
@@ -36,6 +40,9 @@ const MEMBERSHIP_PERIOD: u64 = 100_000;
 
 /// The probability that an idle client starts an operation in a step.
 const START_PROBABILITY: f64 = 0.05;
+
+/// The time by which the views have been installed.
+const SETUP_MS: u64 = 2_500;
 
 /// The number of clients.
 const CLIENTS: usize = 4;
@@ -80,6 +87,8 @@ pub struct Summary {
     pub tally: Tally,
     /// The number of faults.
     pub faults: u64,
+    /// The number of groups at the end.
+    pub groups: usize,
     /// Messages sent, and how many of them were lost.
     pub messages: (u64, u64),
     /// The trace hash, which is the same for every run of a schedule.
@@ -94,7 +103,18 @@ pub(crate) struct Simulation {
     network: Network,
     nodes: Vec<Node>,
     workload: Workload,
-    properties: Properties,
+    split_clients: SplitClients,
+    control: SplitControl,
+    has_splits: bool,
+    /// The number of splits that have been requested.
+    splits_wanted: u64,
+    /// The checkers of the first group, and of every child whose cut was applied.
+    groups: BTreeMap<GroupId, GroupChecks>,
+    split_safety: SplitSafety,
+    /// The delay and the duration of the crash that follows each node's next cut, in milliseconds.
+    armed_crashes: BTreeMap<NodeId, (u64, u64)>,
+    /// Those whose cut has been applied, and their start times.
+    triggered_crashes: Vec<(SimTime, Fault)>,
     /// Active faults and their end times.
     active_faults: Vec<(SimTime, Fault)>,
     next_fault: usize,
@@ -108,10 +128,13 @@ impl Simulation {
     pub(crate) fn new(schedule: Schedule, root_dir: std::path::PathBuf, trace: Trace) -> Self {
         let seed = schedule.seed;
         let network = Network::new(seed, trace.clone());
+        let control = SplitControl::new();
         let env = SimEnv {
             root_dir,
             config: config(&schedule),
             network: network.clone(),
+            hosts: Hosts::new(seed),
+            control: control.clone(),
             trace: trace.clone(),
         };
         let mut rng = SimRng::new(seed, "world");
@@ -122,7 +145,14 @@ impl Simulation {
         Self {
             nodes: nodes.collect(),
             workload: Workload::new(seed, CLIENTS, trace.clone()),
-            properties: Properties::default(),
+            split_clients: SplitClients::new(seed, control.clone()),
+            control,
+            has_splits: schedule.has_splits(),
+            splits_wanted: 0,
+            groups: BTreeMap::from([(GROUP, GroupChecks::default())]),
+            split_safety: SplitSafety::default(),
+            armed_crashes: BTreeMap::new(),
+            triggered_crashes: Vec::new(),
             now: SimTime::START,
             active_faults: Vec::new(),
             next_fault: 0,
@@ -137,6 +167,7 @@ impl Simulation {
 
     /// Runs the simulation to completion.
     pub(crate) fn run(mut self) -> Result<Summary, Failure> {
+        self.control.init().map_err(|cause| self.stuck(cause))?;
         self.start_all().map_err(|cause| self.stuck(cause))?;
         let end = SimTime::from_ms(self.schedule.fault_phase_ms);
         while self.now < end {
@@ -147,6 +178,7 @@ impl Simulation {
             duration: self.now,
             tally: self.workload.tally,
             faults: self.next_fault as u64,
+            groups: self.groups.len(),
             messages: self.network.counts(),
             hash: self.trace.hash(),
         })
@@ -156,6 +188,8 @@ impl Simulation {
     fn heal(&mut self) -> Result<(), Failure> {
         self.trace.line("everything is mended");
         self.next_fault = self.schedule.faults.len();
+        self.armed_crashes.clear();
+        self.triggered_crashes.clear();
         for (due, _) in &mut self.active_faults {
             *due = self.now;
         }
@@ -167,30 +201,48 @@ impl Simulation {
         let end = self.now.plus_ms(RECOVERY_TIMEOUT_MS);
         while self.now < end {
             self.step(0.0)?;
-            if self.workload.is_idle() && self.has_converged() {
+            if self.workload.is_idle() && self.split_clients.is_idle() && self.has_converged() {
                 return self.compare(tally);
             }
         }
-        let states: Vec<String> = self
-            .nodes
-            .iter()
-            .map(|node| format!("{}: {:?}", node.id, node.status()))
-            .collect();
+        let placements = self.membership.placements();
+        let mut unsettled = self.groups.keys().copied();
+        let group = unsettled
+            .find(|group| {
+                !placements
+                    .get(group)
+                    .is_some_and(|placed| self.is_settled(*group, placed))
+            })
+            .unwrap_or(GROUP);
+        let describe = |node: &Node| format!("{}: {:?}", node.id, node.status(group));
+        let states: Vec<String> = self.nodes.iter().map(describe).collect();
         Err(self.violation(
             "the cluster heals",
             format!(
-                "no convergence within {RECOVERY_TIMEOUT_MS} ms to {:?}: {}",
-                self.membership.placement(),
+                "no convergence of {group} within {RECOVERY_TIMEOUT_MS} ms to {:?}, with pending splits {:?}: {}",
+                placements.get(&group),
+                self.control.table().pending,
                 states.join("; ")
             ),
         ))
     }
 
-    /// Whether every node is up, the group has the planned members, and all of them have applied the same entries.
+    /// Whether every requested split is complete and every group has settled.
     fn has_converged(&self) -> bool {
-        let placement = self.membership.placement();
-        let settled = self.nodes.iter().all(|node| match node.status() {
+        let placements = self.membership.placements();
+        placements.len() as u64 == self.splits_wanted + 1
+            && self.membership.is_healthy()
+            && placements
+                .iter()
+                .all(|(group, placement)| self.is_settled(*group, placement))
+    }
+
+    /// Whether every node is up, the group has the planned members, and all of them have applied the same entries.
+    fn is_settled(&self, group: GroupId, placement: &Placement) -> bool {
+        let mut applied = BTreeSet::new();
+        let settled = self.nodes.iter().all(|node| match node.status(group) {
             Some(status) => {
+                applied.insert(status.applied_index);
                 let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
                 placement.contains(node.id)
                     && voters == placement.voters
@@ -199,39 +251,40 @@ impl Simulation {
             }
             None => node.is_up() && !placement.contains(node.id),
         });
-        let applied: BTreeSet<Option<u64>> = self
-            .members()
-            .map(|node| node.status().and_then(|status| status.applied_index))
-            .collect();
-        settled && self.membership.is_healthy() && applied.len() == 1 && !applied.contains(&None)
+        settled && applied.len() == 1 && !applied.contains(&None)
     }
 
-    /// The nodes that should be in the group.
-    fn members(&self) -> impl Iterator<Item = &Node> {
-        let placement = self.membership.placement();
-        self.nodes.iter().filter(move |node| placement.contains(node.id))
+    /// The nodes with a replica of a group.
+    fn members(&self, group: GroupId) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(move |node| node.status(group).is_some())
     }
 
     fn compare(&mut self, tally: Tally) -> Result<(), Failure> {
-        let states: Vec<(NodeId, u64)> = self
-            .members()
-            .filter_map(|node| Some((node.id, node.view().map(|view| digest(&view))?)))
-            .collect();
-        self.trace.line(format_args!("states {states:x?}"));
-        if states.iter().any(|(_, state)| *state != states[0].1) {
-            return Err(self.violation("replicas are the same", format!("{states:x?}")));
+        for group in self.groups.keys().copied() {
+            let states: Vec<(NodeId, u64)> = self
+                .members(group)
+                .filter_map(|node| Some((node.id, node.view(group).map(|view| digest(&view))?)))
+                .collect();
+            self.trace.line(format_args!("states of {group} {states:x?}"));
+            if states.iter().any(|(_, state)| *state != states[0].1) {
+                return Err(self.violation("replicas are the same", format!("{group} has {states:x?}")));
+            }
+            for (node, _) in states {
+                self.inspect(node, group).map_err(|cause| self.stuck(cause))?;
+            }
         }
-        if tally.appends == 0 || tally.reads == 0 {
+        let are_splits_served = !self.has_splits || self.split_clients.were_served();
+        if tally.appends == 0 || tally.reads == 0 || !are_splits_served {
             return Err(self.violation("the clients are served", format!("{tally:?}")));
         }
         self.recount().map_err(|cause| self.stuck(cause))?;
         self.check()
     }
 
-    /// Reports the counts of every member to the properties.
+    /// Reports the counts of every member of the first group to the properties.
     fn recount(&self) -> anyhow::Result<()> {
-        for node in self.members() {
-            let Some(view) = node.view() else { continue };
+        for node in self.members(GROUP) {
+            let Some(view) = node.view(GROUP) else { continue };
             self.trace.event(Event::Recounted(Recounted {
                 node: node.id,
                 consistency: Consistency::Linearizable,
@@ -247,8 +300,15 @@ impl Simulation {
         self.now = self.now.plus_ms(STEP_MS);
         self.trace.set_now(self.now);
         self.update_faults().map_err(|cause| self.stuck(cause))?;
+        self.control.set_clock(self.workload.clock(self.now));
         self.network.deliver(self.now);
         if self.now.micros().is_multiple_of(MEMBERSHIP_PERIOD) {
+            if self.has_splits {
+                self.control
+                    .reserve(self.splits_wanted)
+                    .map_err(|cause| self.stuck(cause))?;
+                self.inspect_random_replica();
+            }
             self.reconcile_members();
         }
         let first = self.rng.gen_range(0, self.nodes.len() as u64 - 1) as usize;
@@ -259,33 +319,10 @@ impl Simulation {
         }
         let start_probability = if self.initialized { start_probability } else { 0.0 };
         self.workload.step(self.now, &self.nodes, start_probability);
+        if self.has_splits && self.now >= SimTime::from_ms(SETUP_MS) {
+            self.split_clients.step(self.now, &self.nodes, start_probability);
+        }
         self.check()
-    }
-
-    fn check(&mut self) -> Result<(), Failure> {
-        let events = self.trace.take_events();
-        let observed: Vec<ObservedNode> = self.nodes.iter().filter_map(observe).collect();
-        if !self.initialized {
-            self.initialized = events.iter().any(|event| matches!(event, Event::Applied(_)));
-        }
-        let faulty = observed
-            .iter()
-            .find_map(|node| Some((node.node, node.status.fault.clone()?)));
-        if let Some((node, fault)) = faulty {
-            return Err(self.violation("no replica stops", format!("{node}: {fault}")));
-        }
-        let step = StepView {
-            now: self.now,
-            events: &events,
-            nodes: &observed,
-            skew: self.schedule.skew,
-            replication: self.schedule.replication as usize,
-        };
-        let checked = self.properties.check(&step);
-        checked.map_err(|violation| Failure::Violated {
-            at: self.now,
-            violation,
-        })
     }
 
     fn violation(&self, property: &'static str, details: String) -> Failure {
@@ -307,15 +344,6 @@ impl Drop for Simulation {
     }
 }
 
-fn observe(node: &Node) -> Option<ObservedNode> {
-    Some(ObservedNode {
-        node: node.id,
-        incarnation: node.incarnation(),
-        status: node.status()?,
-        log: node.log()?,
-    })
-}
-
 /// A hash of everything in a state.
 fn digest(view: &covey_storage::GroupView) -> u64 {
     let Ok(state) = load_state(view) else {
@@ -329,6 +357,7 @@ fn digest(view: &covey_storage::GroupView) -> u64 {
 
 /// Short timers and small snapshots, to exercise more behavior per run.
 fn config(schedule: &Schedule) -> HostConfig {
+    let defaults = HostConfig::default();
     HostConfig {
         heartbeat: Duration::from_millis(100),
         quiesce_after: Some(Duration::from_millis(200)),
@@ -346,6 +375,11 @@ fn config(schedule: &Schedule) -> HostConfig {
         large_message_bytes: 400,
         large_timeout: Duration::from_millis(1_500),
         lease_reads: schedule.lease_reads,
-        ..HostConfig::default()
+        // A slow copy or purge overlaps with writes, cuts and crashes.
+        snapshot_bytes_per_second: match schedule.has_splits() {
+            true => 1 << 20,
+            false => defaults.snapshot_bytes_per_second,
+        },
+        ..defaults
     }
 }

@@ -35,6 +35,8 @@ fn same_seed_produces_the_same_trace() {
         let run = arguments(&format!("run --seed {seed}"));
         let (one, other) = (run_sim(&run), run_sim(&run));
         assert_eq!(trace(&one), trace(&other), "seed {seed}");
+        let groups = if seed == 3 { ", 16 groups" } else { ", 1 groups" };
+        assert!(one.contains(groups), "{one}");
     }
 }
 

@@ -144,7 +144,7 @@ mod tests {
 
     use super::*;
     use crate::event::Durable;
-    use crate::ledger::{Counters, Fact};
+    use crate::ledger::{Counters, Fact, KEYS};
     use crate::sim_time::SimTime;
 
     /// The property under test, and the log whose entries are reported to it.
@@ -221,7 +221,7 @@ mod tests {
 
     fn push(amounts: [i64; 2]) -> (Vec<Fact>, Counts) {
         let facts = amounts.map(|amount| Fact {
-            key: "ash".to_owned(),
+            key: KEYS[0].clone(),
             at: amount,
             amount,
         });

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use covey_state::catalog::{Column, FeatureView, InstalledView, JoinKey, Phase};
-use covey_state::id::NodeId;
+use covey_state::id::{NodeId, ViewId};
 use covey_state::monitor::{FeatureCounts, FlushSource, WindowCounts};
 use covey_state::registry::{Artifact, Lineage, VersionId, VersionSpec};
 use covey_state::row::IncomingRow;
@@ -16,6 +16,7 @@ use super::MODELS;
 use crate::ledger::{EVENTS_END, KEYS, SCHEMA_VERSION, VIEW, WINDOWS, window_aggregates};
 use crate::rng::SimRng;
 use crate::sim_time::SimTime;
+use crate::splits::SPLIT_VIEW;
 
 /// The deployment whose drift is counted.
 const DEPLOYMENT: &str = "larch-live";
@@ -105,9 +106,9 @@ impl RequestGenerator {
         let number = self.rows.cast_signed();
         let second = self.rng.gen_range(0, EVENTS_END.cast_unsigned() / 1_000_000 - 1);
         let at = Timestamp::from_micros(second.cast_signed() * SECOND + number);
-        let key = self.rng.pick(&KEYS).copied().unwrap_or(KEYS[0]);
+        let key = self.rng.pick(KEYS.as_slice()).cloned().unwrap_or_default();
         IncomingRow {
-            key: vec![Value::String(key.to_owned())],
+            key: vec![Value::String(key)],
             event_time: at,
             created_time: at,
             values: vec![Value::Int64(number)],
@@ -168,12 +169,16 @@ impl RequestGenerator {
         request.id = RequestId::Unique(u128::from(self.last_id), 0);
     }
 
+    /// The time of the clients.
+    pub(super) fn clock(&self, now: SimTime) -> Timestamp {
+        Timestamp::from_micros(i64::try_from(now.micros()).unwrap_or(i64::MAX)).plus_micros(self.clock_offset)
+    }
+
     fn request(&mut self, now: SimTime, command: Command) -> Request {
         self.last_id += 1;
         Request {
             id: RequestId::Unique(u128::from(self.last_id), 0),
-            at: Timestamp::from_micros(i64::try_from(now.micros()).unwrap_or(i64::MAX))
-                .plus_micros(self.clock_offset),
+            at: self.clock(now),
             by: "sim".to_owned(),
             version: self.version,
             origin: None,
@@ -182,13 +187,14 @@ impl RequestGenerator {
     }
 }
 
-/// The requests that create the view and the models.
+/// The requests that create the views and the models.
 pub(super) fn setup_requests() -> Vec<Bytes> {
     let models = MODELS.iter().map(|model| Command::CreateModel {
         name: (*model).to_owned(),
         description: String::new(),
     });
-    let commands = std::iter::once(Command::InstallSchema(view())).chain(models);
+    let views = [view(VIEW, "growth"), view(SPLIT_VIEW, "spread")];
+    let commands = views.into_iter().map(Command::InstallSchema).chain(models);
     let requests = commands.enumerate().map(|(number, command)| Request {
         id: RequestId::Unique(number as u128, 1),
         at: Timestamp::from_micros(1),
@@ -201,8 +207,8 @@ pub(super) fn setup_requests() -> Vec<Bytes> {
     requests.map(|request| Bytes::from(request.encode())).collect()
 }
 
-/// The view, with windows in hops of every width.
-fn view() -> InstalledView {
+/// A view with windows in hops of every width.
+fn view(id: ViewId, name: &str) -> InstalledView {
     let column = Column {
         name: "amount".to_owned(),
         data_type: DataType::Int64,
@@ -212,7 +218,7 @@ fn view() -> InstalledView {
         renamed_from: None,
     };
     InstalledView {
-        id: VIEW,
+        id,
         schema_version: SCHEMA_VERSION,
         phase: Phase::Active,
         join_keys: vec![JoinKey {
@@ -221,7 +227,7 @@ fn view() -> InstalledView {
         }],
         span: Span::initial(1),
         definition: FeatureView {
-            name: "growth".to_owned(),
+            name: name.to_owned(),
             description: String::new(),
             entity: "tree".to_owned(),
             columns: vec![column],

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use covey_cluster::Peer;
-use covey_state::NodeId;
+use covey_state::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use super::Simulation;
 use crate::network::Weather;
-use crate::node::{GROUP, Node};
+use crate::node::Node;
 use crate::schedule::Fault;
 
 impl Simulation {
@@ -37,6 +37,14 @@ impl Simulation {
             self.trace.line(format_args!("fault: {fault}"));
             self.start_fault(fault)?;
             started = true;
+        }
+        let triggered: Vec<_> = self
+            .triggered_crashes
+            .extract_if(.., |(at, _)| *at <= now)
+            .collect();
+        for (_, crash) in triggered {
+            self.trace.line(format_args!("fault: {crash}"));
+            self.start_fault(crash)?;
         }
         if changed || started {
             self.network.set_blocked_links(self.blocked_links());
@@ -69,40 +77,57 @@ impl Simulation {
                 self.network.set_conditions(*conditions);
                 *ms
             }
-            Fault::Reset => {
-                self.network.reset();
-                return Ok(());
-            }
             Fault::SlowDisk(node, sync_ms, ms) => {
                 self.node(*node).sync_ms = (sync_ms / 2, *sync_ms);
                 *ms
-            }
-            Fault::Snapshot(node) => {
-                if let Some((host, runtime)) = self.node(*node).host() {
-                    let host = host.clone();
-                    runtime.spawn(async move { drop(host.snapshot(GROUP).await) });
-                }
-                return Ok(());
-            }
-            Fault::Transfer(node) => {
-                self.transfer(*node);
-                return Ok(());
             }
             Fault::Leave(node, ms) => {
                 self.membership.leaving.insert(*node);
                 *ms
             }
-            Fault::Rebuild(node) => {
-                self.corrupt_replica(*node);
-                return Ok(());
-            }
-            Fault::NextDay => {
-                self.workload.next_day();
+            Fault::Reset
+            | Fault::Snapshot(_)
+            | Fault::Transfer(_)
+            | Fault::Rebuild(_)
+            | Fault::NextDay
+            | Fault::Divide
+            | Fault::CrashAfterCut(..) => {
+                self.inject_instant(&fault);
                 return Ok(());
             }
         };
         self.active_faults.push((self.now.plus_ms(duration_ms), fault));
         Ok(())
+    }
+
+    /// Injects a fault that has no duration.
+    fn inject_instant(&mut self, fault: &Fault) {
+        let group = self.random_group();
+        match *fault {
+            Fault::Reset => self.network.reset(),
+            Fault::Snapshot(node) => {
+                if let Some((host, runtime)) = self.node(node).host() {
+                    let host = host.clone();
+                    runtime.spawn(async move { drop(host.snapshot(group).await) });
+                }
+            }
+            Fault::Transfer(node) => self.transfer(group, node),
+            Fault::Rebuild(node) => self.corrupt_replica(node, group),
+            Fault::NextDay => self.workload.next_day(),
+            Fault::Divide => self.splits_wanted += 1,
+            Fault::CrashAfterCut(node, delay_ms, ms) => {
+                self.armed_crashes.insert(node, (delay_ms, ms));
+            }
+            _ => {}
+        }
+    }
+
+    /// Schedules the crash of a node that has applied a cut, if one is armed.
+    pub(super) fn trigger_crash(&mut self, node: NodeId) {
+        if let Some((delay_ms, ms)) = self.armed_crashes.remove(&node) {
+            let at = self.now.plus_ms(delay_ms);
+            self.triggered_crashes.push((at, Fault::Crash(node, ms)));
+        }
     }
 
     fn end_fault(&mut self, fault: &Fault) -> anyhow::Result<()> {
@@ -118,7 +143,9 @@ impl Simulation {
             | Fault::Snapshot(_)
             | Fault::Transfer(_)
             | Fault::Rebuild(_)
-            | Fault::NextDay => {}
+            | Fault::NextDay
+            | Fault::Divide
+            | Fault::CrashAfterCut(..) => {}
         }
         Ok(())
     }
@@ -142,13 +169,13 @@ impl Simulation {
         Ok(())
     }
 
-    fn transfer(&self, to: NodeId) {
+    fn transfer(&self, group: GroupId, to: NodeId) {
         let first_up = self.nodes.iter().find_map(Node::host);
         let Some((host, runtime)) = first_up else { return };
         let host = host.clone();
         runtime.spawn(async move {
             let deadline = Instant::now() + Duration::from_secs(2);
-            drop(host.transfer_leader(GROUP, to, deadline).await);
+            drop(host.transfer_leader(group, to, deadline).await);
         });
     }
 

@@ -9,17 +9,19 @@ use std::time::Duration;
 
 use covey_cluster::Peer;
 use covey_state::placement::{Demand, Problem, place};
+use covey_state::split::SlotTable;
 use covey_state::topology::{self, NodeState, Placement};
-use covey_state::{NodeId, Timestamp};
+use covey_state::{GroupId, NodeId, Timestamp};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-use self::peer_calls::{Decisions, SimPeerCalls};
+use self::peer_calls::{Decisions, NodeView, SimPeerCalls};
 use super::Simulation;
 use crate::event::Event;
 use crate::network::Network;
 use crate::node::{GROUP, Node};
 use crate::sim_time::SimTime;
+use crate::splits::SPAN;
 use crate::trace::Trace;
 use crate::workload::Workload;
 
@@ -66,9 +68,9 @@ impl Membership {
         }
     }
 
-    /// The planned placement of the group.
-    pub(super) fn placement(&self) -> Placement {
-        self.decisions.lock().placement.clone()
+    /// The planned placement of each published group.
+    pub(super) fn placements(&self) -> BTreeMap<GroupId, Placement> {
+        self.decisions.lock().placements.clone()
     }
 
     /// Whether no replica is waiting to be rebuilt.
@@ -76,8 +78,13 @@ impl Membership {
         self.decisions.lock().corrupt.is_none()
     }
 
-    /// Plans the placement again. Returns the voters if it has changed.
-    fn replan(&mut self, now: SimTime, nodes: &[Node]) -> Option<BTreeSet<NodeId>> {
+    /// Plans the placements again. Returns the voters of those that have changed.
+    fn replan(
+        &mut self,
+        now: SimTime,
+        nodes: &[Node],
+        table: &SlotTable,
+    ) -> Vec<(GroupId, BTreeSet<NodeId>)> {
         for node in nodes {
             let last_seen = self.last_seen.entry(node.id).or_insert(now);
             if node.is_up() {
@@ -96,15 +103,28 @@ impl Membership {
             nodes: nodes.iter().map(|node| self.describe(node)).collect(),
             unresponsive: down_for(SILENT_AFTER_MS),
             dead: down_for(DEAD_AFTER_MS),
-            groups: BTreeMap::from([(GROUP, Demand::default())]),
+            groups: table
+                .groups(SPAN)
+                .into_iter()
+                .map(|group| (group, Demand::default()))
+                .collect(),
             replication_factor: self.replication,
         };
         let mut decisions = self.decisions.lock();
-        let before = BTreeMap::from([(GROUP, decisions.placement.clone())]);
-        let placed = place(&problem, &before).remove(&GROUP)?;
-        let changed = placed != decisions.placement;
-        decisions.placement = placed.clone();
-        (changed && placed.is_created()).then_some(placed.voters)
+        // A published child starts with its parent's placement. Parents have lower numbers.
+        for cut in table.cuts.values().flatten() {
+            if let Some(parent) = decisions.placements.get(&cut.parent).cloned() {
+                decisions.placements.entry(cut.child).or_insert(parent);
+            }
+        }
+        let mut changed = Vec::new();
+        for (group, placed) in place(&problem, &decisions.placements) {
+            if decisions.placements.get(&group) != Some(&placed) && placed.is_created() {
+                changed.push((group, placed.voters.clone()));
+            }
+            decisions.placements.insert(group, placed);
+        }
+        changed
     }
 
     fn describe(&self, node: &Node) -> topology::Node {
@@ -153,13 +173,31 @@ impl Membership {
                 members.bootstrap_groups().await
             });
             repeat(runtime, members.clone(), async |members| members.release().await);
-            repeat(runtime, members, async |members| members.repair().await);
+            repeat(runtime, members.clone(), async |members| members.repair().await);
+            let (id, decisions) = (node.id, self.decisions.clone());
+            repeat(runtime, members.clone(), move |members| {
+                let table = decisions.known_table(id);
+                async move { members.rejoin_children(&table).await }
+            });
+            let (gateway, decisions) = (node.gateway(), self.decisions.clone());
+            repeat(runtime, members, move |_| {
+                let (gateway, is_coordinator) = (gateway.clone(), decisions.lock().coordinator == Some(id));
+                async move {
+                    if is_coordinator {
+                        gateway.coordinate().await;
+                    }
+                }
+            });
         }
     }
 
     /// Sends the setup requests from the group's creator.
     fn send_setup(&mut self, nodes: &[Node]) {
-        let Some(creator) = self.placement().maker.filter(|_| !self.setup_sent) else {
+        let maker = self
+            .placements()
+            .get(&GROUP)
+            .and_then(|placement| placement.maker);
+        let Some(creator) = maker.filter(|_| !self.setup_sent) else {
             return;
         };
         let creator = nodes.iter().find(|node| node.id == creator);
@@ -196,36 +234,59 @@ fn repeat<P>(
 impl Simulation {
     /// Replans the placement and advances everything that depends on it.
     pub(super) fn reconcile_members(&mut self) {
-        if let Some(voters) = self.membership.replan(self.now, &self.nodes) {
-            self.trace.event(Event::Placed { voters });
+        let table = self.control.table();
+        for (group, voters) in self.membership.replan(self.now, &self.nodes, &table) {
+            self.trace.event_in(group, Event::Placed { voters });
         }
         self.membership
             .start_passes(&self.nodes, &self.network, &self.trace);
         self.membership.send_setup(&self.nodes);
         self.report_corruption();
         let mut decisions = self.membership.decisions.lock();
-        let placement = decisions.placement.clone();
+        // The coordinator changes constantly, so that several of them work on one split.
+        decisions.coordinator = self.rng.pick(&self.nodes).map(|node| node.id);
+        let view = NodeView {
+            placements: decisions.placements.clone(),
+            table,
+        };
         for node in &self.nodes {
             if self.rng.gen_bool(PROPAGATION_PROBABILITY) {
-                decisions.node_views.insert(node.id, placement.clone());
+                decisions.node_views.insert(node.id, view.clone());
             }
         }
     }
 
-    /// Corrupts a node's replica. Only one is corrupt at a time, because the others must form a quorum.
-    pub(super) fn corrupt_replica(&self, node: NodeId) {
-        self.membership.decisions.lock().corrupt.get_or_insert(node);
+    /// Corrupts a node's replica. The others must form a quorum, so only one is corrupt at a time, and a child is spared while a
+    /// voter lacks its replica.
+    pub(super) fn corrupt_replica(&self, node: NodeId, group: GroupId) {
+        let statuses: BTreeMap<NodeId, _> = self
+            .nodes
+            .iter()
+            .filter_map(|node| Some((node.id, node.status(group)?)))
+            .collect();
+        let mut voters = statuses.values().flat_map(|status| &status.voters);
+        if group == GROUP
+            || (statuses.contains_key(&node) && voters.all(|voter| statuses.contains_key(voter)))
+        {
+            self.membership
+                .decisions
+                .lock()
+                .corrupt
+                .get_or_insert((node, group));
+        }
     }
 
     /// Reports the corruption to the affected node, and again after each restart until the replica is erased.
     fn report_corruption(&self) {
-        let corrupt = self.membership.decisions.lock().corrupt;
-        let node = self.nodes.iter().find(|node| Some(node.id) == corrupt);
-        let Some((node, (host, _))) = node.and_then(|node| Some((node, node.host()?))) else {
+        let Some((id, group)) = self.membership.decisions.lock().corrupt else {
             return;
         };
-        if node.status().is_some() {
-            host.mark_corrupt(GROUP, "a block does not match its checksum");
+        let node = self.nodes.iter().find(|node| node.id == id);
+        let Some((host, _)) = node.and_then(Node::host) else {
+            return;
+        };
+        if host.group(group).is_some() {
+            host.mark_corrupt(group, "a block does not match its checksum");
         } else {
             self.membership.decisions.lock().corrupt = None;
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
 use covey_cluster::{Membership, Peer, PeerCalls, Probation, Step};
+use covey_state::split::SlotTable;
 use covey_state::topology::Placement;
 use covey_state::{GroupId, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -13,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::event::Event;
 use crate::network::Network;
 use crate::node::{GROUP, address_of};
+use crate::splits::SplitEvent;
 use crate::trace::Trace;
 
 /// Stands in for the control group. Clones share it.
@@ -21,20 +23,30 @@ pub(super) struct Decisions(Arc<Mutex<ControlState>>);
 
 /// The planned placement and each node's view of it.
 pub(super) struct ControlState {
-    /// The planned placement of the group.
-    pub(super) placement: Placement,
-    /// The placement that each node knows.
-    pub(super) node_views: BTreeMap<NodeId, Placement>,
-    /// The node whose replica is corrupt and has to be rebuilt.
-    pub(super) corrupt: Option<NodeId>,
+    /// The planned placement of each published group.
+    pub(super) placements: BTreeMap<GroupId, Placement>,
+    /// The decisions that each node knows.
+    pub(super) node_views: BTreeMap<NodeId, NodeView>,
+    /// The replica that is corrupt and has to be rebuilt.
+    pub(super) corrupt: Option<(NodeId, GroupId)>,
+    /// The node that advances pending splits.
+    pub(super) coordinator: Option<NodeId>,
     /// The membership of each node, since its latest start.
     pub(super) members: BTreeMap<NodeId, Membership<SimPeerCalls>>,
+}
+
+/// A node's copy of the control group's state.
+#[derive(Clone)]
+pub(super) struct NodeView {
+    pub(super) placements: BTreeMap<GroupId, Placement>,
+    pub(super) table: SlotTable,
 }
 
 impl Decisions {
     pub(super) fn new(placement: Placement) -> Self {
         Self(Arc::new(Mutex::new(ControlState {
-            placement,
+            placements: BTreeMap::from([(GROUP, placement)]),
+            coordinator: None,
             node_views: BTreeMap::new(),
             corrupt: None,
             members: BTreeMap::new(),
@@ -43,6 +55,12 @@ impl Decisions {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, ControlState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The slot table that a node knows.
+    pub(super) fn known_table(&self, node: NodeId) -> SlotTable {
+        let table = self.lock().node_views.get(&node).map(|view| view.table.clone());
+        table.unwrap_or_default()
     }
 
     fn members_of(&self, node: NodeId) -> Option<Membership<SimPeerCalls>> {
@@ -69,6 +87,14 @@ impl SimPeerCalls {
         }
     }
 
+    /// Reports that a leader has allowed this node to erase its replica of a child. A crash may hide the erasure itself.
+    fn allow_erasure(&self, group: GroupId) {
+        if group != GROUP {
+            let node = self.local.node;
+            self.trace.event_in(group, Event::Forgot { node });
+        }
+    }
+
     /// Runs `handler` on another node, with its membership, over the network.
     async fn call_peer<T, F, P>(&self, node: NodeId, handler: F) -> Option<T>
     where
@@ -87,11 +113,20 @@ impl SimPeerCalls {
 
 impl PeerCalls for SimPeerCalls {
     fn placed_groups(&self) -> Vec<GroupId> {
-        vec![GROUP]
+        let decisions = self.decisions.lock();
+        let view = decisions.node_views.get(&self.local.node);
+        view.map(|view| view.placements.keys().copied().collect())
+            .unwrap_or_default()
     }
 
-    fn placement(&self, _: GroupId) -> Option<Placement> {
-        self.decisions.lock().node_views.get(&self.local.node).cloned()
+    fn placement(&self, group: GroupId) -> Option<Placement> {
+        let decisions = self.decisions.lock();
+        decisions
+            .node_views
+            .get(&self.local.node)?
+            .placements
+            .get(&group)
+            .cloned()
     }
 
     fn peer(&self, node: NodeId) -> Option<Peer> {
@@ -99,9 +134,11 @@ impl PeerCalls for SimPeerCalls {
     }
 
     /// Mirrors the control group's state machine.
-    async fn claim(&self, _: GroupId) -> Result<bool, MembershipError> {
+    async fn claim(&self, group: GroupId) -> Result<bool, MembershipError> {
         let mut decisions = self.decisions.lock();
-        let placement = &mut decisions.placement;
+        let Some(placement) = decisions.placements.get_mut(&group) else {
+            return Ok(false);
+        };
         let creator = placement.maker.or(placement.voters.first().copied());
         if creator == Some(self.local.node) && !placement.is_created() {
             placement.maker = creator;
@@ -127,8 +164,12 @@ impl PeerCalls for SimPeerCalls {
         probation: Probation,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        let call = self.call_peer(node, async move |members| {
-            members.open_replica(group, probation).await
+        let trace = self.trace.clone();
+        let call = self.call_peer(node, move |members| async move {
+            trace.split_event(SplitEvent::Admitting(node, group));
+            let opened = members.open_replica(group, probation).await;
+            trace.split_event(SplitEvent::Admitted(node, group));
+            opened
         });
         let opened = timeout_at(deadline, call).await.ok().flatten();
         opened.unwrap_or_else(|| Err(MembershipError::Unavailable(format!("node {node}"))))
@@ -141,6 +182,9 @@ impl PeerCalls for SimPeerCalls {
             members.member_status(group, local, Instant::now() + limit).await
         });
         let part = timeout_at(deadline, call).await.ok().flatten();
+        if part == Some(MemberStatus::NonMember) {
+            self.allow_erasure(group);
+        }
         part.unwrap_or(MemberStatus::Unknown)
     }
 
@@ -156,23 +200,30 @@ impl PeerCalls for SimPeerCalls {
             members.dismiss(group, local, Instant::now() + limit).await
         });
         let dismissed = timeout_at(deadline, call).await.ok().flatten();
+        if matches!(dismissed, Some(Ok(()))) {
+            self.allow_erasure(group);
+        }
         dismissed.unwrap_or_else(|| Err(MembershipError::Unavailable(format!("node {leader}"))))
     }
 
-    fn note(&self, _: GroupId, act: &MembershipAction) {
+    fn note(&self, group: GroupId, act: &MembershipAction) {
         let node = self.local.node;
-        self.trace.line(format_args!("{node}: {act:?}"));
+        self.trace.line(format_args!("{node} in {group}: {act:?}"));
         match act.clone() {
             MembershipAction::Take(Step::Vote(voters)) | MembershipAction::Begin(voters) => {
-                self.trace.event(Event::VotersRequested { voters });
+                self.trace.event_in(group, Event::VotersRequested { voters });
             }
             MembershipAction::LetGo(node, voters) => {
-                self.trace.event(Event::LetGo { node });
-                self.trace.event(Event::VotersRequested { voters });
+                self.trace.event_in(group, Event::LetGo { node });
+                self.trace.event_in(group, Event::VotersRequested { voters });
             }
             MembershipAction::Erased => {
-                self.decisions.lock().corrupt.take_if(|corrupt| *corrupt == node);
-                self.trace.event(Event::Forgot { node });
+                self.decisions
+                    .lock()
+                    .corrupt
+                    .take_if(|corrupt| *corrupt == (node, group));
+                self.trace.split_event(SplitEvent::Erased(node, group));
+                self.trace.event_in(group, Event::Forgot { node });
             }
             MembershipAction::Take(Step::Admit(_) | Step::Dismiss(_) | Step::HandOver(_)) => {}
         }
