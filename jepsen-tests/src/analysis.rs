@@ -6,6 +6,7 @@
 mod append;
 mod artifact;
 mod bank;
+mod disruption;
 mod follower;
 mod linear;
 mod set;
@@ -13,6 +14,7 @@ mod window;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::disruption::disruptions;
 use crate::history::{Event, OpResponse, Outcome};
 use crate::workload::WorkloadKind;
 

@@ -175,8 +175,8 @@ impl Client {
         &mut self,
         rpc: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, Status>,
     ) -> Result<T, CallError> {
-        let channel = self.connected().await?;
-        match tokio::time::timeout(DEADLINE + GRACE, rpc(channel)).await {
+        let channel = self.connected().await.inspect_err(|error| self.report(error))?;
+        let result = match tokio::time::timeout(DEADLINE + GRACE, rpc(channel)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
                 if status.code() == Code::Unavailable {
@@ -189,7 +189,21 @@ impl Client {
                 self.channels[self.node - 1] = None;
                 Err(CallError::Unknown("the node did not respond".to_owned()))
             }
+        };
+        result.inspect_err(|error| self.report(error))
+    }
+
+    /// Records an error, unless it is a regular result of the request.
+    fn report(&self, error: &CallError) {
+        if let CallError::NotDone(why) | CallError::Unknown(why) | CallError::Forgotten(why) = error {
+            let error = format!("client {} got an error from node {}: {why}", self.name, self.node);
+            self.recorder.record_call_error(error);
         }
+    }
+
+    /// The largest number of data groups in this run.
+    pub(crate) fn groups_max(&self) -> u64 {
+        self.fleet.config().groups_max
     }
 
     /// A request with the common deadline.

@@ -137,7 +137,7 @@ async fn applied_indexes_match(fleet: &Fleet) -> Option<()> {
 
 /// Has the cluster compare all data of all groups' replicas. The error describes the differences.
 pub(crate) async fn compare_groups(fleet: &Fleet) -> Result<()> {
-    for group in 0..=fleet.config().groups {
+    for group in 0..=fleet.groups() {
         let verdict = timeout(COMPARE_TIMEOUT, verify_group(fleet, group)).await;
         let verdict = verdict.with_context(|| format!("comparing group {group} timed out"))??;
         let results: Vec<String> = verdict

@@ -1,7 +1,7 @@
 //! The kinds of faults, and the schedule of a run. Pure: the same seed always gives the same schedule.
 //!
 //! Faults within a lane are sequential. The lanes run in parallel, so a node can be killed while another one is partitioned.
-//! The exception is the turnover, which runs once, after all other faults.
+//! The exceptions are the quorum loss and the turnover, which run once and alone, after all other faults.
 
 use std::time::Duration;
 
@@ -16,6 +16,11 @@ const FIRST_MAX_MS: u64 = 3_000;
 const DURATION_MS: std::ops::Range<u64> = 1_500..5_500;
 /// The pause between two faults of a lane, in milliseconds.
 const GAP_MS: std::ops::Range<u64> = 1_000..4_000;
+
+/// The number of times that the groups are doubled.
+const SPLIT_STEPS: u64 = 4;
+/// The faults that run alone at the end, in order.
+const FINAL_KINDS: [FaultKind; 2] = [FaultKind::QuorumLoss, FaultKind::Turnover];
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
@@ -55,6 +60,10 @@ pub enum FaultKind {
     Replace,
     /// Nodes take snapshots of groups, and their logs are truncated
     Snapshot,
+    /// Every data group is split in two
+    Split,
+    /// After the concurrent faults, all nodes but one are killed; the survivor must serve, also after a restart
+    QuorumLoss,
     /// After all other faults, every node is replaced by an empty one, back to back
     Turnover,
 }
@@ -73,11 +82,13 @@ pub enum Lane {
     Clocks,
     /// Membership changes and other operator actions.
     Members,
+    /// Shard splits.
+    Splits,
 }
 
 impl FaultKind {
     /// All kinds of faults.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::Kill,
         Self::Blackout,
         Self::Pause,
@@ -95,6 +106,8 @@ impl FaultKind {
         Self::Drain,
         Self::Replace,
         Self::Snapshot,
+        Self::Split,
+        Self::QuorumLoss,
         Self::Turnover,
     ];
 
@@ -118,6 +131,8 @@ impl FaultKind {
             Self::Drain => "drain",
             Self::Replace => "replace",
             Self::Snapshot => "snapshot",
+            Self::Split => "split",
+            Self::QuorumLoss => "quorum-loss",
             Self::Turnover => "turnover",
         }
     }
@@ -125,14 +140,24 @@ impl FaultKind {
     /// The lane of the kind.
     pub fn lane(self) -> Lane {
         match self {
-            Self::Kill | Self::Blackout | Self::Pause | Self::DiskFull | Self::PowerLoss | Self::Flip => {
-                Lane::Processes
-            }
+            Self::Kill
+            | Self::Blackout
+            | Self::Pause
+            | Self::DiskFull
+            | Self::PowerLoss
+            | Self::Flip
+            | Self::QuorumLoss => Lane::Processes,
             Self::SlowDisk => Lane::Disks,
             Self::Partition | Self::OneWay | Self::Bridge | Self::Loss | Self::Latency => Lane::Network,
             Self::Clock | Self::NextDay => Lane::Clocks,
             Self::Drain | Self::Replace | Self::Snapshot | Self::Turnover => Lane::Members,
+            Self::Split => Lane::Splits,
         }
+    }
+
+    /// Whether the fault runs alone, after the concurrent ones.
+    pub fn is_final(self) -> bool {
+        FINAL_KINDS.contains(&self)
     }
 }
 
@@ -153,12 +178,13 @@ pub struct Step {
 
 impl Lane {
     /// All lanes.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Processes,
         Self::Network,
         Self::Clocks,
         Self::Members,
         Self::Disks,
+        Self::Splits,
     ];
 }
 
@@ -170,7 +196,7 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
     for lane in Lane::ALL {
         let mut lane_kinds: Vec<FaultKind> =
             kinds.iter().copied().filter(|kind| kind.lane() == lane).collect();
-        lane_kinds.retain(|kind| *kind != FaultKind::Turnover);
+        lane_kinds.retain(|kind| !kind.is_final() && *kind != FaultKind::Split);
         lane_kinds.sort_unstable();
         lane_kinds.dedup();
         lane_kinds.shuffle(&mut rng);
@@ -190,10 +216,21 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
             at_ms += lasts_ms + rng.gen_range(GAP_MS);
         }
     }
-    if kinds.contains(&FaultKind::Turnover) {
+    // Splits are spread over the first two thirds of the run, so that the last groups also meet faults.
+    let interval_ms = end_ms / (SPLIT_STEPS + 2);
+    for round in (0..SPLIT_STEPS).filter(|_| kinds.contains(&FaultKind::Split)) {
         steps.push(Step {
             number: 0,
-            kind: FaultKind::Turnover,
+            kind: FaultKind::Split,
+            at_ms: round * interval_ms + rng.gen_range(interval_ms / 2..=interval_ms),
+            lasts_ms: 0,
+            seed: rng.r#gen(),
+        });
+    }
+    for kind in FINAL_KINDS.into_iter().filter(|kind| kinds.contains(kind)) {
+        steps.push(Step {
+            number: 0,
+            kind,
             at_ms: end_ms,
             lasts_ms: 0,
             seed: rng.r#gen(),

@@ -12,6 +12,7 @@ mod system;
 mod volatile;
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -48,8 +49,10 @@ pub struct FleetConfig {
     pub directory: PathBuf,
     /// The initial number of nodes.
     pub nodes: usize,
-    /// The number of data groups; a power of two.
+    /// The initial number of data groups; a power of two.
     pub groups: u64,
+    /// The number of data groups after all splits; a power of two.
+    pub groups_max: u64,
     /// The number of log entries between two snapshots of a group.
     pub snapshot_every: u64,
     /// Whether the leader may serve linearizable reads from its lease.
@@ -70,6 +73,7 @@ pub struct Fleet {
     network: Network,
     clocks: Option<Clocks>,
     nodes: Vec<Mutex<Process>>,
+    groups: AtomicU64,
 }
 
 impl Fleet {
@@ -85,6 +89,7 @@ impl Fleet {
         let fleet = Self {
             nodes: nodes.collect(),
             clocks: clocks.transpose()?,
+            groups: AtomicU64::new(config.groups),
             config,
             network,
         };
@@ -102,6 +107,16 @@ impl Fleet {
     /// The configuration of the fleet.
     pub fn config(&self) -> &FleetConfig {
         &self.config
+    }
+
+    /// The number of data groups, not counting those of splits in progress. They are numbered from 1.
+    pub(crate) fn groups(&self) -> u64 {
+        self.groups.load(Ordering::Relaxed)
+    }
+
+    /// Records that splits have completed.
+    pub(crate) fn set_groups(&self, groups: u64) {
+        self.groups.store(groups, Ordering::Relaxed);
     }
 
     /// The network between the nodes.

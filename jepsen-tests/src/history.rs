@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+/// Maximum retained client errors.
+const CALL_ERRORS_MAX: usize = 20;
+
 /// One operation of a client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
@@ -205,6 +208,8 @@ pub struct Recorder {
 struct RecorderState {
     file: BufWriter<File>,
     events: Vec<Event>,
+    /// The first errors that clients received, including those that a retry hid from the history.
+    call_errors: Vec<String>,
     /// The first write error, which is returned at the end.
     error: Option<std::io::Error>,
 }
@@ -216,6 +221,7 @@ impl Recorder {
         let state = RecorderState {
             file: BufWriter::new(file),
             events: Vec::new(),
+            call_errors: Vec::new(),
             error: None,
         };
         Ok(Self {
@@ -237,6 +243,19 @@ impl Recorder {
             state.error.get_or_insert(error);
         }
         state.events.push(event);
+    }
+
+    /// Records an error that a client received for one attempt.
+    pub(crate) fn record_call_error(&self, error: String) {
+        let mut state = self.lock();
+        if state.call_errors.len() < CALL_ERRORS_MAX {
+            state.call_errors.push(error);
+        }
+    }
+
+    /// The first errors that clients received since the last call.
+    pub(crate) fn take_call_errors(&self) -> Vec<String> {
+        std::mem::take(&mut self.lock().call_errors)
     }
 
     /// The number of successful operations of a workload since the start of the run.

@@ -10,6 +10,8 @@ mod members;
 mod network;
 mod next_day;
 mod processes;
+mod quorum_loss;
+mod split;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,13 +198,15 @@ impl Nemesis {
             }
             FaultKind::Replace => members::replace(&self.fleet).await,
             FaultKind::Turnover => members::turnover(&self.fleet, &mut rng).await,
+            FaultKind::Split => split::double(&self.fleet).await,
+            FaultKind::QuorumLoss => quorum_loss::inject(&self.fleet, &mut rng).await,
             FaultKind::Snapshot => members::snapshot(&self.fleet, &mut rng).await,
         }
     }
 
     /// Selects a node for a fault: with equal probability a random node or the leader of a random group.
     async fn victim(&self, rng: &mut Xoshiro256PlusPlus) -> usize {
-        let group = rng.gen_range(0..=self.fleet.config().groups);
+        let group = rng.gen_range(0..=self.fleet.groups());
         let any = rng.gen_range(1..=self.fleet.size());
         if rng.gen_bool(0.5) {
             return any;

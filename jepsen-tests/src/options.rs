@@ -77,9 +77,12 @@ struct Run {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]
     nodes: u8,
-    /// Number of data groups, a power of two
-    #[arg(long, default_value_t = 4)]
-    groups: u64,
+    /// Initial number of data groups, a power of two [default: 1 with the `split` fault, otherwise 4]
+    #[arg(long)]
+    groups: Option<u64>,
+    /// Number of data groups at which the `split` fault stops, a power of two; a run doubles them at most four times
+    #[arg(long, default_value_t = 16)]
+    split_to: u64,
     /// Entries between two snapshots of a group
     #[arg(long, default_value_t = 300)]
     snapshot_every: u64,
@@ -197,11 +200,14 @@ impl Run {
             // Reports an unusable file before the run instead of after it.
             Results::read(results)?;
         }
+        let requested = self.schedule.kinds()?;
+        let (groups, groups_max) = self.group_counts(&requested)?;
         let fleet = FleetConfig {
             covey,
             directory: std::path::absolute(&self.output)?.join("nodes"),
             nodes: usize::from(self.nodes),
-            groups: self.groups,
+            groups,
+            groups_max,
             snapshot_every: self.snapshot_every,
             lease_reads: self.lease_reads,
             network: self.network,
@@ -209,7 +215,6 @@ impl Run {
             clocks: false,
             bug: None,
         };
-        let requested = self.schedule.kinds()?;
         let (faults, skipped) = run::supported_faults(&requested, &fleet).await;
         let may_skip = self.where_possible || self.schedule.all_faults();
         ensure!(may_skip || skipped.is_empty(), "{}", skipped.join("; "));
@@ -228,6 +233,20 @@ impl Run {
             clients: usize::from(self.clients),
             output: self.output.clone(),
         })
+    }
+
+    /// The number of data groups at the start, and after all splits.
+    fn group_counts(&self, faults: &[FaultKind]) -> Result<(u64, u64)> {
+        if !faults.contains(&FaultKind::Split) {
+            let groups = self.groups.unwrap_or(4);
+            return Ok((groups, groups));
+        }
+        let (groups, split_to) = (self.groups.unwrap_or(1), self.split_to);
+        ensure!(
+            split_to.is_power_of_two() && split_to > groups,
+            "--split-to: {split_to} is not a power of two above the {groups} initial groups"
+        );
+        Ok((groups, split_to))
     }
 
     fn workloads(&self) -> Result<Vec<WorkloadKind>> {

@@ -11,7 +11,7 @@ use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use tokio::task::JoinSet;
 
-use crate::analysis::{Findings, check_workload};
+use crate::analysis::{Findings, check_workload, disruptions};
 use crate::client::Client;
 use crate::divergence;
 use crate::evidence::{self, RunRequirements, Verdict, write_json};
@@ -26,8 +26,8 @@ use crate::workload::{self, Workload, WorkloadKind};
 const THINK_MS: std::ops::Range<u64> = 5..60;
 /// The minimum number of successful operations per second that a run needs, for each workload.
 const OK_PER_SECOND: f64 = 0.5;
-/// The minimum time for which clients run during the turnover.
-const TURNOVER_MIN: Duration = Duration::from_secs(1);
+/// The minimum time for which clients run during a final fault.
+const FINAL_FAULT_MIN: Duration = Duration::from_secs(1);
 
 const HISTORY: &str = "history.jsonl";
 const FAULTS: &str = "faults.json";
@@ -92,23 +92,20 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
     // Waits for all replicas, so that a stale read cannot return data from before the workloads' initial writes.
     divergence::wait_for_convergence(&fleet).await?;
     let mut run = Run::new(config, fleet, recorder);
-    let mut steps = plan(config.seed, &config.faults, config.length);
-    let turnover = steps.pop_if(|step| step.kind == FaultKind::Turnover);
+    let (last, steps): (Vec<Step>, Vec<Step>) = plan(config.seed, &config.faults, config.length)
+        .into_iter()
+        .partition(|step| step.kind.is_final());
+    // Setup requests are retried until the cluster is ready.
+    run.recorder.take_call_errors();
     let mut clients = run.under_faults(clients, &steps, config.length).await?;
-    if let Some(step) = turnover.filter(|_| run.verdict.healed_in_ms.is_some()) {
-        // The turnover deletes every replica, and with them any divergence that the other faults have caused.
-        run.compare_replicas().await?;
-        // Most workloads pause during the turnover, so its duration must not count against their operation rates.
-        let seconds = run.verdict.seconds;
-        let (active, idle) = clients
-            .0
-            .into_iter()
-            .partition(|(workload, _)| workload.runs_during_turnover());
-        clients = run
-            .under_faults(ClientPool(active), &[Step { at_ms: 0, ..step }], TURNOVER_MIN)
-            .await?;
-        clients.0.extend(idle);
-        run.verdict.seconds = seconds;
+    if config.faults == [FaultKind::Split] {
+        run.verdict.trouble.extend(run.recorder.take_call_errors());
+        run.verdict.trouble.extend(disruptions(&run.recorder.history()?));
+    }
+    for step in last {
+        if run.verdict.healed_in_ms.is_some() {
+            clients = run.under_final_fault(clients, step).await?;
+        }
     }
     let errors = clients.finish().await;
     run.verdict
@@ -186,6 +183,27 @@ impl Run {
                 None
             }
         };
+        Ok(clients)
+    }
+
+    /// Injects a fault that runs alone. Most clients are idle or fail during it, so its duration does not count against their rates.
+    async fn under_final_fault(&mut self, clients: ClientPool, step: Step) -> Result<ClientPool> {
+        let is_turnover = step.kind == FaultKind::Turnover;
+        if is_turnover {
+            // The turnover deletes every replica, and with them any divergence that the other faults have caused.
+            self.compare_replicas().await?;
+        }
+        let seconds = self.verdict.seconds;
+        let (active, idle): (Vec<_>, Vec<_>) = clients
+            .0
+            .into_iter()
+            .partition(|(workload, _)| !is_turnover || workload.runs_during_turnover());
+        let steps = [Step { at_ms: 0, ..step }];
+        let mut clients = self
+            .under_faults(ClientPool(active), &steps, FINAL_FAULT_MIN)
+            .await?;
+        clients.0.extend(idle);
+        self.verdict.seconds = seconds;
         Ok(clients)
     }
 

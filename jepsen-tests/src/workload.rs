@@ -10,6 +10,7 @@ pub(crate) mod clock_probe;
 pub(crate) mod date_probe;
 mod follower;
 mod monotonic;
+pub(crate) mod outage_probe;
 mod predict;
 mod register;
 mod rows;

@@ -21,7 +21,7 @@ fn covey() -> std::path::PathBuf {
 /// The faults that certainly take effect within two minutes. Others may not, and then a run is inconclusive: a flipped bit may
 /// never be read, and there may be no write while the network is slow. `make jepsen` runs long enough for both.
 const FAULTS: &str = "kill,blackout,pause,disk-full,power-loss,partition,one-way,bridge,loss,clock,next-day,drain,replace,\
-                      snapshot,turnover";
+                      snapshot,split,quorum-loss,turnover";
 
 /// The disk that loses power is a file system of this crate, which needs root and FUSE.
 fn disk() -> &'static str {
@@ -44,7 +44,7 @@ fn guarantees_hold_while_nodes_are_killed_paused_and_partitioned() {
             "3",
             "--where-possible",
         ])
-        .args(["--faults", FAULTS, "--disk", disk()])
+        .args(["--faults", FAULTS, "--disk", disk(), "--split-to", "4"])
         .arg("--covey")
         .arg(covey())
         .arg("--output")

@@ -136,7 +136,7 @@ fn band(svg: &mut String, top: f64, fault: &InjectedFault, end_us: u64) {
         Lane::Processes => "processes",
         Lane::Network => "network",
         Lane::Clocks => "clocks",
-        Lane::Members => "members",
+        Lane::Members | Lane::Splits => "members",
         Lane::Disks => "disks",
     };
     let modifier = if fault.took_effect { "" } else { " without" };

@@ -137,7 +137,7 @@ pub(super) async fn snapshot(fleet: &Fleet, rng: &mut Xoshiro256PlusPlus) -> Res
     let mut taken = Vec::new();
     let mut nodes = Vec::new();
     for number in 1..=fleet.size() {
-        let group = rng.gen_range(0..=fleet.config().groups);
+        let group = rng.gen_range(0..=fleet.groups());
         let mut admin = AdminClient::new(fleet.channel(number)?);
         // A node that is down or partitioned takes no snapshot; the others do.
         if let Ok(reply) = admin.take_snapshot(v1::TakeSnapshotRequest { group }).await {

@@ -95,7 +95,7 @@ pub(super) async fn slow_down(
 }
 
 /// Starts a node and waits until it responds.
-async fn start(fleet: &Fleet, number: usize) -> Result<()> {
+pub(super) async fn start(fleet: &Fleet, number: usize) -> Result<()> {
     fleet.node(number).await.start(None).await?;
     fleet.wait_until_up(number).await
 }

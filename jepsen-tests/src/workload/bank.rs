@@ -5,7 +5,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail, ensure};
 use covey_proto::v1::consistency::{Kind, Linearizable, Local};
 use rand::Rng;
 use rand::seq::SliceRandom;
@@ -21,7 +21,9 @@ pub(crate) const ACCOUNTS_PER_BANK: usize = 5;
 /// The initial balance of an account.
 pub(crate) const OPENING_BALANCE: i64 = 100;
 /// Maximum names tried to find accounts in the same group.
-const NAMES_MAX: usize = 200;
+const NAMES_MAX: usize = 1 << 18;
+/// The CRC-32C polynomial, with its bits reversed.
+const CRC32C: u32 = 0x82f6_3b78;
 /// Maximum attempts while the cluster has no faults.
 const TRIES_MAX: usize = 60;
 /// The pause between two attempts.
@@ -144,7 +146,7 @@ impl Bank {
 #[tonic::async_trait]
 impl Workload for Banks {
     async fn prepare(&self, client: &mut Client) -> Result<()> {
-        let accounts = colocated_accounts(client).await?;
+        let accounts = colocated_accounts(client.number(), client.groups_max())?;
         let opening = vec![OPENING_BALANCE; ACCOUNTS_PER_BANK];
         let push = SequencedPush {
             view: ACCOUNTS,
@@ -155,7 +157,11 @@ impl Workload for Banks {
             producer: format!("bank-{}-opening", client.number()),
             sequence: 1,
         };
-        push_with_retries(client, &push).await?;
+        let positions = push_with_retries(client, &push).await?;
+        ensure!(
+            positions.len() == 1,
+            "the accounts {accounts:?} are in several groups"
+        );
         let bank = Bank {
             accounts,
             balances: opening,
@@ -227,31 +233,25 @@ fn choose(client: &mut Client, bank: &Bank) -> Transfer {
     }
 }
 
-/// Finds names of accounts that belong to one group. The push response reports the group of each row.
-async fn colocated_accounts(client: &mut Client) -> Result<Vec<String>> {
-    let mut group = None;
-    let mut accounts = Vec::new();
-    for name in 0..NAMES_MAX {
-        let account = format!("account-{}-{name}", client.number());
-        let push = SequencedPush {
-            view: ACCOUNTS,
-            rows: rows(
-                std::slice::from_ref(&account),
-                &[("balance", vec![0]), ("step", vec![0])],
-            ),
-            producer: format!("bank-{}-names", client.number()),
-            sequence: name as u64 + 1,
-        };
-        let positions = push_with_retries(client, &push).await?;
-        let row_group = positions.first().context("a push has a position")?.group;
-        if *group.get_or_insert(row_group) == row_group {
-            accounts.push(account);
-        }
-        if accounts.len() == ACCOUNTS_PER_BANK {
-            return Ok(accounts);
-        }
-    }
-    bail!("no {ACCOUNTS_PER_BANK} accounts of one group among {NAMES_MAX}")
+/// Finds names of accounts that are in one group, even after splits into `groups` groups.
+fn colocated_accounts(bank: usize, groups: u64) -> Result<Vec<String>> {
+    let names = (0..NAMES_MAX).map(|name| format!("account-{bank}-{name}"));
+    // The first bank is in the last child, so that it moves in every split.
+    let residue = groups - 1 - bank as u64 % groups;
+    let colocated = names.filter(|name| u64::from(key_hash(name)) % groups == residue);
+    let accounts: Vec<String> = colocated.take(ACCOUNTS_PER_BANK).collect();
+    ensure!(
+        accounts.len() == ACCOUNTS_PER_BANK,
+        "no {ACCOUNTS_PER_BANK} accounts of one group among {NAMES_MAX}"
+    );
+    Ok(accounts)
+}
+
+/// The hash whose low bits select the group of a string key: the CRC-32C of its bytes and a terminator.
+fn key_hash(key: &str) -> u32 {
+    let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * CRC32C);
+    let add = |crc: u32, byte: u8| (0..u8::BITS).fold(crc ^ u32::from(byte), shift);
+    !key.bytes().chain([0xff]).fold(u32::MAX, add)
 }
 
 /// Writes rows while the cluster has no faults.

@@ -19,9 +19,9 @@ const BACKDATE_SECONDS: i64 = 3_600;
 
 /// Writes through a node. Fails if any group did not accept its rows.
 pub(crate) async fn write(fleet: &Fleet, number: usize) -> Result<()> {
-    let groups = fleet.config().groups;
+    let groups = fleet.groups();
     let at = timestamp((clock_probe::now()? + fleet.clocks()?.ahead() - BACKDATE_SECONDS) * 1_000_000);
-    let items = (0..groups * ROWS_PER_GROUP).map(|item| format!("dated-{item}"));
+    let items = (0..fleet.config().groups_max * ROWS_PER_GROUP).map(|item| format!("dated-{item}"));
     let items: Vec<v1::Value> = items.map(|item| text(&item)).collect();
     let rows = v1::Table {
         columns: vec![
@@ -43,7 +43,7 @@ pub(crate) async fn write(fleet: &Fleet, number: usize) -> Result<()> {
     }
     let accepted: BTreeSet<u64> = reply.positions.iter().map(|position| position.group).collect();
     ensure!(
-        accepted.len() as u64 == groups,
+        accepted.len() as u64 >= groups,
         "only groups {accepted:?} have rows"
     );
     // The control group has no rows. Declaring an entity that exists changes only the group's clock.

@@ -18,7 +18,7 @@ use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 use crate::waiting::{pause, retry_request, until};
 
 /// The name of the deployment.
-const DEPLOYMENT: &str = "line";
+pub(super) const DEPLOYMENT: &str = "line";
 /// Time limit for the replicas to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
