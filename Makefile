@@ -38,7 +38,7 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 
 .PHONY: test-long
 test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Spark and text tests, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test text-test jepsen-long
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test text-test jepsen-splits jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -104,6 +104,10 @@ jepsen-long: build ## soak test: five-minute fault injection runs with new seeds
 	@deploy/prerequisites.sh --jepsen
 	@$(JEPSEN) soak --hours $(or $(HOURS),1) --seconds 300 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT) \
 		$(JEPSEN_RESULTS)
+
+.PHONY: jepsen-splits
+jepsen-splits: build ## split one group into 16 under load; fails on any client error or write over a second
+	@$(JEPSEN) run --seconds 60 --faults split --clients 2 --network loopback --output $(JEPSEN_OUTPUT)-splits
 
 .PHONY: jepsen-bugs
 jepsen-bugs: prerequisites ## inject known bugs into real nodes and report the time to detect each

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use covey_state::GroupId;
+use covey_storage::planted::{Bug, is_planted};
 use covey_storage::{Error as StorageError, GroupBatch, GroupLog, GroupState};
 use tokio::sync::Notify;
 
@@ -104,6 +105,9 @@ impl SplitWatch {
 
 /// The log index through which a group's cuts have been handled here, or predate this replica.
 pub(crate) fn horizon(state: &GroupState, log: &GroupLog) -> Result<u64, StorageError> {
+    if is_planted(Bug::StartChildAgain) {
+        return Ok(0);
+    }
     let admitted_at = |stored: Bytes| Probation::load(&stored).map_or(u64::MAX, |probation| probation.index);
     Ok(state
         .settled_through()?

@@ -21,7 +21,7 @@ GUIDES = {
         "retraining-pipelines",
     )
 }
-# Pages whose commands run here or in `test_docs.py`, `test_feast.py` and `test_rows.py`.
+# Pages whose commands run here or in `test_docs.py`, `test_feast.py`, `test_rows.py` and `test_splits.py`.
 TESTED_PAGES = {
     QUICKSTART,
     *GUIDES.values(),
@@ -31,6 +31,7 @@ TESTED_PAGES = {
     "docs/guides/ingest-files.md",
     "docs/guides/large-datasets.md",
     "docs/guides/sql-queries.md",
+    "docs/operations/shard-splits.md",
 }
 
 

@@ -31,8 +31,8 @@ impl Span {
         self.first + self.groups
     }
 
-    /// Its groups in order.
-    pub fn iter(self) -> impl Iterator<Item = GroupId> {
+    /// Its groups in order, without those that were split off. For all groups, use [`crate::split::SlotTable::groups`].
+    pub fn roots(self) -> impl Iterator<Item = GroupId> {
         (self.first..self.end()).map(GroupId::new)
     }
 
@@ -41,14 +41,14 @@ impl Span {
         self.first <= group.get() && group.get() < self.end()
     }
 
-    /// The group of a slot.
-    pub fn group_of_slot(self, slot: u16) -> GroupId {
+    /// The first owner of a slot. For the current one, use [`crate::split::SlotTable::group_of_slot`].
+    pub fn root_of_slot(self, slot: u16) -> GroupId {
         GroupId::new(self.first + u64::from(slot) % self.groups.max(1))
     }
 
-    /// The group that holds all rows of an entity, whatever the view.
-    pub fn group_of_entity(self, entity: &EntityKey) -> GroupId {
-        self.group_of_slot(slot_of_entity(entity))
+    /// The first owner of an entity. For the current one, use [`crate::split::SlotTable::group_of_entity`].
+    pub fn root_of_entity(self, entity: &EntityKey) -> GroupId {
+        self.root_of_slot(slot_of_entity(entity))
     }
 }
 
@@ -60,7 +60,7 @@ pub fn slot_of(bytes: &[u8]) -> u16 {
 
 /// The data group of a slot; `groups` is the number of data groups that the cluster was created with, at least one.
 pub fn group_of_slot(slot: u16, groups: u64) -> GroupId {
-    Span::initial(groups).group_of_slot(slot)
+    Span::initial(groups).root_of_slot(slot)
 }
 
 /// The data group that holds everything named `name`: a model, a job, a dataset, a deployment's windows.

@@ -27,11 +27,19 @@ pub enum Bug {
     SnapshotWithoutDedup,
     /// A leader serves linearizable reads without confirming with a quorum that it still leads.
     SkipReadIndex,
+    /// Writes between the beginning of a split and its cut do not reach the child.
+    SplitWithoutMirror,
+    /// A child does not inherit the responses stored for deduplication.
+    SplitWithoutDedup,
+    /// A parent neither hides nor purges the entities that it has given away.
+    KeepMovedEntities,
+    /// A node starts the child of a cut that it has already handled.
+    StartChildAgain,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 11] = [
         Self::AckBeforeFsync,
         Self::ForgetVote,
         Self::ApplyTwiceAfterRestart,
@@ -39,6 +47,10 @@ impl Bug {
         Self::DropAppliedIndex,
         Self::SnapshotWithoutDedup,
         Self::SkipReadIndex,
+        Self::SplitWithoutMirror,
+        Self::SplitWithoutDedup,
+        Self::KeepMovedEntities,
+        Self::StartChildAgain,
     ];
 }
 
@@ -52,6 +64,10 @@ impl fmt::Display for Bug {
             Self::DropAppliedIndex => "drop-applied-index",
             Self::SnapshotWithoutDedup => "snapshot-without-dedup",
             Self::SkipReadIndex => "skip-read-index",
+            Self::SplitWithoutMirror => "split-without-mirror",
+            Self::SplitWithoutDedup => "split-without-dedup",
+            Self::KeepMovedEntities => "keep-moved-entities",
+            Self::StartChildAgain => "start-child-again",
         })
     }
 }

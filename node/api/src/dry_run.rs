@@ -144,7 +144,7 @@ impl DryRunSession<'_> {
             .map(Namespace::try_from)
             .transpose()?;
         let mut commands = Vec::new();
-        for group in namespace.iter().flat_map(|namespace| namespace.span.iter()) {
+        for group in namespace.iter().flat_map(|namespace| namespace.span.roots()) {
             let placement = self
                 .dry_run
                 .get(&Key::Placement(group))?

@@ -56,6 +56,8 @@ pub struct Metrics {
     pub certificate_expires_at: IntGauge,
     /// Stored bytes that are still encrypted with a previous data key.
     pub older_key_bytes: IntGauge,
+    /// The number of shard splits in progress in the cluster.
+    pub splits_pending: IntGauge,
     /// Resource usage by model and view.
     pub usage: UsageAccounts,
     /// The cluster-wide gauges, on the leader of the control group.
@@ -157,6 +159,8 @@ impl Metrics {
                 "Unix time when this node's certificate expires, or 0 if it has none.",
             )
             .map_err(metrics_error)?,
+            splits_pending: IntGauge::new("covey_splits_pending", "Shard splits in progress in the cluster.")
+                .map_err(metrics_error)?,
             older_key_bytes: IntGauge::new(
                 "covey_older_key_bytes",
                 "Stored bytes still encrypted with a previous data key.",
@@ -175,6 +179,7 @@ impl Metrics {
         metrics.register(Box::new(metrics.memory.limit.clone()))?;
         metrics.register(Box::new(metrics.certificate_expires_at.clone()))?;
         metrics.register(Box::new(metrics.older_key_bytes.clone()))?;
+        metrics.register(Box::new(metrics.splits_pending.clone()))?;
         metrics.register(Box::new(metrics.requests.clone()))?;
         metrics.register(Box::new(metrics.request_seconds.clone()))?;
         metrics.register(Box::new(cpu_seconds))?;

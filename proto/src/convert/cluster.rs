@@ -105,7 +105,7 @@ pub fn survival(policy: &Policy) -> v1::Survival {
     }
 }
 
-/// Converts the stored fields. The caller fills in whether the namespace is created and its policy is satisfied.
+/// Converts the stored fields. The caller fills in its splits, and whether it is created and its policy is satisfied.
 impl From<Namespace> for v1::Namespace {
     fn from(namespace: Namespace) -> Self {
         Self {
@@ -114,8 +114,7 @@ impl From<Namespace> for v1::Namespace {
             groups: namespace.span.groups,
             home: namespace.policy.home().unwrap_or_default().to_owned(),
             survive: survival(&namespace.policy).into(),
-            made: false,
-            broken: String::new(),
+            ..Self::default()
         }
     }
 }

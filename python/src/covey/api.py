@@ -23,6 +23,7 @@ REMOVE_ROLE_BINDING = method("Access/RemoveRoleBinding", access.RemoveRoleBindin
 
 LIST_NAMESPACES = method("Cluster/ListNamespaces", cluster.ListNamespacesReply)
 PUT_NAMESPACE = method("Cluster/PutNamespace", cluster.PutNamespaceReply)
+SPLIT_NAMESPACE = method("Cluster/SplitNamespace", cluster.SplitNamespaceReply)
 
 PLAN_DEFINITIONS = method("Definitions/PlanDefinitions", definitions.PlanDefinitionsReply)
 CHECK_SETTINGS = method("Definitions/CheckSettings", definitions.SettingsReport)

@@ -36,6 +36,7 @@ from . import (
     reports,
     rollouts,
     serving,
+    shards,
     sources,
     store,
     training,
@@ -105,6 +106,7 @@ class Client:
     delete = _blocking(objects.delete)
     rollout = _blocking(rollouts.rollout)
     rollback = _blocking(lifecycle.rollback)
+    split_namespace = _blocking(shards.split_namespace)
     push = _blocking(store.push)
     source_status = _blocking(read_only(sources.source_status))
     replay_dead_letters = _blocking(dead_letters.replay_dead_letters)
@@ -190,6 +192,7 @@ class AsyncClient:
     delete = _async(objects.delete)
     rollout = _async(rollouts.rollout)
     rollback = _async(lifecycle.rollback)
+    split_namespace = _async(shards.split_namespace)
     push = _async(store.push)
     source_status = _async(read_only(sources.source_status))
     replay_dead_letters = _async(dead_letters.replay_dead_letters)

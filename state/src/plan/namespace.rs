@@ -152,7 +152,7 @@ fn allocate_groups(
         )
         .into());
     }
-    for (group, creator) in span.iter().zip(creators.into_iter().cycle()) {
+    for (group, creator) in span.roots().zip(creators.into_iter().cycle()) {
         placement::assign_creator(draft, group, creator);
     }
     draft.put(
@@ -169,7 +169,7 @@ fn allocate_groups(
 pub(super) fn require_ready(draft: &Draft<'_>, name: &str) -> Result<Namespace, PlanError> {
     let namespace: Namespace = draft.require(&Key::Namespace(name.to_owned()), "namespace", name)?;
     check_name("namespace", name)?;
-    for group in namespace.span.iter() {
+    for group in namespace.span.roots() {
         let placement: Placement = draft.require(&Key::Placement(group), "group", &group.to_string())?;
         if !placement.is_created() {
             let hint = "wait a moment and try again";

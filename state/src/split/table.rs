@@ -33,7 +33,7 @@ pub struct SlotTable {
 impl SlotTable {
     /// The group that owns a slot of a namespace.
     pub fn group_of_slot(&self, span: Span, slot: u16) -> GroupId {
-        self.descend(span.group_of_slot(slot), slot)
+        self.descend(span.root_of_slot(slot), slot)
     }
 
     /// The group that holds all rows of an entity.
@@ -66,7 +66,7 @@ impl SlotTable {
 
     /// All groups of a namespace, in ascending order.
     pub fn groups(&self, span: Span) -> Vec<GroupId> {
-        let mut groups: Vec<GroupId> = span.iter().flat_map(|root| self.family(root)).collect();
+        let mut groups: Vec<GroupId> = span.roots().flat_map(|root| self.family(root)).collect();
         groups.sort_unstable();
         groups
     }

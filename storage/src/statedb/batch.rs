@@ -181,7 +181,9 @@ impl GroupBatch {
         let (_turn, gate) = split::lock_for_commit(&self.shared, self.group);
         gate.check(self.group, self.erasures)?;
         let mut batch = self.to_write_batch(&applied)?;
-        if let Some(target) = gate.splits.copies.get(&self.group) {
+        if let Some(target) = gate.splits.copies.get(&self.group)
+            && !is_planted(Bug::SplitWithoutMirror)
+        {
             self.mirror(*target, &mut batch)?;
         }
         let guard = self.invalidate_hot();

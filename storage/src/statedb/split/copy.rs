@@ -1,13 +1,14 @@
 //! Copies the records that a child inherits under its prefix. Every function here needs the parent's copy lock, except
 //! [`progress`] and [`discard`].
 
-use covey_state::GroupId;
 use covey_state::key::Table;
+use covey_state::{GroupId, Key};
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::{Cursor, Splits, Target, put_marker, read_marker, request_compaction, write};
 use crate::checksum;
 use crate::error::Error;
+use crate::planted::{Bug, is_planted};
 use crate::statedb::layout::{self, Marker, PREFIX_BYTES};
 use crate::statedb::{Shared, family};
 
@@ -68,7 +69,10 @@ pub(in crate::statedb) fn mirror(
     value: Option<&[u8]>,
     batch: &mut WriteBatch,
 ) -> Result<(), Error> {
-    if !shard.inherits(&layout::parse_key(parent, table, key)?) {
+    let parsed = layout::parse_key(parent, table, key)?;
+    let is_omitted = is_planted(Bug::SplitWithoutDedup)
+        && matches!(parsed, Key::Request(_) | Key::RequestAge(..) | Key::Answer(..));
+    if is_omitted || !shard.inherits(&parsed) {
         return Ok(());
     }
     let (family, moved) = (family(&shared.db, table), moved_key(child, key));

@@ -8,11 +8,15 @@ use rocksdb::WriteBatch;
 use super::{Cursor, Splits, put_marker, read_marker, request_compaction, write};
 use crate::error::Error;
 use crate::key;
+use crate::planted::{Bug, is_planted};
 use crate::statedb::layout::{self, Marker, PREFIX_BYTES};
 use crate::statedb::{Shared, family};
 
 /// Whether a stored key belongs to an entity outside `shard`. A corrupt key does not, so that its reader reports it.
 pub(in crate::statedb) fn is_leftover(shard: Shard, table: Table, stored_key: &[u8]) -> bool {
+    if is_planted(Bug::KeepMovedEntities) {
+        return false;
+    }
     let body = stored_key.get(PREFIX_BYTES..).unwrap_or_default();
     table != Table::Records && key::decode(body).is_ok_and(|key| shard.excludes(&key))
 }

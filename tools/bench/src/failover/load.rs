@@ -76,7 +76,7 @@ pub(crate) fn item(number: u32) -> String {
 /// Whether a key belongs to the group.
 pub(crate) fn belongs_to_group(key: &str, group: u64, groups: u64) -> bool {
     let entity = EntityKey(vec![KeyPart::String(key.to_owned())]);
-    Span::initial(groups).group_of_entity(&entity) == GroupId::new(group)
+    Span::initial(groups).root_of_entity(&entity) == GroupId::new(group)
 }
 
 /// A request that writes one row per key, all with the same value.
