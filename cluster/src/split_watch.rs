@@ -62,11 +62,13 @@ impl SplitWatch {
         changed: Arc<GroupQueue>,
     ) -> Result<Self, StorageError> {
         state.claim()?;
-        // A replica that has lost its state applies its log again. Opening the stores reports any read error.
+        // A new replica stores its settled index before its first entry, so the index survives a power loss. A log without that
+        // index has lost its state, and any cut in it may have been handled. Opening the stores reports any read error.
         if matches!(state.applied(), Ok(None))
-            && let Some(last) = log.bounds().ok().and_then(|bounds| bounds.last)
+            && let Ok(bounds) = log.bounds()
         {
-            state.settle_through(last.index)?;
+            let purged = bounds.first_index.saturating_sub(1);
+            state.init_settled(bounds.last.map_or(purged, |last| last.index))?;
         }
         let watch = Self { state, log, changed };
         watch.notify();

@@ -60,8 +60,11 @@ impl Host {
         if let Ok(mut partial) = replica.snapshots.partial.try_lock() {
             *partial = None;
         }
-        self.wait_for_older_views(group, deadline).await?;
         let (log, state) = (replica.log(), self.inner.stores.statedb.group(group));
+        // An erasure cannot delete the hidden leftovers of a split.
+        let purging = state.clone();
+        run_rewrite(group, move || purging.finish_purge()).await?;
+        self.wait_for_older_views(group, deadline).await?;
         run_rewrite(group, move || {
             log.compact()?;
             state.compact(through)

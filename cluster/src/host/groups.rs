@@ -13,7 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use openraft::errors::{InitializeError, RaftError};
 use tokio::sync::oneshot;
 
-use super::{Inner, Stores};
+use super::{Inner, Stores, split};
 use crate::blocking::blocking;
 use crate::consensus::Address;
 use crate::error::{Error, chain};
@@ -217,6 +217,10 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
                     .rewrite_at_next_start()
                     .and_then(|()| statedb.rewrite_at_next_start());
                 requested.map_err(Error::storage("request a rewrite", group))?;
+            }
+            // Only this replica can show that the node may start its children. A corrupt one must be erased regardless.
+            if let Err(error) = split::open_children(inner, group).await {
+                tracing::warn!(%group, reason = chain(&error), "failed to start the children of this group");
             }
             erase_log(inner, group).await?;
             erase_state(inner, group).await?;

@@ -45,6 +45,12 @@ impl Host {
             && horizon(&state, &log).is_ok_and(|horizon| horizon < cut.index)
     }
 
+    /// The cuts that the local replica has applied.
+    pub(crate) async fn cuts(&self, group: GroupId) -> Result<Vec<Cut>, Error> {
+        let state = on_state(&self.inner, group, |state| state.shard_state()).await?;
+        Ok(state.map(|state| state.children).unwrap_or_default())
+    }
+
     /// Whether the group has a replica here, after any that is being opened.
     pub(crate) async fn has_replica(&self, group: GroupId) -> bool {
         let _guard = self.inner.lifecycle_lock.lock().await;
@@ -138,9 +144,7 @@ async fn start_children(inner: &Arc<Inner>, group: GroupId) -> Result<(), Error>
     let Some(parent) = inner.replica(group) else {
         return Ok(());
     };
-    for child in settle(inner, group).await? {
-        groups::put(inner, child, Replica::open(inner, child).await);
-        tracing::info!(parent = %group, %child, "started a group after a split");
+    for child in open_children(inner, group).await? {
         if let Some(replica) = inner.replica(child)
             && parent.leader() == Some(inner.identity.node)
         {
@@ -148,6 +152,16 @@ async fn start_children(inner: &Arc<Inner>, group: GroupId) -> Result<(), Error>
         }
     }
     Ok(())
+}
+
+/// Opens and returns the children of a group's cuts past its horizon. The caller holds the lifecycle lock.
+pub(super) async fn open_children(inner: &Inner, parent: GroupId) -> Result<Vec<GroupId>, Error> {
+    let children = settle(inner, parent).await?;
+    for &child in &children {
+        groups::put(inner, child, Replica::open(inner, child).await);
+        tracing::info!(%parent, %child, "started a group after a split");
+    }
+    Ok(children)
 }
 
 /// Prepares the children of a group's cuts past its horizon, and returns those that can be opened.

@@ -171,7 +171,11 @@ impl<C: PeerCalls> Membership<C> {
     /// from it the node learns the placements of its other groups.
     async fn check_dismissal(&self, group: GroupId, node: NodeId) -> Result<(), MembershipError> {
         if group != GroupId::CONTROL {
-            return Ok(());
+            let confirmed = Instant::now() + self.report_timeout();
+            self.host
+                .read(group, Consistency::Linearizable, confirmed)
+                .await?;
+            return self.check_children_placed(group).await;
         }
         let report = self.report_of(node, self.report_timeout()).await;
         let holds_others = report.is_some_and(|report| report.replicas.keys().any(|other| *other != group));

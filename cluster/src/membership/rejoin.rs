@@ -1,6 +1,7 @@
 //! Restores the replica of a member that missed the split which created its group (ADR 0062).
 //!
-//! Invariant: the node cannot know whether it has voted in the group before, so it returns only through a new admission.
+//! Invariants: the node cannot know whether it has voted in the group before, so it returns only through a new admission; that
+//! needs a majority of the child, so a parent keeps its members until the child has one.
 
 use std::collections::BTreeSet;
 
@@ -37,6 +38,19 @@ impl<C: PeerCalls> Membership<C> {
             {
                 tracing::debug!(group = %cut.child, reason = chain(&error), "cannot rejoin this group yet");
             }
+        }
+    }
+
+    /// Checks that a group may remove a member, which could then no longer start the group's children. A child is placed only
+    /// after a majority has started it. Call this after a linearizable read.
+    pub(super) async fn check_children_placed(&self, group: GroupId) -> Result<(), MembershipError> {
+        let cuts = self.host.cuts(group).await?;
+        match cuts.iter().find(|cut| self.calls.placement(cut.child).is_none()) {
+            Some(cut) => Err(MembershipError::Unavailable(format!(
+                "group {}, which is being split from {group},",
+                cut.child
+            ))),
+            None => Ok(()),
         }
     }
 

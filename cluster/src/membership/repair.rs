@@ -83,7 +83,7 @@ impl<C: PeerCalls> Membership<C> {
     /// it. `Ok` means that a membership without it is committed.
     ///
     /// # Errors
-    /// [`MembershipError::Unavailable`] when this node does not lead the group or is changing it, [`MembershipError::NoMajority`] when the
+    /// [`MembershipError::Unavailable`] when this node does not lead the group or is changing or splitting it, [`MembershipError::NoMajority`] when the
     /// replica is needed, [`MembershipError::Host`] when the change was not committed.
     pub async fn dismiss(
         &self,
@@ -106,6 +106,7 @@ impl<C: PeerCalls> Membership<C> {
         if !status.has_member(node) {
             return Ok(());
         }
+        self.check_children_placed(group).await?;
         // Under a later leader, other replicas may be corrupt, so the change is bound to this term.
         let leader_term = self.host.leader_term(group, status.term);
         if !status.voters.contains(&node) {

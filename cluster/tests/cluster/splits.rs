@@ -1,15 +1,93 @@
 //! Splits of a running group.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
 use bytes::Bytes;
-use covey_cluster::Consistency;
+use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
+use covey_cluster::{Consistency, Host, Membership, Peer, PeerCalls, Probation, Wipe};
 use covey_state::split::{Shard, SplitCommand};
+use covey_state::topology::Placement;
 use covey_state::{
-    ClusterVersion, Command, GroupId, Key, Record, Request, RequestId, StateReader as _, Timestamp,
+    ClusterVersion, Command, GroupId, Key, NodeId, Record, Request, RequestId, StateReader as _, Timestamp,
 };
+use tokio::time::Instant;
 
 use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventually};
 
 const CHILD: GroupId = GroupId::new(2);
+
+/// Stands in for the control group, and reads reports directly from the hosts.
+#[derive(Clone)]
+struct Control {
+    hosts: BTreeMap<NodeId, Host>,
+    placed: Vec<GroupId>,
+}
+
+impl PeerCalls for Control {
+    fn placed_groups(&self) -> Vec<GroupId> {
+        self.placed.clone()
+    }
+
+    fn placement(&self, group: GroupId) -> Option<Placement> {
+        self.placed.contains(&group).then(Placement::default)
+    }
+
+    fn peer(&self, _: NodeId) -> Option<Peer> {
+        None
+    }
+
+    async fn claim(&self, _: GroupId) -> Result<bool, MembershipError> {
+        Ok(false)
+    }
+
+    async fn report(&self, node: NodeId, _: Duration) -> Option<PeerReport> {
+        Some(PeerReport::new(&self.hosts.get(&node)?.groups(), true))
+    }
+
+    async fn open_replica(
+        &self,
+        _: NodeId,
+        _: GroupId,
+        _: Probation,
+        _: Instant,
+    ) -> Result<(), MembershipError> {
+        Ok(())
+    }
+
+    async fn prepare_voters(&self, _: GroupId, _: &BTreeSet<NodeId>) -> Result<(), MembershipError> {
+        Ok(())
+    }
+
+    async fn part_here(&self, _: NodeId, _: GroupId, _: Instant) -> MemberStatus {
+        MemberStatus::Unknown
+    }
+
+    async fn dismiss(&self, _: NodeId, _: GroupId, _: Instant) -> Result<(), MembershipError> {
+        Ok(())
+    }
+
+    fn note(&self, _: GroupId, _: &MembershipAction) {}
+}
+
+/// Replaces a directory with a copy of the files in another.
+fn replace_files(from: &Path, to: &Path) {
+    fs::remove_dir_all(to).unwrap();
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+    }
+}
+
+/// Writes the number `before`, and splits the group.
+async fn write_and_split(node: &TestNode) {
+    node.put("before", 1).await;
+    propose(node, 1, SplitCommand::Begin(CHILD, Shard::ALL)).await;
+    propose(node, 2, SplitCommand::Cut(CHILD)).await;
+}
 
 /// Proposes a step of the split, and returns its log index.
 async fn propose(node: &TestNode, id: u128, step: SplitCommand) -> u64 {
@@ -96,4 +174,75 @@ async fn member_that_skips_the_cut_through_a_snapshot_gets_the_child() {
         read_child(&cluster.nodes[absent], "before").await,
         Some(Record::Number(1))
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replayed_cut_starts_the_child_after_a_power_loss_but_not_after_a_lost_state() {
+    for is_power_loss in [true, false] {
+        let mut cluster = Cluster::start(1, config()).await;
+        let (node, unapplied) = (&mut cluster.nodes[0], tempfile::tempdir().unwrap());
+        node.host().open_group(GROUP).await.unwrap();
+        node.stop().await;
+        node.open_and_close_state().await;
+        replace_files(&node.state_dir(), unapplied.path());
+        node.start().await;
+        node.host()
+            .bootstrap_group(GROUP, vec![node.peer.clone()])
+            .await
+            .unwrap();
+        write_and_split(node).await;
+        assert_eq!(read_child(node, "before").await, Some(Record::Number(1)));
+
+        // Only the parent's log remains.
+        node.host().close_group(CHILD, Wipe::Erase).await.unwrap();
+        node.stop().await;
+        node.lose_state().await;
+        if is_power_loss {
+            replace_files(unapplied.path(), &node.state_dir());
+        }
+        node.start().await;
+        assert_eq!(node.read("before").await, Some(1));
+        if is_power_loss {
+            assert_eq!(read_child(node, "before").await, Some(Record::Number(1)));
+        } else {
+            assert_eq!(node.state(CHILD).applied().unwrap(), None);
+            assert!(node.host().group(CHILD).is_none());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parent_that_is_erased_right_after_its_cut_starts_the_child() {
+    let cluster = Cluster::voting(1, config()).await;
+    let node = &cluster.nodes[0];
+    write_and_split(node).await;
+    node.host().close_group(GROUP, Wipe::Erase).await.unwrap();
+    assert_eq!(read_child(node, "before").await, Some(Record::Number(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parent_keeps_its_members_until_the_child_is_placed() {
+    let cluster = Cluster::voting(3, config()).await;
+    write_and_split(&cluster.nodes[0]).await;
+    let leader = &cluster.nodes[cluster.leader().await];
+    let leaving = cluster.nodes[cluster.follower().await].peer.node;
+    let membership = |placed: Vec<GroupId>| {
+        let hosts = cluster
+            .nodes
+            .iter()
+            .map(|node| (node.peer.node, node.host().clone()))
+            .collect();
+        Membership::new(leader.host().clone(), Control { hosts, placed })
+    };
+    let unplaced = membership(vec![GROUP]);
+    let error = unplaced.dismiss(GROUP, leaving, deadline()).await.unwrap_err();
+    assert!(error.to_string().contains("being split"), "{error}");
+    assert!(leader.status().voters.contains(&leaving));
+
+    let placed = membership(vec![GROUP, CHILD]);
+    placed.dismiss(GROUP, leaving, deadline()).await.unwrap();
+    eventually("the member is removed", || {
+        (!leader.status().voters.contains(&leaving)).then_some(())
+    })
+    .await;
 }

@@ -81,6 +81,23 @@ fn rewrite(shared: &Shared, group: GroupId, compacted: Option<(u64, u64)>) -> Re
     let db = &shared.db;
     let erasure_marker = || layout::read_marker(db, group, Marker::Erased, &ReadOptions::default());
     let before = erasure_marker()?;
+    compact_files(shared, group)?;
+    // A concurrent erasure requires another compaction.
+    let _guard = shared.group_locks.acquire(group);
+    let mut batch = WriteBatch::default();
+    if let Some((through, erasures)) = compacted {
+        shared.read_gate().check_not_erased(group, erasures)?;
+        layout::put_marker(group, Marker::Compacted, &through.to_be_bytes(), &mut batch);
+    }
+    if before.is_some() && erasure_marker()? == before {
+        layout::remove_marker(group, Marker::Erased, &mut batch);
+    }
+    db.write(batch).map_err(|source| shared.write_failed(source))
+}
+
+/// Rewrites a group's files, and leaves its markers unchanged.
+pub(super) fn compact_files(shared: &Shared, group: GroupId) -> Result<(), Error> {
+    let db = &shared.db;
     // The WAL is shared, so its files are deleted only after every table is flushed.
     let flushed = TABLES
         .iter()
@@ -94,15 +111,5 @@ fn rewrite(shared: &Shared, group: GroupId, compacted: Option<(u64, u64)>) -> Re
         let options = files::full_compaction_options();
         db.compact_range_cf_opt(family(db, table), Some(&start), Some(&end), &options);
     }
-    // A concurrent erasure requires another compaction.
-    let _guard = shared.group_locks.acquire(group);
-    let mut batch = WriteBatch::default();
-    if let Some((through, erasures)) = compacted {
-        shared.read_gate().check_not_erased(group, erasures)?;
-        layout::put_marker(group, Marker::Compacted, &through.to_be_bytes(), &mut batch);
-    }
-    if before.is_some() && erasure_marker()? == before {
-        layout::remove_marker(group, Marker::Erased, &mut batch);
-    }
-    db.write(batch).map_err(|source| shared.write_failed(source))
+    Ok(())
 }

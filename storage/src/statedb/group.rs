@@ -97,8 +97,15 @@ impl GroupState {
     }
 
     /// Compacts the group's files to physically remove deleted and replaced data, and records `through` as the compacted index.
-    /// Data visible to an older view remains; see [`super::StateDb::has_view_before`].
+    /// This includes the copies that splits have made of that data. Data visible to an older view remains (see
+    /// [`super::StateDb::has_view_before`]), and so do the leftovers of a split (see [`Self::finish_purge`]).
     pub fn compact(&self, through: u64) -> Result<(), Error> {
+        if let Some(state) = self.shard_state()? {
+            let later = state.children.iter().filter(|cut| cut.index > through);
+            for child in later.map(|cut| cut.child).chain(state.pending) {
+                compaction::compact_files(&self.shared, child)?;
+            }
+        }
         compaction::compact(&self.shared, (self.group, self.erasures), through)
     }
 

@@ -11,7 +11,7 @@ pub(super) mod purge;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::RwLockReadGuard;
+use std::sync::{Arc, RwLockReadGuard};
 
 use covey_state::key::Table;
 use covey_state::split::{Shard, ShardState};
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::group_locks::GroupLockGuard;
 use super::layout::{self, Marker, PREFIX_BYTES, TABLES};
 use super::view::GroupView;
-use super::{Gate, GroupState, Shared};
+use super::{Gate, GroupState, Shared, StateDb};
 use crate::error::{DataLocation, Error};
 
 /// Maximum number of keys that one chunk reads.
@@ -68,6 +68,16 @@ impl GroupState {
         }
     }
 
+    /// Deletes all entities that the group has given away, without pauses.
+    pub fn finish_purge(&self) -> Result<(), Error> {
+        loop {
+            let _turn = self.shared.copy_locks.acquire(self.id());
+            if purge::step(&self.shared, self.id())?.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
     /// The group's shard record; `None` if it was never part of a split.
     pub fn shard_state(&self) -> Result<Option<ShardState>, Error> {
         let view = self.read();
@@ -100,6 +110,15 @@ impl GroupState {
     /// The log index through which this node must not start the children of the group's cuts, or 0.
     pub fn settled_through(&self) -> Result<u64, Error> {
         Ok(read_marker(&self.shared, self.id(), Marker::Settled)?.unwrap_or(0))
+    }
+
+    /// Durably sets [`Self::settled_through`], unless it has been set since the group was last cleared.
+    pub fn init_settled(&self, index: u64) -> Result<(), Error> {
+        if read_marker::<u64>(&self.shared, self.id(), Marker::Settled)?.is_some() {
+            return Ok(());
+        }
+        self.settle_through(index)?;
+        StateDb(Arc::clone(&self.shared)).flush()
     }
 
     /// Raises [`Self::settled_through`]. Like a batch, it is durable after the next flush.

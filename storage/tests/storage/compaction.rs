@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
+use covey_state::split::{Cut, Shard, ShardState};
 use covey_state::{Change, GroupId, Key, Row, Value, ViewId};
 use covey_storage::{LogEntry, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
 use tempfile::TempDir;
@@ -141,4 +142,64 @@ fn log_compaction_removes_purged_entries_from_disk() {
     assert!(wait_until_removed(directory.path(), SECRET));
     assert!(any_file_contains(directory.path(), OTHER));
     assert_eq!(log.read(0..9, usize::MAX).unwrap(), [entry(1, OTHER)]);
+}
+
+#[test]
+fn compaction_removes_erased_values_from_a_pending_copy_and_from_leftovers() {
+    let (parent, child) = (GroupId::new(1), GroupId::new(2));
+    let (kept, given) = Shard::ALL.halves().unwrap();
+    let moved = (0..64)
+        .find(|number| given.owns(&EntityKey::integer(*number)))
+        .unwrap();
+    let erase = || {
+        vec![Change::Delete(Key::Latest(
+            EntityKey::integer(moved),
+            ViewId::new(1),
+        ))]
+    };
+    let begun = ShardState {
+        shard: Shard::ALL,
+        pending: Some(child),
+        children: Vec::new(),
+        lineage: Vec::new(),
+    };
+    for is_cut in [false, true] {
+        let directory = TempDir::new().unwrap();
+        let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+        let group = db.group(parent);
+        apply(
+            &group,
+            vec![
+                latest(moved, SECRET),
+                Change::Put(Key::Shard, begun.clone().into()),
+            ],
+            "1",
+        );
+        while group.split_step().unwrap().is_some() {}
+        // Move both copies to the bottom level.
+        group.compact(1).unwrap();
+        assert!(any_file_contains(directory.path(), SECRET));
+        if is_cut {
+            let children = vec![Cut {
+                parent,
+                child,
+                shard: given,
+                index: 2,
+            }];
+            let cut = ShardState {
+                shard: kept,
+                pending: None,
+                children,
+                lineage: Vec::new(),
+            };
+            apply(&group, vec![Change::Put(Key::Shard, cut.into())], "2");
+            apply(&db.group(child), erase(), "3");
+            db.group(child).compact(3).unwrap();
+            group.finish_purge().unwrap();
+        } else {
+            apply(&group, erase(), "3");
+        }
+        group.compact(3).unwrap();
+        assert!(wait_until_removed(directory.path(), SECRET), "cut: {is_cut}");
+    }
 }

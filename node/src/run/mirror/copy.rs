@@ -79,15 +79,12 @@ pub(super) async fn group(
     if group != GroupId::CONTROL {
         missing_children(source, stores, &end.groups, staging).await?;
     }
-    let applied = Some(end.applied);
-    stores.statedb.group(group).install(
-        &SnapshotManifest {
-            group,
-            applied,
-            files,
-        },
-        staging,
-    )?;
+    let manifest = SnapshotManifest {
+        group,
+        applied: Some(end.applied),
+        files,
+    };
+    stores.statedb.group(group).install(&manifest, staging)?;
     stores.statedb.flush()?;
     Ok(fs::remove_dir_all(staging)?)
 }
