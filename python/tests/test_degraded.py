@@ -22,6 +22,8 @@ from test_changes import LIVE, deploy_first_version
 import covey
 from covey.node import find_binary
 
+pytestmark = pytest.mark.long
+
 READY, LIST_MODELS = "/v2/health/ready", "/covey.v1.Registry/ListModels"
 INSTANCES = {"instances": [{"id": 1, "amount": 500.0}]}
 

@@ -16,6 +16,8 @@ from test_alerts import hook as hook
 
 import covey
 
+pytestmark = pytest.mark.long
+
 NODES = (1, 2, 3, 4)
 RULE = "{kind: AlertRule, name: nodes, watch: node, send_to: [hook]}"
 ENTITY = "{kind: Entity, name: card, join_keys: [{name: id, type: int64}]}"
@@ -65,7 +67,9 @@ def check_cli(shell: Shell, lost: list[int]) -> None:
     findings = shell.run("covey doctor", code=1)
     assert "cannot reach a quorum" in findings
     assert all(f"node/n{number}: it is unreachable" in findings for number in lost)
-    assert "local state" in shell.run("covey status 2>&1")
+    status = shell.run("covey status --timeout 1s 2>&1", code=3)
+    assert "local state" in status
+    assert "groups without leader" in status
     assert [model["model"] for model in shell.json("covey model list")] == ["double"]
     assert "local state" in shell.run("covey predict double --row x=4 2>&1")
     shell.write("entity.yaml", ENTITY)

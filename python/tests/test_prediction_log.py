@@ -96,6 +96,7 @@ def test_an_invalid_share_is_rejected(node: covey.Client, share: float) -> None:
         node.apply(replace(logging_deployment("invalid"), log_sample=share))
 
 
+@pytest.mark.long
 def test_concurrent_deployments_lose_no_prediction(node: covey.Client) -> None:
     names = [f"busy-{number}" for number in range(4)]
     node.apply(*map(logging_deployment, names))

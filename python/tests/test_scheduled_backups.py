@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
 from manual import Shell
 from test_backups import KEY, list_backups
 from test_sources import VIEW, start
@@ -41,6 +42,7 @@ def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:
     shell.run(f"covey restore {root} --data-dir restored {KEY}")
 
 
+@pytest.mark.long
 def test_invalid_declarations_are_rejected_and_failures_reported(shell: Shell) -> None:
     root = shell.directory / "vault"
     start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
@@ -68,6 +70,7 @@ def test_invalid_declarations_are_rejected_and_failures_reported(shell: Shell) -
     assert "backup_schedule" not in shell.run("covey doctor || true")
 
 
+@pytest.mark.long
 def test_published_backup_is_adopted_and_unfinished_one_discarded(shell: Shell) -> None:
     root = shell.directory / "vault"
     start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")

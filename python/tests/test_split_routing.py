@@ -80,6 +80,7 @@ def test_pushes_during_splits_count_once_and_are_read_at_their_positions(cluster
     assert pa.table(cluster.client.dead_letters("payments", limit=10_000)).num_rows == rounds
 
 
+@pytest.mark.long
 def test_retries_datasets_tickets_and_erasure_span_a_split(cluster: Cluster, tmp_path: Path) -> None:
     client, file = cluster.client, tmp_path / "payments.jsonl"
     write(file, [{"id": key, "amount": float(key), "event_time": DAY} for key in IDS])
@@ -108,6 +109,7 @@ def test_retries_datasets_tickets_and_erasure_span_a_split(cluster: Cluster, tmp
     assert history(cluster) == [(key, 1.0) for key in IDS[:60]]
 
 
+@pytest.mark.long
 def test_a_vector_index_follows_its_entities(cluster: Cluster) -> None:
     client = cluster.client
     fill(client, vector_view("items", covey.VectorIndex("embedding")))
@@ -128,6 +130,7 @@ def events(client: covey.Client, view: str) -> list[int]:
     return [row["event"] for row in cli(client, "sql", f"select event from history.{view} order by 1")]
 
 
+@pytest.mark.long
 def test_a_source_feeds_the_views_of_a_stream_once_across_a_split(tmp_path: Path) -> None:
     lake, keyless, names = tmp_path / "lake", (7, 90), ("plain", "keyed")
     lake.mkdir()

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 
 import pandas as pd
+import pytest
 from manual import Shell, commands
 
 import covey
@@ -70,6 +71,7 @@ def check_restored(shell: Shell, number: int, groups: int, total: int) -> None:
     shell.kill(-1)
 
 
+@pytest.mark.long
 def test_one_group_becomes_sixteen_under_load_and_a_stopped_node_catches_up(shell: Shell) -> None:
     start_cluster(shell, 3)
     is_done = threading.Event()
@@ -101,6 +103,7 @@ def test_one_group_becomes_sixteen_under_load_and_a_stopped_node_catches_up(shel
         assert totals(client) == {total}
 
 
+@pytest.mark.long
 def test_backups_mirrors_and_recovery_follow_splits(shell: Shell) -> None:
     start_cluster(shell, 1)
     shell.run("covey backup create backups")

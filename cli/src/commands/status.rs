@@ -1,19 +1,27 @@
 //! `covey status`: a summary of the cluster's state.
 
+use std::time::Duration;
+
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_line, print_notice};
+use covey_client::Client;
 use covey_files::format_timestamp;
+use covey_proto::metadata::{ALLOW_STALE, STALENESS};
 use covey_proto::v1;
 use covey_state::ClusterVersion;
 use covey_state::window::DAY;
 use serde_json::Value as Json;
+use tonic::Request;
+use tonic::metadata::MetadataValue;
 
 use super::node::node_listing;
 use crate::access::Access;
 
 /// How long before a certificate expires to warn, in microseconds.
 const EXPIRY_WARNING: i64 = 30 * DAY;
+/// The timeout for reading a node's local state, after the wait for a quorum has failed.
+const LOCAL_STATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of `covey status`.
 #[derive(Debug, clap::Args)]
@@ -25,11 +33,7 @@ pub struct Status {}
 impl Status {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
-        let status = client
-            .cluster()
-            .get_status(v1::GetStatusRequest {})
-            .await?
-            .into_inner();
+        let (status, unavailable) = read(&client).await?;
         let nodes = node_listing(&status.nodes);
         let mut card = Card::default()
             .with("cluster", status.name.clone())
@@ -63,8 +67,30 @@ impl Status {
         {
             print_notice("some artifacts are lost or under-replicated: `covey verify` repairs or lists them");
         }
-        Ok(())
+        unavailable.map_or(Ok(()), Err)
     }
+}
+
+/// The status. Without a quorum, it is the node's local state, and comes with the error to exit with: scripts use this subcommand
+/// to wait for a quorum and to check for one.
+async fn read(client: &Client) -> Result<(v1::ClusterStatus, Option<CliError>), CliError> {
+    let mut confirmed = Request::new(v1::GetStatusRequest {});
+    let disallowed = MetadataValue::from_static("false");
+    confirmed.metadata_mut().insert(ALLOW_STALE, disallowed);
+    let error = match client.cluster().get_status(confirmed).await {
+        Ok(reply) => return Ok((reply.into_inner(), None)),
+        Err(status) => CliError::from(status),
+    };
+    if !error.is_unavailable() {
+        return Err(error);
+    }
+    let mut local = Request::new(v1::GetStatusRequest {});
+    local.set_timeout(LOCAL_STATE_TIMEOUT);
+    let Ok(reply) = client.cluster().get_status(local).await else {
+        return Err(error);
+    };
+    let is_stale = reply.metadata().contains_key(STALENESS);
+    Ok((reply.into_inner(), is_stale.then_some(error)))
 }
 
 /// Prints advice for each problem in the status.

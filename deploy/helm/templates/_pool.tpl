@@ -16,7 +16,7 @@ spec:
   # A serve-only node that the cluster has removed must rejoin with an empty volume.
   persistentVolumeClaimRetentionPolicy: {whenScaled: Delete, whenDeleted: Delete}
   {{- end }}
-  # After a full shutdown, no node becomes ready without its peers.
+  # After a full shutdown, the nodes must start together to form a quorum.
   podManagementPolicy: Parallel
   # Time for a node to catch up before the next one is replaced.
   minReadySeconds: 30

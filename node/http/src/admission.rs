@@ -165,7 +165,7 @@ pub async fn admit(
     };
     let timeout = default_timeout(method, streams);
     let caller = parse_caller(request.headers(), request_id, timeout, started);
-    let mut caller = degraded::opt_in(caller, &call, request.headers());
+    let mut caller = degraded::opt_in(&admission, caller, &call, request.headers());
     let mut digits = Uuid::encode_buffer();
     let id = &*request_id.simple().encode_lower(&mut digits);
     let AdmissionControl { authorizer, port, .. } = &*admission;

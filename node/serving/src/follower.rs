@@ -274,7 +274,7 @@ impl FollowerState {
     }
 
     /// Checks a version before it replaces the serving one. If a moved alias or a rollout names one that cannot serve the current
-    /// requests, the deployment is rolled back, so that all nodes keep the same version.
+    /// requests, the deployment is rolled back, so that all nodes keep the same version. Stale state never decides a rollback.
     async fn may_take_over(
         &self,
         caller: &Caller,
@@ -326,6 +326,9 @@ impl FollowerState {
             Ok(_) => None,
         };
         let Some(reason) = obstacle else { return Ok(true) };
+        if caller.has_fallen_back() {
+            return Err(Failure::unavailable("the model registry"));
+        }
         tracing::warn!(
             deployment = name,
             version = next.number,

@@ -105,7 +105,7 @@ class AsyncConnection:
                 self._node = attempts.node
                 await asyncio.sleep(delay)
             else:
-                stale_reads.warn_if_stale(await pending.initial_metadata())
+                stale_reads.warn_if_stale(rpc, await pending.initial_metadata())
                 return rpc.method.decode(reply)
 
     async def _call_each(self, batch: CallEach[T], intercept: Intercept | None) -> None:

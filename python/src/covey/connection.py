@@ -108,7 +108,7 @@ class Connection:
                 self._node = attempts.node
                 time.sleep(delay)
             else:
-                stale_reads.warn_if_stale(done.initial_metadata())
+                stale_reads.warn_if_stale(rpc, done.initial_metadata())
                 return rpc.method.decode(reply)
 
     def _call_each(self, batch: CallEach[T], intercept: Intercept | None) -> None:

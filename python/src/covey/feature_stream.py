@@ -21,7 +21,7 @@ import grpc.aio
 from . import api, errors, retry, store
 from .access import Access
 from .effects import Call
-from .stale_reads import read_only
+from .stale_reads import read_only, warn_if_old
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -223,6 +223,7 @@ def _decode(message: bytes | None) -> object:
         return None
     response = api.STREAM_ONLINE_FEATURES.decode(message)
     if not response.HasField("error"):
+        warn_if_old(response.reply.read_point.staleness_micros)
         return response.reply
     error = response.error
     status = _STATUSES.get(error.code, grpc.StatusCode.UNKNOWN)

@@ -1,7 +1,7 @@
 //! Deletes the expired backups of a schedule.
 //!
-//! Invariants: manual backups and those of other schedules and clusters are never deleted. Neither is the schedule's newest backup
-//! that lacks no artifact, nor one that a kept backup depends on.
+//! Invariants: manual backups and those of other schedules and clusters are never deleted. Neither is the backup that was just
+//! written, the schedule's newest one that lacks no artifact or has one point in time, nor one that a kept backup depends on.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,6 +18,8 @@ pub struct Retention<'a> {
     pub cluster_id: &'a str,
     /// The name of the schedule.
     pub schedule: &'a str,
+    /// The name of the backup that was just written. It is kept even if a wrong clock has dated others later.
+    pub written: &'a str,
     /// The number of newest backups to keep. At least one is kept.
     pub keep: usize,
     /// Backups that were due after this time are kept as well.
@@ -54,11 +56,10 @@ fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>) -> BTreeSet<&'a str
             kept.push(backup);
         }
     }
-    kept.extend(
-        own.iter()
-            .copied()
-            .find(|backup| backup.manifest.missing.is_empty()),
-    );
+    let newest_first = || own.iter().copied();
+    kept.extend(newest_first().find(|backup| backup.name == retention.written));
+    kept.extend(newest_first().find(|backup| backup.manifest.missing.is_empty()));
+    kept.extend(newest_first().find(|backup| backup.manifest.cut_micros.is_some()));
     let mut needed = BTreeSet::new();
     for backup in kept {
         needed.insert(backup.name.as_str());
@@ -105,6 +106,7 @@ mod tests {
         let retention = Retention {
             cluster_id: "id",
             schedule: "nightly",
+            written: &all.last().unwrap().name,
             keep,
             keep_after: Timestamp::from_micros(keep_after),
         };
@@ -117,6 +119,19 @@ mod tests {
         assert_eq!(deleted(&all, 2, 99), "0 1");
         assert_eq!(deleted(&all, 2, 15), "0");
         assert_eq!(deleted(&all, 0, 99), "0 1 2");
+    }
+
+    #[test]
+    fn new_backup_is_kept_although_another_is_dated_later() {
+        assert_eq!(deleted(&backups(&[10, 90, 20]), 1, 99), "0");
+    }
+
+    #[test]
+    fn last_backup_with_one_point_in_time_is_kept() {
+        let mut all = backups(&[10, 20, 30, 40]);
+        all[0].manifest.cut_micros = Some(10);
+        all[1].manifest.cut_micros = Some(20);
+        assert_eq!(deleted(&all, 1, 99), "0 2");
     }
 
     #[test]

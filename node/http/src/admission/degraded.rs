@@ -12,8 +12,15 @@ use super::call::Call;
 
 /// Lets a request for metadata fall back to stale state if it has the header for that. Writes, feature reads and predictions
 /// never do.
-pub(super) fn opt_in(caller: Caller, call: &Call, headers: &HeaderMap) -> Caller {
-    match call.may_be_stale() && headers.get(ALLOW_STALE).is_some_and(|value| value == "true") {
+pub(super) fn opt_in(
+    admission: &AdmissionControl,
+    caller: Caller,
+    call: &Call,
+    headers: &HeaderMap,
+) -> Caller {
+    let is_requested = call.may_be_stale() && headers.get(ALLOW_STALE).is_some_and(|value| value == "true");
+    // A stream sends its headers before it reads, so only a degraded node can report that it fell back.
+    match is_requested && (!call.streams.reply || admission.context.groups.degraded().is_some()) {
         true => caller.allowing_stale(),
         false => caller,
     }

@@ -12,8 +12,9 @@ use super::GroupClient;
 use crate::caller::Caller;
 use crate::error::Failure;
 
-/// How long a read that may fall back waits for a quorum, unless half of its remaining time is less.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a read that may fall back waits for a quorum, unless half of its remaining time is less. It outlasts an election,
+/// so that a routine failover returns no stale results.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether a read may use stale state if its group has no quorum.
 pub(super) fn may_fall_back(caller: &Caller, consistency: Consistency) -> bool {
@@ -49,7 +50,8 @@ impl GroupClient {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        if !caller.has_fallen_back() && !self.is_stale(group) {
+        // Just after a start, every replica is stale until the first election.
+        if !caller.has_fallen_back() && (self.is_starting() || !self.is_stale(group)) {
             let deadline = Instant::now() + QUORUM_TIMEOUT.min(caller.remaining() / 2);
             match read(caller.clone().with_deadline(deadline), Consistency::Linearizable).await {
                 Err(Failure::DeadlineExceeded { .. } | Failure::Unavailable { .. }) => {}

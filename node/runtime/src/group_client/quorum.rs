@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use covey_cluster::ReadPoint;
 use covey_state::topology::NodeState;
-use covey_state::{GroupId, Timestamp};
+use covey_state::{ClusterVersion, GroupId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -101,9 +101,11 @@ impl GroupClient {
         if self.parts.control.is_caught_up() {
             return self.degraded().is_none_or(|degraded| !degraded.is_isolated);
         }
-        let now = Instant::now();
-        let peer_has_quorum = self.quorum.lock().confirmations.peer_has_quorum(now);
-        now >= self.quorum.started + START_TIMEOUT && self.is_stale(GroupId::CONTROL) && !peer_has_quorum
+        let peer_has_quorum = self.quorum.lock().confirmations.peer_has_quorum(Instant::now());
+        !self.is_starting()
+            && self.is_stale(GroupId::CONTROL)
+            && !peer_has_quorum
+            && self.peers_report_quorum()
     }
 
     /// Checks that this node may serve clients. A starting node first waits until it has caught up or polled its peers, which may
@@ -167,6 +169,22 @@ impl GroupClient {
     pub(super) fn is_stale(&self, group: GroupId) -> bool {
         self.degraded()
             .is_some_and(|degraded| degraded.groups.contains(&group))
+    }
+
+    /// Whether the node has started too recently to conclude that there is no quorum.
+    pub(super) fn is_starting(&self) -> bool {
+        self.quorum.started.elapsed() < START_TIMEOUT
+    }
+
+    /// Whether every peer would report a quorum. Earlier releases do not, and a rolling upgrade must wait for each node to catch up.
+    fn peers_report_quorum(&self) -> bool {
+        let catalog = self.parts.control.current();
+        let mut peers = catalog
+            .nodes
+            .values()
+            .filter(|node| node.state != NodeState::Removed && node.id != self.parts.node);
+        catalog.version() >= ClusterVersion::V3
+            || peers.all(|node| ClusterVersion::of_binary(&node.binary) >= ClusterVersion::V3)
     }
 
     async fn wait_for_start(&self) {
