@@ -3,7 +3,7 @@
 //! Invariants: the number and content of a command are fixed until it is committed or rejected, so retries count once. Dropping a
 //! flush at any await loses nothing.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use covey_runtime::caller::Caller;
@@ -37,6 +37,8 @@ pub(super) struct FlushQueue {
     sequence: u64,
     /// The number of the last flush of predictions.
     flush: u64,
+    /// The flush numbers that its parts have in their groups.
+    numbers: FlushNumbers,
     /// Its predictions that have no group yet.
     unrouted: Vec<Vec<LogTable>>,
     /// Its commands that are being sent.
@@ -47,7 +49,32 @@ pub(super) struct FlushQueue {
 struct Part {
     group: GroupId,
     id: RequestId,
+    flush: u64,
     tables: Vec<LogTable>,
+}
+
+/// The flush number of each part that a group has stored or may store. A group ignores a second part with the same number.
+struct FlushNumbers(BTreeSet<(u64, GroupId)>);
+
+impl FlushNumbers {
+    /// The first number from `flush` that the group does not have. It is a later one if an id expired in a former owner after it
+    /// was routed, and so follows the other rows of its flush.
+    fn claim(&mut self, mut flush: u64, group: GroupId) -> u64 {
+        while !self.0.insert((flush, group)) {
+            flush += 1;
+        }
+        flush
+    }
+
+    /// Frees the number of a part that was not stored.
+    fn release(&mut self, flush: u64, group: GroupId) {
+        self.0.remove(&(flush, group));
+    }
+
+    /// Ends a flush, and returns its highest number.
+    fn finish(&mut self) -> u64 {
+        std::mem::take(&mut self.0).last().map_or(0, |(flush, _)| *flush)
+    }
 }
 
 impl FlushQueue {
@@ -60,6 +87,7 @@ impl FlushQueue {
             pending: None,
             sequence: 0,
             flush: 0,
+            numbers: FlushNumbers(BTreeSet::new()),
             unrouted: Vec::new(),
             parts: Vec::new(),
         }
@@ -125,7 +153,8 @@ impl FlushQueue {
         if served.is_empty() {
             return;
         }
-        self.flush = (self.flush + 1).max(self.context.clock.now().micros().unsigned_abs());
+        let last = self.flush.max(self.numbers.finish());
+        self.flush = (last + 1).max(self.context.clock.now().micros().unsigned_abs());
         let first = (self.context.groups.node().get() << TABLE_BITS) as u32;
         let table = |(number, rows): (u32, ServedRows)| LogTable {
             ordinal: first | number,
@@ -143,7 +172,13 @@ impl FlushQueue {
                 let groups = log_routing::route(&self.context, &caller, &self.deployment, &ids).await?;
                 for (group, tables) in divide(self.unrouted.pop().unwrap_or_default(), &groups) {
                     let id = caller.next_request_id();
-                    self.parts.push(Part { group, id, tables });
+                    let flush = self.numbers.claim(self.flush, group);
+                    self.parts.push(Part {
+                        group,
+                        id,
+                        flush,
+                        tables,
+                    });
                 }
             }
             if let Some(group) = self.send_parts(&caller).await? {
@@ -160,7 +195,7 @@ impl FlushQueue {
             let command = Command::Log(LogCommand::Append(LogBatch {
                 deployment: self.deployment.clone(),
                 kept_micros: self.retention_micros(),
-                flush: self.flush,
+                flush: part.flush,
                 tables: part.tables.clone(),
             }));
             proposals.push(
@@ -176,6 +211,7 @@ impl FlushQueue {
                 Ok(_) => {}
                 Err(Failure::Rejected(Rejection::Moved(group))) => {
                     split = Some(group);
+                    self.numbers.release(part.flush, part.group);
                     self.unrouted.push(part.tables);
                 }
                 Err(Failure::Rejected(rejection)) => {
@@ -258,4 +294,18 @@ fn divide(tables: Vec<LogTable>, mut groups: &[GroupId]) -> BTreeMap<GroupId, Ve
         groups = rest;
     }
     parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_that_are_routed_again_never_reuse_the_key_of_a_stored_part() {
+        let (mut numbers, [parent, child]) = (FlushNumbers(BTreeSet::new()), [1, 2].map(GroupId::new));
+        assert_eq!((numbers.claim(7, parent), numbers.claim(7, child)), (7, 7));
+        numbers.release(7, parent);
+        assert_eq!((numbers.claim(7, parent), numbers.claim(7, child)), (7, 8));
+        assert_eq!((numbers.finish(), numbers.finish()), (8, 0));
+    }
 }

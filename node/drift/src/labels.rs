@@ -52,7 +52,7 @@ pub async fn record_labels(
         };
         let outputs = if is_spread {
             totals.unsampled += remove_unsampled(context, caller, &mut batch).await?;
-            submit(context, caller, &batch, (request_id, part)).await?
+            submit(context, caller, batch, (request_id, part)).await?
         } else {
             vec![submit_to_home(context, caller, batch, RequestId::Unique(request_id, part)).await?]
         };
@@ -63,17 +63,18 @@ pub async fn record_labels(
     Ok(totals)
 }
 
-/// Sends labels to the groups of their ids. Each group's command has a fixed request id, so repeating them all is safe.
+/// Sends labels to the groups of their ids, and routes those that a split group rejects again.
 async fn submit(
     context: &Context,
     caller: &Caller,
-    batch: &LabelBatch,
+    mut batch: LabelBatch,
     (request_id, part): (u128, u32),
 ) -> Result<Vec<CommandOutput>, Failure> {
-    let ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
+    let (mut outputs, mut responded) = (Vec::new(), Vec::new());
     loop {
+        let ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();
         let groups = log_routing::route(context, caller, &batch.deployment, &ids).await?;
-        let mut batches = divide(batch, &groups);
+        let mut batches = divide(&batch, &groups);
         if batch.correct {
             let mut checks = Vec::new();
             for (group, batch) in &mut batches {
@@ -81,25 +82,44 @@ async fn submit(
             }
             try_join_all(checks).await?;
         }
-        let mut proposals = Vec::new();
+        let (recipients, mut proposals) = (Vec::from_iter(batches.keys().copied()), Vec::new());
         for (group, batch) in batches {
-            // Distinct from the part numbers of earlier cluster versions, and from those whose responses a group inherits in a split.
-            let id = RequestId::Unique(request_id, ((part + 1) << 16) | group.get() as u32);
+            let id = command_id((request_id, part), group, &responded);
             proposals.push(
                 context
                     .groups
                     .propose(caller, group, id, Command::SubmitLabels(batch)),
             );
         }
-        let applied: Result<Vec<_>, Failure> = join_all(proposals).await.into_iter().collect();
-        match applied {
-            Ok(applied) => return Ok(applied.into_iter().map(|it| it.response).collect()),
-            Err(Failure::Rejected(Rejection::Moved(group))) => {
-                log_routing::await_split(caller, group).await?
+        let (results, mut moved) = (join_all(proposals).await, Vec::new());
+        for (group, result) in recipients.into_iter().zip(results) {
+            match result {
+                Ok(applied) => {
+                    outputs.push(applied.response);
+                    responded.push(group);
+                }
+                Err(Failure::Rejected(Rejection::Moved(_))) => moved.push(group),
+                Err(failure) => return Err(failure),
             }
-            Err(failure) => return Err(failure),
         }
+        let Some(split) = moved.first().copied() else {
+            return Ok(outputs);
+        };
+        let mut is_rejected = groups.into_iter().map(|group| moved.contains(&group));
+        batch.labels.retain(|_| is_rejected.next().unwrap_or(false));
+        log_routing::await_split(caller, split).await?;
     }
+}
+
+/// The request id of a group's labels, which a client's retry repeats. It differs from the ids of earlier cluster versions, from
+/// those that a child inherits, and from those of the `responded` groups: an id that expires in a former owner after it was routed
+/// may belong to one of them, which would ignore its label.
+fn command_id((request_id, part): (u128, u32), group: GroupId, responded: &[GroupId]) -> RequestId {
+    let earlier = responded.iter().filter(|other| **other == group).count() as u128;
+    RequestId::Unique(
+        request_id ^ (earlier << 112),
+        ((part + 1) << 16) | group.get() as u32,
+    )
 }
 
 /// Divides a batch, given the group of each label.
@@ -259,4 +279,18 @@ fn add_counts(totals: &mut v1::RecordLabelsReply, output: CommandOutput) -> Resu
     totals.repeated += u64::from(repeated.unwrap_or_default());
     *totals.corrected.get_or_insert_default() += u64::from(corrected.unwrap_or_default());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_that_are_routed_again_never_get_the_response_to_other_labels() {
+        let [parent, child] = [1, 2].map(GroupId::new);
+        let first = command_id((7, 0), child, &[]);
+        assert_eq!(command_id((7, 0), child, &[parent]), first);
+        assert_ne!(command_id((7, 0), child, &[parent, child]), first);
+        assert_ne!(command_id((7, 0), parent, &[]), first);
+    }
 }

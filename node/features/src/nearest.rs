@@ -115,17 +115,13 @@ async fn search_all(
     if index_of(view, column).is_some() {
         let mut local = remaining.clone();
         local.retain(|(group, bounds)| ctx.groups.serves(*group, bounds.consistency));
-        let is_whole = |points: &[ReadPoint]| {
-            let mut searched = local.iter().zip(points);
-            searched.all(|((_, bounds), point)| bounds.min_index <= point.index)
-        };
         match vector_index::search(ctx, caller, query, &local).await? {
-            Some(part) if is_whole(&part.1) => {
+            Some(part) => {
                 remaining.retain(|(group, _)| local.iter().all(|(searched, _)| searched != group));
                 parts.push(part);
             }
-            _ if local.is_empty() => {}
-            _ => state = vector_index::state(ctx, &query.nearest).or(Some(IndexState::Building)),
+            None if local.is_empty() => {}
+            None => state = vector_index::state(ctx, &query.nearest).or(Some(IndexState::Building)),
         }
     }
     if remaining.is_empty() {

@@ -19,7 +19,7 @@ use covey_state::window::DAY;
 use covey_state::{GroupId, Key, Record, Timestamp};
 use futures::future::try_join_all;
 
-pub use self::lookup::{layout, pin, prediction_records, records_in};
+pub use self::lookup::{fresh_layout, layout, pin, prediction_records, records_in};
 
 /// The number of records that are read from a group at once; each has a part of one flush.
 const PAGE_RECORDS: usize = 4;

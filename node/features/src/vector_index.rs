@@ -12,7 +12,7 @@ mod table;
 mod table_search;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use covey_cluster::ReadPoint;
 use covey_proto::v1;
@@ -30,6 +30,8 @@ use covey_state::{DataType, GroupId, Key, Record, Row, StateReader, ViewId};
 use covey_storage::{RowChange, RowFeed, StateDb};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 pub use maintenance::run;
 
@@ -43,6 +45,8 @@ use table_search::{Execution, TableSearch};
 const READY_BACKLOG_MAX: usize = 256;
 /// A search that must read more changed rows from the store does not run inline.
 const INLINE_CHANGES_MAX: usize = 16;
+/// How long a search waits for the table to follow a cut, before it scans the stored rows.
+const CUT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The state of an index, from the most ready to the least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -83,6 +87,8 @@ struct Index {
     table: RwLock<Table>,
     /// A summary of the table, which can be read without waiting for it.
     progress: Mutex<Progress>,
+    /// Wakes the searches that wait for the table to follow a cut.
+    cuts_followed: Notify,
     lease: Lease,
 }
 
@@ -146,12 +152,17 @@ pub(crate) async fn search(
     let (host, statedb) = (ctx.groups.host(), ctx.groups.statedb());
     let mut reads = Vec::with_capacity(groups.len());
     for (group, bounds) in groups {
-        reads.push(host.read(*group, bounds.consistency, caller.deadline));
+        reads.push(read_point(ctx, caller, *group, *bounds));
     }
     let points: Vec<ReadPoint> = try_join_all(reads).await?;
     let bounded = |point: ReadPoint| ctx.groups.bound_staleness(point);
     let points: Vec<ReadPoint> = points.into_iter().map(bounded).collect();
     let searched: Vec<GroupId> = points.iter().map(|point| point.group).collect();
+    if index.is_splitting(&searched) {
+        // After a timeout, the index declines the search.
+        let limit = CUT_WAIT_MAX.min(caller.remaining() / 2);
+        let _ = Box::pin(timeout(limit, index.wait_for_cuts(&searched))).await;
+    }
     let started = Instant::now();
     let mut found = index.search(statedb, query, &searched, Execution::Inline);
     if matches!(found, Err(Declined::NotInline)) {
@@ -170,6 +181,21 @@ pub(crate) async fn search(
             .iter()
             .all(|(group, bounds)| knows_all_cuts(ctx, *group, *bounds));
     Ok(found.ok().filter(|_| is_valid).map(|found| (found, points)))
+}
+
+/// Waits until the local replica is within the bounds.
+async fn read_point(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+    bounds: Bounds,
+) -> Result<ReadPoint, Failure> {
+    let host = ctx.groups.host();
+    let point = host.read(group, bounds.consistency, caller.deadline).await?;
+    match bounds.for_retry(point.index) {
+        Some(later) => Ok(host.read(group, later.consistency, caller.deadline).await?),
+        None => Ok(point),
+    }
 }
 
 /// Whether neither the local replica nor the catalog has a cut that the query does not account for. After such a cut, the index
@@ -252,6 +278,24 @@ impl Index {
         Arc::clone(&*groups)
     }
 
+    /// Whether the table has yet to follow a cut that involves one of these groups.
+    fn is_splitting(&self, groups: &[GroupId]) -> bool {
+        let cuts = self.feed.cuts();
+        cuts.iter()
+            .any(|(cut, _)| groups.contains(&cut.parent) || groups.contains(&cut.child))
+    }
+
+    async fn wait_for_cuts(&self, groups: &[GroupId]) {
+        loop {
+            // It receives notifications from the time of its creation.
+            let followed = self.cuts_followed.notified();
+            if !self.is_splitting(groups) {
+                return;
+            }
+            followed.await;
+        }
+    }
+
     /// The table's progress, including the changes that it does not have yet.
     fn progress(&self) -> Progress {
         // A change leaves the feed after the table's progress includes it, so this order misses none.
@@ -287,6 +331,7 @@ impl Index {
         // While the table is locked, each change is in the table or in the feed.
         let changes = self.feed.changes(groups, limit.saturating_add(1));
         let changes = changes.filter(|_| groups.iter().all(|group| table.is_loaded(*group)));
+        let changes = changes.filter(|_| !self.is_splitting(groups));
         let changes = changes.ok_or(Declined::Unusable)?;
         if changes.len() > limit {
             return Err(Declined::NotInline);

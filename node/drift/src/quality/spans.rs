@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
-use covey_features::prediction_log::layout;
+use covey_features::prediction_log::fresh_layout;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -66,7 +66,7 @@ impl LogState {
         if is_supported {
             keys.push(Key::LogChanges(deployment.to_owned()));
         }
-        let layout = layout(context, deployment);
+        let layout = fresh_layout(context, caller, deployment).await?;
         let (mut groups, mut reads) = (layout.all(), Vec::new());
         groups.retain(|group| is_supported || *group == layout.home());
         for group in &groups {

@@ -63,7 +63,7 @@ impl Bounds {
     }
 
     /// The bounds to retry with after a reply as of `index`; `None` if the reply is recent enough.
-    pub(super) fn for_retry(self, index: u64) -> Option<Self> {
+    pub(crate) fn for_retry(self, index: u64) -> Option<Self> {
         (index < self.min_index).then_some(Self {
             consistency: Consistency::AtLeast(self.min_index),
             ..self

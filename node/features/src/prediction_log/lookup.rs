@@ -20,6 +20,13 @@ pub fn layout(ctx: &Context, deployment: &str) -> LogLayout {
     LogLayout::new(deployment, groups, &ctx.control.current().slots)
 }
 
+/// Like [`layout`], including every group that has acknowledged a write. A parent accepts reads of ids that its child holds, so
+/// a reader cannot detect an outdated layout later.
+pub async fn fresh_layout(ctx: &Context, caller: &Caller, deployment: &str) -> Result<LogLayout, Failure> {
+    ctx.groups.fresh_catalog(caller).await?;
+    Ok(layout(ctx, deployment))
+}
+
 /// A log index for each group of a deployment's prediction log, which includes every acknowledged write.
 pub async fn pin(
     ctx: &Context,
@@ -38,7 +45,10 @@ pub async fn prediction_records(
     deployment: &str,
     ids: &[String],
 ) -> Result<Vec<Option<PredictionRecord>>, Failure> {
-    let layout = layout(ctx, deployment);
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let layout = fresh_layout(ctx, caller, deployment).await?;
     let mut found: Vec<Option<PredictionRecord>> = vec![None; ids.len()];
     let mut round = 0;
     loop {

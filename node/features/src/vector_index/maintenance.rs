@@ -2,7 +2,7 @@
 //! low-priority job threads.
 //!
 //! An index follows every group of its view. A group without a local replica has no rows here, so replica moves need no handling
-//! of their own: they arrive as changed rows, or as a replaced group. After a split, the parent and the child are loaded again.
+//! of their own: they arrive as changed rows, or as a replaced group. A split hands the parent's rows to the child.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -114,6 +114,7 @@ fn create(ctx: &Context, spec: Spec) -> (Arc<Index>, Arc<Notify>) {
             .row_feed(spec.view, Box::new(move || notify.notify_one())),
         table: RwLock::new(Table::new(spec.clone(), threads)),
         progress: Mutex::default(),
+        cuts_followed: Notify::new(),
         lease: lease.expect("an empty reservation always fits"),
         spec,
     };
@@ -266,8 +267,19 @@ impl Index {
         catalog.slots.epoch
     }
 
+    /// Applies the cuts in the feed to the table.
+    fn follow_cuts(&self) {
+        for (cut, is_listed) in self.feed.cuts() {
+            let mut table = self.write();
+            table.split(cut, is_listed);
+            self.feed.acknowledge_cut(cut);
+        }
+        self.cuts_followed.notify_waiters();
+    }
+
     /// Copies a batch of changed rows into the table, and a page of a group that is not loaded.
     fn step(&self, statedb: &StateDb, load: Option<Load>) -> Result<Next, Interruption> {
+        self.follow_cuts();
         let has_more = self.copy_changes(statedb)?;
         let load = load.filter(|load| self.feed.is_tracked(load.group));
         if let Some(load) = load.or_else(|| self.begin_load()) {
@@ -347,6 +359,10 @@ impl Index {
     /// Continues a scan, and returns it unless it is complete.
     fn copy_page(&self, statedb: &StateDb, load: Load) -> Result<Option<Load>, Interruption> {
         let (updates, next) = self.read_page(statedb, &load).map_err(Interruption::Retry)?;
+        // The page may lack rows that the table still attributes to this group, so it is read again after the cut is applied.
+        if self.is_splitting(&[load.group]) {
+            return Ok(Some(load));
+        }
         self.apply(updates)?;
         if let Some(next) = next {
             return Ok(Some(Load { next, ..load }));
@@ -426,6 +442,7 @@ impl Index {
         for group in self.groups().iter() {
             self.feed.untrack(*group);
         }
+        self.follow_cuts();
         drop(contents);
         self.lease.shrink_to(0);
         *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = Progress {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use covey_runtime::error::Failure;
 use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::split::Cut;
 use covey_state::value::Content;
 use covey_state::value::vector::Vector;
 use covey_state::{GroupId, Row, Timestamp, Value};
@@ -158,6 +159,29 @@ impl Table {
 
     pub(super) fn finish_load(&mut self, group: GroupId) {
         self.loaded.insert(group);
+    }
+
+    /// Gives the rows that a cut has moved to the child. They keep their links. `is_listed` is whether the feed has all the child's
+    /// changes; otherwise the child must be loaded.
+    pub(super) fn split(&mut self, cut: Cut, is_listed: bool) {
+        let is_new = self.group_rows.get(&cut.child).is_none_or(|rows| *rows == 0);
+        if is_listed && is_new && self.is_loaded(cut.parent) {
+            self.loaded.insert(cut.child);
+        } else {
+            self.loaded.remove(&cut.child);
+        }
+        let mut moved: usize = 0;
+        for (entity, slot) in &self.slots {
+            if let Some(entry) = &mut self.entries[*slot]
+                && entry.group == cut.parent
+                && cut.shard.owns(entity)
+            {
+                entry.group = cut.child;
+                moved += 1;
+            }
+        }
+        *self.group_rows.entry(cut.parent).or_default() -= moved;
+        *self.group_rows.entry(cut.child).or_default() += moved;
     }
 
     /// The slots of a group that were not written after a version.

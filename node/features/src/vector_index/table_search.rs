@@ -215,6 +215,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
 #[cfg(test)]
 mod tests {
     use covey_state::slot::Span;
+    use covey_state::split::{Cut, Shard};
     use covey_state::value::vector::{Similarity, Vector};
     use covey_state::{Row, Timestamp, ViewId};
 
@@ -357,6 +358,34 @@ mod tests {
             nearest(&table, &[1, 2], None, &[EntityKey::integer(1)]),
             ["0", "2", "3"]
         );
+    }
+
+    #[test]
+    fn a_split_hands_rows_to_the_child_without_a_reload() {
+        let (_, shard) = Shard::ALL.halves().unwrap();
+        let cut = Cut {
+            parent: GroupId::new(1),
+            child: GroupId::new(3),
+            shard,
+            index: 9,
+        };
+        let entities = (0..1_000).step_by(2).map(EntityKey::integer);
+        let moved: Vec<EntityKey> = entities.filter(|entity| shard.owns(entity)).collect();
+        for (is_loaded, is_listed) in [(true, true), (true, false), (false, true)] {
+            let mut table = line();
+            if is_loaded {
+                table.finish_load(cut.parent);
+            }
+            table.split(cut, is_listed);
+            assert_eq!(table.is_loaded(cut.parent), is_loaded);
+            assert_eq!(table.is_loaded(cut.child), is_loaded && is_listed);
+            let slots = table.unwritten_since(cut.child, u64::MAX);
+            let found: Vec<EntityKey> = slots.into_iter().map(|slot| table.entity(slot)).collect();
+            assert_eq!(found, moved);
+            assert!(table.unlinked().is_empty());
+            assert!(!table.is_within(&[1, 2].map(GroupId::new)));
+            assert_eq!(nearest(&table, &[1, 2, 3], None, &[]), ["0", "1", "2"]);
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
+use covey_state::split::SlotTable;
 use covey_state::{GroupId, Rejection, ViewId};
 use futures::future::try_join_all;
 
@@ -119,6 +120,14 @@ async fn erase_dead_letters(
         .into_iter()
         .map(|group| find_dead_letters(ctx, caller, group, search));
     for (group, mut letters) in try_join_all(letters).await? {
+        if !letters.is_empty() {
+            let nothing = Erasure::DeadLetters {
+                view: id,
+                letters: BTreeSet::new(),
+            };
+            let object = (ObjectKind::View, name.as_str());
+            purge_ancestors(ctx, caller, (group, object), nothing, report).await?;
+        }
         while !letters.is_empty() {
             let is_last_page = letters.len() < ERASURE_BATCH_MAX;
             let erasure = Erasure::DeadLetters { view: id, letters };
@@ -189,11 +198,18 @@ async fn erase_served(
         };
         for (place, ids) in found {
             let name = place.deployment.clone();
+            let object = (ObjectKind::Deployment, name.as_str());
+            if outcomes.is_empty() {
+                let nothing = Erasure::Outcomes {
+                    deployment: name.clone(),
+                    outcomes: BTreeSet::new(),
+                };
+                purge_ancestors(ctx, caller, (group, object), nothing, report).await?;
+            }
             outcomes
                 .entry(name.clone())
                 .or_default()
                 .extend(ids.iter().cloned());
-            let object = (ObjectKind::Deployment, name.as_str());
             let erasure = Erasure::Predictions { place, ids };
             // The home group has the score pairs. It comes first, because a repeated search finds only what is not erased yet.
             let home = ctx.groups.group_of_name(&name);
@@ -243,6 +259,29 @@ async fn erase_outcomes(
     }
 }
 
+/// Makes the groups that `group` was split from purge their logs, by an erasure of `nothing`. A record that was first sent to one of
+/// them is in an entry that it rejected. Call it before the records are erased, because a repeated search does not find them.
+async fn purge_ancestors(
+    ctx: &Context,
+    caller: &Caller,
+    (group, object): (GroupId, (ObjectKind, &str)),
+    nothing: Erasure,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let groups = ancestors(&ctx.control.current().slots, group);
+    for ancestor in groups {
+        report
+            .propose(ctx, caller, (ancestor, object), nothing.clone())
+            .await?;
+    }
+    Ok(())
+}
+
+fn ancestors(slots: &SlotTable, group: GroupId) -> Vec<GroupId> {
+    let cuts = std::iter::successors(slots.origin(group), |cut| slots.origin(cut.parent));
+    cuts.map(|cut| cut.parent).collect()
+}
+
 /// Searches a group with linearizable consistency.
 async fn find(
     ctx: &Context,
@@ -261,4 +300,27 @@ async fn find(
 
 fn unexpected_response() -> Failure {
     Failure::internal("looking for an entity", "unexpected response type from a group")
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::split::{Cut, Shard};
+
+    use super::*;
+
+    #[test]
+    fn every_group_that_may_have_rejected_a_record_is_an_ancestor() {
+        let mut slots = SlotTable::default();
+        for pair in [[1, 2], [1, 3], [2, 4]] {
+            let [parent, child] = pair.map(GroupId::new);
+            slots.cuts.entry(parent).or_default().push(Cut {
+                parent,
+                child,
+                shard: Shard::ALL,
+                index: child.get(),
+            });
+        }
+        assert_eq!(ancestors(&slots, GroupId::new(4)), [2, 1].map(GroupId::new));
+        assert!(ancestors(&slots, GroupId::new(1)).is_empty());
+    }
 }
