@@ -38,7 +38,7 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 
 .PHONY: test-long
 test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Spark and text tests, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test text-test jepsen-splits jepsen-long
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal cluster-test sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test text-test jepsen-splits jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -193,6 +193,11 @@ python-check: python-install
 		$(PYTHON)/environment/bin/python -m mypy --no-error-summary $$script || exit 1; done
 	@cd python && for tool in "ruff check" "ruff format --check" mypy "pytest $(PYTEST_WORKERS)"; do \
 		OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m $$tool || exit 1; done
+
+.PHONY: cluster-test
+cluster-test: build python-environment ## run the slow Python tests of outages, shard splits and scheduled backups
+	@$(MAKE) --no-print-directory python-install
+	@cd python && OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m pytest $(PYTEST_WORKERS) -m long
 
 SEQUENCES ?= 500
 

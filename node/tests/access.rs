@@ -1,5 +1,6 @@
 //! Access control tests on real nodes: every call with every role, and the operator workflow for securing a cluster.
 
+mod administration;
 mod cascading_erasure;
 mod custom_jobs;
 mod documented;

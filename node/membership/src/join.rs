@@ -11,7 +11,7 @@ use covey_proto::metadata::REQUEST_ID;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::config::Config;
-use covey_runtime::control::ControlState;
+use covey_runtime::control::{ControlState, ControlWatch};
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::peers::peer_of;
@@ -19,7 +19,6 @@ use covey_state::topology::NodeSpec;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
 use covey_tls::Subject;
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::{Code, Request, Status};
@@ -156,12 +155,10 @@ fn parse_identity(reply: v1::JoinReply) -> anyhow::Result<Identity> {
 }
 
 /// Saves the peer addresses, cluster version and authentication setting in the identity whenever they change.
-pub async fn persist_seeds(
-    mut changes: watch::Receiver<Arc<ControlState>>,
-    data: Arc<DataDir>,
-    mut identity: Identity,
-) {
+pub async fn persist_seeds(control: ControlWatch, data: Arc<DataDir>, mut identity: Identity) {
+    let mut changes = control.changes();
     loop {
+        let is_caught_up = control.is_caught_up();
         let catalog = Arc::clone(&changes.borrow_and_update());
         let others = catalog
             .nodes
@@ -169,10 +166,9 @@ pub async fn persist_seeds(
             .filter(|node| node.state != NodeState::Removed && node.id != identity.node_id);
         let seeds: Vec<Peer> = others.map(peer_of).collect();
         let (version, seeds_changed) = (catalog.version(), !seeds.is_empty() && seeds != identity.seeds);
-        let authentication = match catalog.cluster {
-            Some(_) => catalog.access.settings.authentication,
-            None => identity.authentication,
-        };
+        // After a power failure or a rebuild, the copy may be from before authentication was enabled.
+        let was_on = identity.authentication && !is_caught_up;
+        let authentication = was_on || catalog.access.settings.authentication;
         if seeds_changed || version > identity.cluster_version || authentication != identity.authentication {
             identity.authentication = authentication;
             let mut former = Vec::new();

@@ -337,7 +337,7 @@ fn spawn_seed_persistence(context: &Context, root: &RootSupervisor, data: &Arc<D
         ..identity
     };
     root.run("seeds", move || {
-        covey_membership::persist_seeds(catalog.changes(), Arc::clone(&data), identity.clone())
+        covey_membership::persist_seeds(catalog.clone(), Arc::clone(&data), identity.clone())
     });
 }
 

@@ -139,6 +139,16 @@ fn predict_and_label(terminal: &Terminal, directory: &Path) {
     assert_eq!(joined["joined"], 1);
 }
 
+/// Labels the predictions of [`create`] again. Both must be found where the release stored them.
+pub(crate) fn label_after_upgrade(terminal: &Terminal) {
+    let directory = tempfile::tempdir().unwrap();
+    let lines = "{\"id\": \"a\", \"label\": true}\n{\"id\": \"b\", \"label\": false}\n";
+    let labels = file(directory.path(), "labels.jsonl", lines);
+    let counts = terminal.json(&["label", "push", MACHINES, "--file", &labels]);
+    assert_eq!(counts["joined"], 1, "{counts}");
+    assert_eq!(counts["without_prediction"], 0, "{counts}");
+}
+
 /// Runs the queries and returns their responses.
 pub(crate) fn query(terminal: &Terminal) -> Vec<CliResponse> {
     terminal.query(&QUERIES)

@@ -62,6 +62,7 @@ async fn a_rolling_upgrade_under_load_loses_no_rows_or_predictions() {
             let terminal = Terminal::new(node);
             assert_compatible(&release.commit, &before, || query_all(&release, &terminal));
         }
+        fixture::label_after_upgrade(&Terminal::new(cluster.node(0)));
     }
 }
 

@@ -189,7 +189,7 @@ impl GroupBatch {
         let guard = self.invalidate_hot();
         self.write(batch)?;
         drop(guard);
-        self.feed_rows();
+        self.feed_rows(None);
         fault!("statedb::after_commit");
         Ok(())
     }
@@ -226,7 +226,8 @@ impl GroupBatch {
     }
 
     /// Reports the written rows to the feeds. A feed that begins after this call reads them from the database.
-    fn feed_rows(&self) {
+    /// After a `cut`, the rows that have moved are reported for the child.
+    fn feed_rows(&self, cut: Option<covey_state::split::Cut>) {
         let feeds = self.shared.row_feeds.active();
         if feeds.is_empty() {
             return;
@@ -243,9 +244,19 @@ impl GroupBatch {
                 .filter(|(key, _)| key.ends_with(&suffix))
                 .map(|(key, _)| layout::parse_key(self.group, Table::Latest, key))
                 .collect();
-            match &keys {
-                Ok(keys) if !has_range && !is_retired => feed.record(self.group, keys),
-                _ => feed.reset(self.group),
+            match (keys.ok().filter(|_| !has_range && !is_retired), cut) {
+                (Some(keys), None) => feed.record(self.group, &keys),
+                (Some(keys), Some(cut)) => {
+                    let (kept, moved): (Vec<Key>, Vec<Key>) =
+                        keys.into_iter().partition(|key| cut.shard.excludes(key));
+                    feed.record(self.group, &kept);
+                    feed.record(cut.child, &moved);
+                }
+                (None, None) => feed.reset(self.group),
+                (None, Some(cut)) => {
+                    feed.reset(self.group);
+                    feed.reset(cut.child);
+                }
             }
         }
     }

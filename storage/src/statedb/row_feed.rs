@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 use covey_state::entity::EntityKey;
+use covey_state::split::Cut;
 use covey_state::{GroupId, Key, ViewId};
+
+use crate::error::Error;
 
 /// Maximum number of unacknowledged rows per feed.
 const CHANGES_MAX: usize = 32_768;
@@ -34,6 +37,8 @@ struct Changes {
     sequence: u64,
     /// The sequence number of each row's last change, for every tracked group.
     groups: BTreeMap<GroupId, BTreeMap<EntityKey, u64>>,
+    /// See [`RowFeed::cuts`]. There is at most one per group.
+    cuts: Vec<(Cut, bool)>,
 }
 
 /// The feeds of a database.
@@ -48,7 +53,7 @@ impl RowFeed {
 
     /// Stops listing a group's changes.
     pub fn untrack(&self, group: GroupId) {
-        self.lock().groups.remove(&group);
+        self.lock().untrack(group);
     }
 
     /// Whether all changes of the group since [`Self::track`] were listed.
@@ -87,6 +92,17 @@ impl RowFeed {
         }
     }
 
+    /// The unacknowledged cuts of tracked groups, oldest first. Each has whether the child took over its parent's tracking. A cut is
+    /// listed before any call that follows a read of its result.
+    pub fn cuts(&self) -> Vec<(Cut, bool)> {
+        self.lock().cuts.clone()
+    }
+
+    /// Removes a cut that the consumer has followed.
+    pub fn acknowledge_cut(&self, cut: Cut) {
+        self.lock().cuts.retain(|(listed, _)| *listed != cut);
+    }
+
     /// The view.
     pub(super) const fn view(&self) -> ViewId {
         self.view
@@ -110,7 +126,7 @@ impl RowFeed {
         };
         rows.extend(entities.map(|entity| (entity.clone(), sequence)));
         if changes.len() > CHANGES_MAX {
-            changes.groups.remove(&group);
+            changes.untrack(group);
         }
         drop(changes);
         (self.notify)();
@@ -128,6 +144,30 @@ impl RowFeed {
 }
 
 impl Changes {
+    fn untrack(&mut self, group: GroupId) {
+        self.groups.remove(&group);
+        for (cut, is_listed) in &mut self.cuts {
+            *is_listed &= cut.child != group;
+        }
+    }
+
+    /// Hands the changes of the moved entities to the child, if the cut has created its state here.
+    fn split(&mut self, cut: Cut, has_child: bool) {
+        // A consumer that tracks the child already has read something other than the parent's rows at the cut.
+        let is_listed = self.groups.remove(&cut.child).is_none() && has_child;
+        let Some(rows) = self.groups.get_mut(&cut.parent) else {
+            return;
+        };
+        let (moved, kept): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(rows)
+            .into_iter()
+            .partition(|(entity, _)| cut.shard.owns(entity));
+        *rows = kept;
+        if is_listed {
+            self.groups.insert(cut.child, moved);
+        }
+        self.cuts.push((cut, is_listed));
+    }
+
     fn len(&self) -> usize {
         self.groups.values().map(BTreeMap::len).sum()
     }
@@ -151,6 +191,30 @@ impl RowFeeds {
     pub(super) fn active(&self) -> Vec<Arc<RowFeed>> {
         let feeds = self.0.read().unwrap_or_else(PoisonError::into_inner);
         feeds.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Runs the write of a cut while the feeds are locked, so that no consumer takes a moved row for a deleted one.
+    pub(super) fn split(
+        &self,
+        cut: Cut,
+        has_child: bool,
+        write: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let feeds = self.active();
+        let locked: Vec<_> = feeds.iter().map(|feed| feed.lock()).collect();
+        write()?;
+        for mut changes in locked {
+            changes.split(cut, has_child);
+        }
+        for feed in self.active() {
+            if feeds.iter().any(|known| Arc::ptr_eq(known, &feed)) {
+                (feed.notify)();
+            } else {
+                feed.reset(cut.parent);
+                feed.reset(cut.child);
+            }
+        }
+        Ok(())
     }
 
     /// Ends the tracking of a group in all feeds.
@@ -183,6 +247,38 @@ mod tests {
         let remaining = feed.changes(&[group], 10).unwrap();
         assert_eq!(remaining.len(), 1);
         assert_eq!(remaining[0].entity, EntityKey::text("2"));
+    }
+
+    #[test]
+    fn a_child_takes_over_the_changes_of_its_entities() {
+        let (_, shard) = covey_state::split::Shard::ALL.halves().unwrap();
+        let (parent, child, index) = (GroupId::new(1), GroupId::new(2), 9);
+        let cut = Cut {
+            parent,
+            child,
+            shard,
+            index,
+        };
+        for has_child in [false, true] {
+            let feeds = RowFeeds::default();
+            let feed = feeds.add(ViewId::new(1), Box::new(|| ()));
+            feed.track(parent);
+            let keys: Vec<Key> = (0..20).map(|entity| key(entity, 1)).collect();
+            feed.record(parent, &keys);
+            let before = feed.changes(&[parent], 20).unwrap();
+            feeds.split(cut, has_child, || Ok(())).unwrap();
+            assert_eq!(feed.cuts(), [(cut, has_child)]);
+            // These may have been read after the cut, when the parent no longer had the moved rows.
+            feed.acknowledge(&before);
+            let moved = before.iter().filter(|change| shard.owns(&change.entity)).count();
+            let listed = feed.changes(&[parent, child], 20).map(|changes| changes.len());
+            assert!(moved > 0 && feed.is_tracked(parent));
+            assert_eq!(listed, has_child.then_some(moved));
+            feeds.reset(child);
+            assert_eq!(feed.cuts(), [(cut, false)]);
+            feed.acknowledge_cut(cut);
+            assert!(feed.cuts().is_empty());
+        }
     }
 
     #[test]

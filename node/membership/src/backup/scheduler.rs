@@ -168,7 +168,7 @@ impl Job {
 
     fn published(&self, root: &Path, backup: Backup) -> AttemptResult {
         let (name, missing) = (backup.name, backup.manifest.missing.len());
-        let not_pruned = self.delete_expired(root).err();
+        let not_pruned = self.delete_expired(root, &name).err();
         let problem = match missing {
             0 => not_pruned.map(|reason| format!("expired backups were not deleted: {reason}")),
             _ => Some(format!(
@@ -189,7 +189,7 @@ impl Job {
         }
     }
 
-    fn delete_expired(&self, root: &Path) -> Result<(), String> {
+    fn delete_expired(&self, root: &Path, written: &str) -> Result<(), String> {
         self.source
             .check_cancelled()
             .map_err(|status| status.message().to_owned())?;
@@ -201,6 +201,7 @@ impl Job {
         let retention = Retention {
             cluster_id: &self.cluster_id,
             schedule: &self.spec.name,
+            written,
             keep: self.spec.keep.max(current.keep) as usize,
             keep_after: self.attempt.started_at.plus_micros(-keep_for_micros),
         };

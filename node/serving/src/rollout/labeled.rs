@@ -159,7 +159,8 @@ pub(super) async fn served(
     let (name, versions) = (&subject.spec.name, [subject.current.version, subject.stable]);
     let (mut labeled, mut windows) = (Labeled::default(), BTreeMap::<Timestamp, [Scored; 2]>::new());
     let mut unread = Vec::new();
-    for group in covey_features::prediction_log::layout(context, name).all() {
+    let layout = covey_features::prediction_log::fresh_layout(context, caller, name).await?;
+    for group in layout.all() {
         unread.push((group, Key::Outcome(name.clone(), Timestamp::MIN, String::new())));
     }
     while let Some((group, first)) = unread.pop() {

@@ -74,10 +74,10 @@ impl GroupBatch {
             shared.reset_scan_hints(cut.child);
         }
         purge::begin(&mut gate.splits, parent, state.shard, &mut batch);
-        self.write(batch)?;
+        let write = || self.write(batch);
+        shared.row_feeds.split(cut, copied.is_some(), write)?;
         drop(gate);
-        shared.row_feeds.reset(parent);
-        shared.row_feeds.reset(cut.child);
+        self.feed_rows(Some(cut));
         Ok(())
     }
 }
