@@ -74,7 +74,8 @@ def apply(client: covey.Client, file: str) -> None:
     """Runs `covey apply` on one of the YAML files."""
     if client.node is None:
         raise ValueError("the client has no local node")
-    command = [find_binary(), "--endpoint", client.node.endpoint, "apply", "-f", Path(__file__).parent / file]
+    path = str(Path(__file__).parent / file)
+    command = [str(find_binary()), "--endpoint", client.node.endpoint, "apply", "-f", path]
     subprocess.run(command, check=True)  # noqa: S603 (own binary)
 
 

@@ -280,7 +280,8 @@ def test_masked_key_still_joins_and_runs_have_the_permissions_of_their_declarer(
             online = engineer.features("lk_risk", {"card_id": "c1"})
             built = engineer.build_dataset("lk_masked", examples, service="lk_risk")
             for found in (online.to_pandas(), built.to_pandas()):
-                assert (found[ACCOUNT].isna().all(), list(found[LIMIT])) == (True, [35.0])
+                assert found[ACCOUNT].isna().all()
+                assert list(found[LIMIT]) == [35.0]
             # The target's join key is the masked column.
             predict = covey.Predict("lk_live", entities="lk_cards", into="lk_accounts")
             engineer.apply(covey.Pipeline(name="lk_private", predict=predict))

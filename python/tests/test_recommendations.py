@@ -125,7 +125,7 @@ def test_a_search_continues_until_enough_candidates_pass_the_filter(shop: covey.
     for user in range(USERS):
         shown = shop.recommend("selective", {"user_id": user}).items
         assert len(shown) == 10
-        assert shown == ranked(user, [item for item in shown if SELLER[item] == 0])
+        assert shown == ranked(user, [item for item in map(int, shown) if SELLER[item] == 0])
 
 
 def test_a_search_that_reaches_the_candidate_limit_fails_instead_of_returning_too_few(

@@ -174,7 +174,7 @@ def test_missing_resources_are_named(store: covey.Client) -> None:
 def test_a_changed_service_invalidates_the_schema_cache(store: covey.Client) -> None:
     def service(**request: str) -> covey.FeatureService:
         views = [covey.Selection("readings", ["wind"])]
-        return covey.FeatureService(name="changing", views=views, request=request)  # type: ignore[arg-type]
+        return covey.FeatureService(name="changing", views=views, request=request)
 
     store.apply(service())
     row = {"station": "a", "hour": 1}

@@ -148,7 +148,9 @@ def predict(
 
     if record is not None and table.num_rows:
         given_ids = _ids(ids, table)
-        options = _Options(deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, [])
+        options = _Options(
+            deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, []
+        )
         events = yield from recording.event_table(record, table, inputs)
         request = options.request(resolve_as_of(as_of, table), 0, events)
         if consistency is None:
