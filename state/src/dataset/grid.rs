@@ -168,7 +168,7 @@ impl GridSpine {
         i64::from(self.horizons.last().copied().unwrap_or(0)) * self.period_micros + self.delay_micros
     }
 
-    /// The last origin for a forecast at `as_of`: a whole number of periods from `from`, or of `every` if that is shorter.
+    /// The last origin for a forecast at `as_of`: an integer number of periods from `from`, or of `every` if that is shorter.
     pub fn latest_origin(&self, as_of: Timestamp) -> Timestamp {
         let step = self.period_micros.min(self.every_micros);
         let phase = as_of.micros().rem_euclid(step) - self.from.micros().rem_euclid(step);
