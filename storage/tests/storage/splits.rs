@@ -17,7 +17,7 @@ const APPLIED: Bytes = Bytes::from_static(b"applied");
 
 #[derive(Debug, Clone)]
 enum Step {
-    Write(Change),
+    Write(Box<Change>),
     Chunk,
     Reopen,
 }
@@ -95,9 +95,9 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Key::Model("stays".to_owned())),
     ];
     prop_oneof![
-        3 => (key.clone(), 1..9u64).prop_map(|(key, number)| Step::Write(put(key, number))),
-        2 => key.prop_map(|key| Step::Write(Change::Delete(key))),
-        1 => (0..ENTITIES).prop_map(|from| Step::Write(Change::DeleteRange(latest(from), latest(from + 40)))),
+        3 => (key.clone(), 1..9u64).prop_map(|(key, number)| Step::Write(Box::new(put(key, number)))),
+        2 => key.prop_map(|key| Step::Write(Box::new(Change::Delete(key)))),
+        1 => (0..ENTITIES).prop_map(|from| Step::Write(Box::new(Change::DeleteRange(latest(from), latest(from + 40))))),
         3 => Just(Step::Chunk),
         1 => Just(Step::Reopen),
     ]
@@ -113,7 +113,7 @@ proptest! {
         let mut parent = begin(&db);
         for step in steps {
             match step {
-                Step::Write(change) => stage(&db, &mut parent, [change]).commit(APPLIED).unwrap(),
+                Step::Write(change) => stage(&db, &mut parent, [*change]).commit(APPLIED).unwrap(),
                 Step::Chunk => {
                     db.group(PARENT).split_step().unwrap();
                 }
