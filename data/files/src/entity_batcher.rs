@@ -1,12 +1,15 @@
 //! Rearranges the batches of a large input, so that each holds many rows of few entities. A group then writes an entity's latest
-//! row, blocks and tiles once for many rows. Pure.
+//! row, blocks and tiles once for many rows.
 //!
 //! Rows are appended to the **lane** of their entity's slot, and a lane is released when it fills a request. Slots also determine
 //! groups, so a lane's rows go to few groups. A small input passes through unchanged.
 //!
 //! Invariant: every row is released once, and the rows of an entity are released in the order of the input.
 
+mod column;
 mod lane;
+mod lanes;
+mod spilling;
 
 use covey_state::Value;
 use covey_state::entity::EntityKey;
@@ -15,7 +18,9 @@ use covey_state::slot::slot_of_entity;
 use crate::batch::Batch;
 
 pub use lane::Lane;
-use lane::SourceColumn;
+use lanes::Lanes;
+pub use lanes::SlotClass;
+pub use spilling::{RowSink, SpillingBatcher};
 
 /// The maximum number of lanes.
 pub const LANES_MAX: usize = 128;
@@ -30,8 +35,6 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 pub struct TaggedBatch<T> {
     /// The rows.
     pub batch: Batch,
-    /// Each row's number among its duplicates; empty in all batches or in none.
-    pub copies: Vec<u32>,
     /// What the rows have in common, such as their file.
     pub tag: T,
 }
@@ -41,11 +44,11 @@ pub struct TaggedBatch<T> {
 pub enum Released<T> {
     /// A batch as it was added.
     Unchanged(TaggedBatch<T>),
-    /// Rows of the lane with this number. They must be written after the earlier rows of that lane and after unchanged batches.
-    Lane(usize, Lane<T>),
+    /// Rows of these slots. They must be written after the earlier rows of those slots and after unchanged batches.
+    Lane(SlotClass, Lane<T>),
 }
 
-/// Collects rows by entity, in bounded memory.
+/// Collects rows by entity, in bounded memory. Pure.
 #[derive(Debug)]
 pub struct EntityBatcher<T> {
     keys: Vec<String>,
@@ -55,11 +58,11 @@ pub struct EntityBatcher<T> {
     /// The first batches, while the input may still turn out to be small.
     held: Vec<TaggedBatch<T>>,
     held_bytes: usize,
-    /// Empty while batches are held.
-    lanes: Vec<Lane<T>>,
+    /// `None` while batches are held.
+    lanes: Option<Lanes<T>>,
 }
 
-impl<T: Clone> EntityBatcher<T> {
+impl<T: Clone + PartialEq> EntityBatcher<T> {
     /// A batcher for a view with these join keys. `lanes` is rounded down to a power of two, at most [`LANES_MAX`].
     pub fn new(keys: Vec<String>, lanes: usize) -> Self {
         Self {
@@ -68,7 +71,7 @@ impl<T: Clone> EntityBatcher<T> {
             names: Vec::new(),
             held: Vec::new(),
             held_bytes: 0,
-            lanes: Vec::new(),
+            lanes: None,
         }
     }
 
@@ -80,19 +83,22 @@ impl<T: Clone> EntityBatcher<T> {
             released = self.drain();
             self.names.clone_from(&added.batch.names);
         }
-        if !self.lanes.is_empty() {
-            self.distribute(added, &mut released);
-            return released;
+        if self.lanes.is_none() {
+            self.held_bytes +=
+                added.batch.rows() * self.names.len() * size_of::<Value>() + added.batch.bytes();
         }
-        self.held_bytes += added.batch.rows() * self.names.len() * size_of::<Value>() + added.batch.bytes();
         self.held.push(added);
         let rows: usize = self.held.iter().map(|held| held.batch.rows()).sum();
-        if rows > HELD_ROWS_MAX || self.held_bytes > HELD_BYTES_MAX {
-            self.lanes = (0..self.lane_count).map(|_| Lane::new(&self.names)).collect();
-            self.held_bytes = 0;
-            for held in std::mem::take(&mut self.held) {
-                self.distribute(held, &mut released);
-            }
+        if self.lanes.is_none() && rows <= HELD_ROWS_MAX && self.held_bytes <= HELD_BYTES_MAX {
+            return released;
+        }
+        self.held_bytes = 0;
+        let new = || Lanes::new(SlotClass::ALL, self.lane_count, &self.names);
+        let lanes = self.lanes.get_or_insert_with(new);
+        for TaggedBatch { batch, tag } in self.held.drain(..) {
+            let slots = slots(&batch, &self.keys);
+            let full = lanes.add(Lane::from_batch(batch, tag, slots));
+            released.extend(full.into_iter().map(|(class, lane)| Released::Lane(class, lane)));
         }
         released
     }
@@ -100,67 +106,34 @@ impl<T: Clone> EntityBatcher<T> {
     /// Returns all remaining rows.
     pub fn drain(&mut self) -> Vec<Released<T>> {
         self.held_bytes = 0;
-        let lanes = self.lanes.drain(..).enumerate();
-        let lanes = lanes.filter(|(_, lane)| !lane.is_empty());
+        let lanes = self.lanes.take().into_iter().flat_map(Lanes::finish);
         let held = self.held.drain(..).map(Released::Unchanged);
-        held.chain(lanes.map(|(number, lane)| Released::Lane(number, lane)))
+        held.chain(lanes.map(|(class, lane)| Released::Lane(class, lane)))
             .collect()
     }
 
     /// The approximate memory of the collected rows.
     pub fn bytes(&self) -> usize {
-        self.held_bytes + self.lanes.iter().map(Lane::bytes).sum::<usize>()
+        self.held_bytes + self.lanes.as_ref().map_or(0, Lanes::bytes)
     }
+}
 
-    fn distribute(&mut self, mut added: TaggedBatch<T>, released: &mut Vec<Released<T>>) {
-        let numbers = self.lane_numbers(&added.batch);
-        let mut rows = vec![Vec::new(); self.lane_count];
-        for (row, number) in numbers.iter().enumerate() {
-            rows[*number].push(row);
-        }
-        let columns: Vec<SourceColumn> = added
-            .batch
-            .columns
-            .iter()
-            .map(|it| SourceColumn::new(it))
-            .collect();
-        let mut errors = vec![Vec::new(); self.lane_count];
-        for cell in added.batch.bad_cells.drain(..) {
-            errors[numbers[cell.row]].push(cell);
-        }
-        self.lanes[0].add_malformed(std::mem::take(&mut added.batch.bad_rows));
-        for (number, (lane, errors)) in self.lanes.iter_mut().zip(errors).enumerate() {
-            let mut release = |lane: &mut Lane<T>| {
-                let full = std::mem::replace(lane, Lane::new(&self.names));
-                released.push(Released::Lane(number, full));
-            };
-            if !lane.is_empty() && !lane.has_capacity(rows[number].len()) {
-                release(lane);
-            }
-            lane.append((&mut added, &columns), &rows[number], errors);
-            if !lane.has_capacity(0) {
-                release(lane);
-            }
-        }
-    }
-
-    /// The lane of each row. Invalid parts of a key are ignored: such a row is rejected, whatever its lane.
-    fn lane_numbers(&self, batch: &Batch) -> Vec<usize> {
-        let columns: Vec<&[Value]> = self.keys.iter().filter_map(|name| batch.column(name)).collect();
-        let mut key = EntityKey(Vec::new());
-        let number = |row: usize| {
-            key.0.clear();
-            key.0
-                .extend(columns.iter().filter_map(|column| column[row].key_part()));
-            usize::from(slot_of_entity(&key)) & (self.lane_count - 1)
-        };
-        (0..batch.rows()).map(number).collect()
-    }
+/// The slot of each row. Invalid parts of a key are ignored: such a row is rejected, whatever its lane.
+fn slots(batch: &Batch, keys: &[String]) -> Vec<u16> {
+    let columns: Vec<&[Value]> = keys.iter().filter_map(|name| batch.column(name)).collect();
+    let mut key = EntityKey(Vec::new());
+    let slot = |row: usize| {
+        key.0.clear();
+        key.0
+            .extend(columns.iter().filter_map(|column| column[row].key_part()));
+        slot_of_entity(&key)
+    };
+    (0..batch.rows()).map(slot).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
     use std::ops::Range;
 
     use super::*;
@@ -175,8 +148,8 @@ mod tests {
         }
     }
 
-    fn batch(column: &str, rows: Range<u64>) -> TaggedBatch<u64> {
-        let key = |row: u64| Value::String(format!("card-{}", row % 50));
+    pub(super) fn batch(column: &str, rows: Range<u64>, cards: u64) -> TaggedBatch<u64> {
+        let key = |row: u64| Value::String(format!("card-{}", row % cards));
         let mut batch = Batch {
             names: vec!["card".to_owned(), column.to_owned()],
             columns: vec![rows.clone().map(key).collect(), rows.clone().map(value).collect()],
@@ -191,7 +164,6 @@ mod tests {
         }
         TaggedBatch {
             batch,
-            copies: rows.clone().map(|row| row as u32).collect(),
             tag: rows.start / 10_000,
         }
     }
@@ -199,42 +171,55 @@ mod tests {
     #[test]
     fn small_input_is_unchanged() {
         let mut batcher = EntityBatcher::new(vec!["card".to_owned()], LANES_MAX);
-        assert!(batcher.add(batch("a", 0..10)).is_empty());
-        let [first, second] = [batcher.add(batch("b", 10..20)), batcher.drain()];
-        assert!(matches!(&first[..], [Released::Unchanged(it)] if it.batch == batch("a", 0..10).batch));
-        assert!(matches!(&second[..], [Released::Unchanged(it)] if it.batch == batch("b", 10..20).batch));
+        assert!(batcher.add(batch("a", 0..10, 50)).is_empty());
+        let [first, second] = [batcher.add(batch("b", 10..20, 50)), batcher.drain()];
+        assert!(matches!(&first[..], [Released::Unchanged(it)] if it.batch == batch("a", 0..10, 50).batch));
+        assert!(matches!(&second[..], [Released::Unchanged(it)] if it.batch == batch("b", 10..20, 50).batch));
     }
 
-    #[test]
-    fn rows_keep_their_data_and_their_order_within_an_entity() {
-        let mut batcher = EntityBatcher::new(vec!["card".to_owned()], 2);
-        let add = |number: u64| batcher.add(batch("a", number * 10_000..(number + 1) * 10_000));
-        let mut released: Vec<_> = (0..12).flat_map(add).collect();
-        assert!(!released.is_empty(), "full lanes are released early");
-        released.extend(batcher.drain());
-        let mut by_card: BTreeMap<u64, (usize, Vec<u64>)> = BTreeMap::new();
-        for rows in released {
-            let Released::Lane(number, lane) = rows else {
+    /// Checks that every row is released once, with its data and in its entity's order. Returns the requests of each card.
+    pub(super) fn check_rows(
+        released: Vec<Released<u64>>,
+        count: u64,
+        cards: u64,
+    ) -> BTreeMap<u64, BTreeSet<usize>> {
+        let mut by_card: BTreeMap<u64, (SlotClass, Vec<u64>)> = BTreeMap::new();
+        let mut requests: BTreeMap<u64, BTreeSet<usize>> = BTreeMap::new();
+        for (request, rows) in released.into_iter().enumerate() {
+            let Released::Lane(class, lane) = rows else {
                 panic!("the input is large");
             };
-            let (batch, copies, tags) = lane.into_parts();
-            for (position, RowLocation { row, .. }) in batch.locations.iter().copied().enumerate() {
+            let (batch, tags) = lane.into_parts();
+            for (position, RowLocation { row, line }) in batch.locations.iter().copied().enumerate() {
+                let card = Value::String(format!("card-{}", row % cards));
+                assert_eq!((&batch.columns[0][position], line), (&card, row + 2));
                 assert_eq!(batch.columns[1][position], value(row));
-                assert_eq!(u64::from(copies[position]), row);
                 assert_eq!(
                     tags.iter().find(|(end, _)| position < *end).unwrap().1,
                     row / 10_000
                 );
                 let error = (row % 1_000 == 0).then(|| format!("column `a`: {row}"));
                 assert_eq!(batch.row_error(position), error);
-                let (first_lane, rows) = by_card.entry(row % 50).or_insert((number, Vec::new()));
-                assert_eq!(*first_lane, number);
+                let (first_class, rows) = by_card.entry(row % cards).or_insert((class, Vec::new()));
+                assert!(first_class.overlaps(class));
                 rows.push(row);
+                requests.entry(row % cards).or_default().insert(request);
             }
         }
-        assert_eq!(by_card.len(), 50);
+        assert_eq!(by_card.len() as u64, cards);
         for (card, (_, rows)) in by_card {
-            assert_eq!(rows, (card..120_000).step_by(50).collect::<Vec<_>>());
+            assert_eq!(rows, (card..count).step_by(cards as usize).collect::<Vec<_>>());
         }
+        requests
+    }
+
+    #[test]
+    fn rows_keep_their_data_and_their_order_within_an_entity() {
+        let mut batcher = EntityBatcher::new(vec!["card".to_owned()], 2);
+        let add = |number: u64| batcher.add(batch("a", number * 10_000..(number + 1) * 10_000, 50));
+        let mut released: Vec<_> = (0..12).flat_map(add).collect();
+        assert!(!released.is_empty(), "full lanes are released early");
+        released.extend(batcher.drain());
+        check_rows(released, 120_000, 50);
     }
 }

@@ -44,7 +44,9 @@ pub use batch::{BadCell, BadRow, Batch, RowLocation};
 pub use cell::{to_json, value_from_json};
 pub use columnar::{RowKeys, read_parquet_metadata};
 pub use duplicates::{CopyNumbers, DuplicateCounter};
-pub use entity_batcher::{EntityBatcher, LANE_BYTES, LANES_MAX, Lane, Released, TaggedBatch};
+pub use entity_batcher::{
+    EntityBatcher, LANE_BYTES, LANES_MAX, Lane, Released, RowSink, SlotClass, SpillingBatcher, TaggedBatch,
+};
 pub use error::FileReadError;
 pub use format::{HEAD_BYTES, detect_format, is_table, skip_reason, skip_reason_by_name};
 pub use json_rows::RowDecoder;

@@ -16,7 +16,9 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Output, print_notice};
 use covey_cli_core::progress;
 use covey_client::Client;
-use covey_files::{ColumnSelection, DuplicateCounter, EntityBatcher, FilteredBatch, LANES_MAX, ReadOptions};
+use covey_files::{
+    ColumnSelection, DuplicateCounter, FilteredBatch, ReadOptions, SlotClass, SpillingBatcher,
+};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::Timestamp;
@@ -153,11 +155,11 @@ impl Push {
         let counter = (!self.count_again && !self.replace).then(DuplicateCounter::default);
         // A producer's sequence numbers must mean the same rows in every release.
         let may_rearrange = self.producer.is_none() && self.batch_size.is_none() && reader.views.is_empty();
-        let batcher = may_rearrange.then(|| EntityBatcher::new(reader.keys.clone(), LANES_MAX));
+        let batcher = may_rearrange.then(|| SpillingBatcher::new(reader.keys.clone()));
         let mut events = pages::start(reader, counter, batcher);
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
-        // The lane of each in-flight request, and the page that waits for them.
-        let (mut lanes, mut waiting) = (Vec::<Option<usize>>::new(), None::<Page>);
+        // The slots of each in-flight request, and the page that waits for them.
+        let (mut lanes, mut waiting) = (Vec::<Option<SlotClass>>::new(), None::<Page>);
         let (mut supports_bulk, mut is_read) = (None, false);
         loop {
             let is_ready = |page: &mut Page| {
@@ -181,7 +183,7 @@ impl Push {
                     bar.inc(tally.record_response(result)?);
                 }
                 event = events.recv(), if waiting.is_none() && !is_read => match event.ok_or_else(crash_error)?? {
-                    PageEvent::Rows(rows) => waiting = Some(Page::new(*rows)),
+                    PageEvent::Rows(rows) => waiting = Some(*rows),
                     PageEvent::End => is_read = true,
                     PageEvent::Read(read) => {
                         if let Some(read) = tally.record_read(read) {

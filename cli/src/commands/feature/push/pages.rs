@@ -1,11 +1,14 @@
 //! Turns the batches of the input into the rows of requests, on a separate thread. A large input is rearranged by entity.
 
+use std::io;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, NullArray, RecordBatch};
 use arrow_ipc::writer::StreamWriter;
 use covey_cli_core::error::CliError;
-use covey_files::{Batch, CopyNumbers, DuplicateCounter, EntityBatcher, Released, TaggedBatch, arrow_array};
+use covey_files::{
+    Batch, DuplicateCounter, Released, RowSink, SlotClass, SpillingBatcher, TaggedBatch, arrow_array,
+};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::{DataType, Value};
@@ -16,16 +19,14 @@ use super::stream::StreamViews;
 use super::tally::InFlightBatch;
 
 /// The maximum number of events that wait for the sender.
-const QUEUED_EVENTS_MAX: usize = 16;
+const QUEUED_EVENTS_MAX: usize = 4;
 
-/// Where a batch comes from.
-#[derive(Clone)]
+/// Where rows come from.
+#[derive(Clone, PartialEq)]
 pub(super) struct BatchOrigin {
     file: Arc<Source>,
-    sequence: u64,
-    view_copies: Vec<v1::ViewCopies>,
-    /// Whether a row duplicates one of an earlier batch.
-    repeats_earlier: bool,
+    /// The producer and its sequence number.
+    producer: Option<(String, u64)>,
 }
 
 /// The next thing for the sender to handle.
@@ -33,7 +34,7 @@ pub(super) enum PageEvent {
     /// What the reader reported, without the rows to send.
     Read(ReadEvent),
     /// Rows to send.
-    Rows(Box<Released<BatchOrigin>>),
+    Rows(Box<Page>),
     /// All rows were passed on.
     End,
 }
@@ -46,41 +47,94 @@ pub(super) struct Page {
     /// The producer and its sequence number.
     pub(super) producer: Option<(String, u64)>,
     pub(super) sent: InFlightBatch,
+    /// Whether a row duplicates one of an earlier request.
     repeats_earlier: bool,
 }
 
 impl Page {
-    pub(super) fn new(rows: Released<BatchOrigin>) -> Self {
-        match rows {
-            Released::Unchanged(TaggedBatch { batch, copies, tag }) => Self {
-                producer: tag.file.producer.clone().map(|name| (name, tag.sequence)),
-                sent: InFlightBatch::new(&batch, vec![(batch.rows(), tag.file)], None),
-                repeats_earlier: tag.repeats_earlier,
-                view_copies: tag.view_copies,
-                batch,
-                copies,
-            },
-            Released::Lane(number, lane) => {
-                let (batch, copies, origins) = lane.into_parts();
-                let files = origins.into_iter().map(|(end, origin)| (end, origin.file));
-                Self {
-                    producer: None,
-                    sent: InFlightBatch::new(&batch, files.collect(), Some(number)),
-                    repeats_earlier: false,
-                    view_copies: Vec::new(),
-                    batch,
-                    copies,
-                }
+    fn new(rows: Released<BatchOrigin>) -> Self {
+        let (batch, files, lane, producer) = match rows {
+            Released::Unchanged(TaggedBatch { batch, tag }) => {
+                let files = vec![(batch.rows(), tag.file)];
+                (batch, files, None, tag.producer)
             }
+            Released::Lane(class, lane) => {
+                let (batch, origins) = lane.into_parts();
+                let files = origins.into_iter().map(|(end, origin)| (end, origin.file));
+                (batch, files.collect(), Some(class), None)
+            }
+        };
+        Self {
+            sent: InFlightBatch::new(&batch, files, lane),
+            batch,
+            producer,
+            copies: Vec::new(),
+            view_copies: Vec::new(),
+            repeats_earlier: false,
         }
     }
 
-    /// Whether it must wait for an earlier request with rows of this lane, or with an unchanged batch.
-    pub(super) const fn follows(&self, earlier: Option<usize>) -> bool {
+    /// Whether it must wait for an earlier request with rows of these slots, or with an unchanged batch.
+    pub(super) fn follows(&self, earlier: Option<SlotClass>) -> bool {
         match (self.sent.lane, earlier) {
-            (Some(lane), Some(earlier)) => lane == earlier,
+            (Some(lane), Some(earlier)) => lane.overlaps(earlier),
             (None, None) => self.repeats_earlier,
             (Some(_), None) | (None, Some(_)) => true,
+        }
+    }
+}
+
+/// Numbers duplicate rows, and passes pages to the sender.
+struct PageSink {
+    sender: mpsc::Sender<Result<PageEvent, CliError>>,
+    views: StreamViews,
+    counter: Option<DuplicateCounter>,
+}
+
+impl PageSink {
+    /// Fails once the push has failed.
+    fn send(&self, event: Result<PageEvent, CliError>) -> io::Result<()> {
+        let sent = self.sender.blocking_send(event);
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn send_all(
+        &mut self,
+        mut batches: mpsc::Receiver<Result<ReadEvent, CliError>>,
+        mut batcher: Option<SpillingBatcher<BatchOrigin>>,
+    ) -> io::Result<()> {
+        while let Some(mut event) = batches.blocking_recv() {
+            let rows = event.as_mut().ok().and_then(take_rows);
+            self.send(event.map(PageEvent::Read))?;
+            match (rows, &mut batcher) {
+                (Some(rows), Some(batcher)) => batcher.add(rows, self)?,
+                (Some(rows), None) => self.release(Released::Unchanged(rows))?,
+                (None, _) => {}
+            }
+        }
+        batcher.map_or(Ok(()), |batcher| batcher.finish(self))
+    }
+}
+
+impl RowSink<BatchOrigin> for PageSink {
+    fn release(&mut self, rows: Released<BatchOrigin>) -> io::Result<()> {
+        let mut page = Page::new(rows);
+        match &mut self.counter {
+            None => {}
+            Some(counter) if self.views.is_empty() => {
+                let numbers = counter.number(&page.batch);
+                (page.copies, page.repeats_earlier) = (numbers.copies, numbers.repeats_earlier);
+            }
+            Some(counter) => {
+                (page.view_copies, page.repeats_earlier) = self.views.number(counter, &page.batch)
+            }
+        }
+        self.send(Ok(PageEvent::Rows(Box::new(page))))
+    }
+
+    fn complete_entities(&mut self) {
+        if let Some(counter) = &mut self.counter {
+            *counter = DuplicateCounter::default();
         }
     }
 }
@@ -88,69 +142,40 @@ impl Page {
 /// Starts reading. `counter` numbers duplicate rows, and `batcher` rearranges the rows.
 pub(super) fn start(
     reader: Reader,
-    mut counter: Option<DuplicateCounter>,
-    mut batcher: Option<EntityBatcher<BatchOrigin>>,
+    counter: Option<DuplicateCounter>,
+    batcher: Option<SpillingBatcher<BatchOrigin>>,
 ) -> mpsc::Receiver<Result<PageEvent, CliError>> {
     let views = reader.views.clone();
-    let ((sender, receiver), mut batches) = (mpsc::channel(QUEUED_EVENTS_MAX), reader.start());
+    let ((sender, receiver), batches) = (mpsc::channel(QUEUED_EVENTS_MAX), reader.start());
     tokio::task::spawn_blocking(move || {
-        let send_rows = |released: Vec<Released<BatchOrigin>>| {
-            let mut events = released.into_iter().map(|rows| PageEvent::Rows(Box::new(rows)));
-            events.all(|event| sender.blocking_send(Ok(event)).is_ok())
+        let mut sink = PageSink {
+            sender,
+            views,
+            counter,
         };
-        while let Some(mut event) = batches.blocking_recv() {
-            let rows = event
-                .as_mut()
-                .ok()
-                .and_then(|event| take_rows(event, &views, counter.as_mut()));
-            // The receiver is gone once the push has failed.
-            if sender.blocking_send(event.map(PageEvent::Read)).is_err() {
-                return;
-            }
-            let released = match (rows, &mut batcher) {
-                (Some(rows), Some(batcher)) => batcher.add(rows),
-                (Some(rows), None) => vec![Released::Unchanged(rows)],
-                (None, _) => Vec::new(),
-            };
-            if !send_rows(released) {
-                return;
-            }
-        }
-        send_rows(batcher.as_mut().map(EntityBatcher::drain).unwrap_or_default());
         // The receiver must not take a crash of this thread for the end of the input.
-        let _ = sender.blocking_send(Ok(PageEvent::End));
+        let end = sink.send_all(batches, batcher).map(|()| PageEvent::End);
+        let unreadable = |error| {
+            let message = format!("cannot read the rows back from a temporary file: {error}");
+            CliError::rejected(message, "check the disk of TMPDIR, and push the input again")
+        };
+        // The receiver is gone once the push has failed.
+        let _ = sink.send(end.map_err(unreadable));
     });
     receiver
 }
 
-/// Takes the rows to send, if there are any.
-fn take_rows(
-    event: &mut ReadEvent,
-    views: &StreamViews,
-    counter: Option<&mut DuplicateCounter>,
-) -> Option<TaggedBatch<BatchOrigin>> {
+/// Takes the rows to send out of an event.
+fn take_rows(event: &mut ReadEvent) -> Option<TaggedBatch<BatchOrigin>> {
     let ReadEvent::Batch(read) = event else {
         return None;
     };
     let batch = Some(std::mem::take(&mut read.filtered.batch)).filter(|batch| batch.rows() > 0)?;
-    let (copies, (view_copies, repeats_earlier)) = match counter {
-        None => (Vec::new(), (Vec::new(), false)),
-        Some(counter) if views.is_empty() => {
-            let CopyNumbers {
-                copies,
-                repeats_earlier,
-            } = counter.number(&batch);
-            (copies, (Vec::new(), repeats_earlier))
-        }
-        Some(counter) => (Vec::new(), views.number(counter, &batch)),
-    };
     let tag = BatchOrigin {
         file: Arc::clone(&read.file),
-        sequence: read.sequence,
-        view_copies,
-        repeats_earlier,
+        producer: read.file.producer.clone().map(|name| (name, read.sequence)),
     };
-    Some(TaggedBatch { batch, copies, tag })
+    Some(TaggedBatch { batch, tag })
 }
 
 /// The rows of a bulk request: Arrow, which is cheaper to encode and decode, unless a column has lists or mixed types.

@@ -43,7 +43,7 @@ pub(super) struct Reader {
 }
 
 /// An input file.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Source {
     /// Its path, if there are several files.
     name: Option<String>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, warn};
-use covey_files::{BadRow, Batch, RowLocation};
+use covey_files::{BadRow, Batch, RowLocation, SlotClass};
 use covey_proto::v1;
 use covey_sources::SkippedFile;
 
@@ -24,8 +24,8 @@ const SKIPPED_FILES_MAX: usize = 100;
 pub(super) struct InFlightBatch {
     /// The files of the rows, each with the position after its last row.
     files: Vec<(usize, Arc<Source>)>,
-    /// The lane of rows that were rearranged by entity.
-    pub(super) lane: Option<usize>,
+    /// The slots of rows that were rearranged by entity.
+    pub(super) lane: Option<SlotClass>,
     positions: Vec<RowLocation>,
     /// Parse errors by row.
     errors: BTreeMap<u64, String>,
@@ -33,7 +33,7 @@ pub(super) struct InFlightBatch {
 
 impl InFlightBatch {
     /// The positions and the errors of a batch's rows.
-    pub(super) fn new(batch: &Batch, files: Vec<(usize, Arc<Source>)>, lane: Option<usize>) -> Self {
+    pub(super) fn new(batch: &Batch, files: Vec<(usize, Arc<Source>)>, lane: Option<SlotClass>) -> Self {
         let error = |row: usize| Some((row as u64, batch.row_error(row)?));
         let mut rows: Vec<usize> = batch.bad_cells.iter().map(|cell| cell.row).collect();
         rows.sort_unstable();

@@ -58,10 +58,7 @@ impl GatheredRows {
                 return end.map(|()| None);
             }
             match self.rows.next().await {
-                Ok(Some(batch)) => {
-                    let (copies, tag) = (Vec::new(), ());
-                    self.ready.extend(batcher.add(TaggedBatch { batch, copies, tag }));
-                }
+                Ok(Some(batch)) => self.ready.extend(batcher.add(TaggedBatch { batch, tag: () })),
                 end => self.end = Some(end.map(drop)),
             }
             let bytes = batcher.bytes() + self.ready.iter().map(released_bytes).sum::<usize>();

@@ -1,0 +1,255 @@
+//! Groups a whole input by entity, through an anonymous temporary file.
+//!
+//! The lanes in memory hold about two million rows. With many entities, that is too few rows of each to form blocks. Full lanes are
+//! therefore written to a file. At the end, the rows of each lane are read back and divided into lanes that fit one request.
+//!
+//! If the file cannot be written or reaches its limit, the rows so far are released and the grouping starts again.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
+
+use super::lane::Lane;
+use super::lanes::{Lanes, SlotClass};
+use super::{EntityBatcher, LANES_MAX, Released, TaggedBatch};
+
+/// The maximum size of the file.
+const FILE_BYTES_MAX: u64 = 16 << 30;
+/// The maximum memory for the error details of the rows in the file.
+const DETAILS_BYTES_MAX: usize = 64 << 20;
+/// The target size of a released lane relative to a request, so that most lanes fit into one.
+const FILL: f64 = 0.8;
+/// The number of lanes that are read back together, so that consecutive requests go to different groups.
+const ROUND_LANES_MAX: usize = 4;
+
+/// Receives the rows of a [`SpillingBatcher`].
+pub trait RowSink<T> {
+    /// Takes rows. An error ends the grouping.
+    fn release(&mut self, rows: Released<T>) -> io::Result<()>;
+
+    /// Reports that no entity of the rows so far has further rows.
+    fn complete_entities(&mut self);
+}
+
+/// Collects all rows before it releases any, in bounded memory. Blocks.
+#[derive(Debug)]
+pub struct SpillingBatcher<T> {
+    batcher: EntityBatcher<T>,
+    /// The full lanes, in input order, by the index of their class.
+    stored: Vec<Vec<Chunk<T>>>,
+    /// The size of the stored rows, in requests.
+    requests: f64,
+    details_bytes: usize,
+    file: Option<File>,
+    file_bytes: u64,
+    file_bytes_max: u64,
+    has_released: bool,
+}
+
+#[derive(Debug)]
+struct Chunk<T> {
+    lane: Lane<T>,
+    /// Where the file has the lane's rows; `None` if they are in memory.
+    place: Option<Range<u64>>,
+}
+
+impl<T: Clone + PartialEq> SpillingBatcher<T> {
+    /// A batcher for a view with these join keys.
+    pub fn new(keys: Vec<String>) -> Self {
+        Self {
+            batcher: EntityBatcher::new(keys, LANES_MAX),
+            stored: (0..LANES_MAX).map(|_| Vec::new()).collect(),
+            requests: 0.0,
+            details_bytes: 0,
+            file: None,
+            file_bytes: 0,
+            file_bytes_max: FILE_BYTES_MAX,
+            has_released: false,
+        }
+    }
+
+    /// Adds a batch. Earlier rows are released only if their columns differ, or if there is no room for them.
+    pub fn add(&mut self, added: TaggedBatch<T>, sink: &mut impl RowSink<T>) -> io::Result<()> {
+        if added.batch.names != self.batcher.names {
+            self.release_all(sink, false)?;
+        }
+        let mut has_room = true;
+        for released in self.batcher.add(added) {
+            let Released::Lane(class, mut lane) = released else {
+                unreachable!("unchanged batches are released before the columns change");
+            };
+            self.requests += lane.fill();
+            let place = self.write(&lane);
+            if place.is_some() {
+                lane.forget_rows();
+                self.details_bytes += lane.bytes();
+            }
+            has_room &= place.is_some() && self.details_bytes <= DETAILS_BYTES_MAX;
+            self.stored[class.index()].push(Chunk { lane, place });
+        }
+        match has_room {
+            true => Ok(()),
+            false => self.release_all(sink, false),
+        }
+    }
+
+    /// Releases all remaining rows.
+    pub fn finish(mut self, sink: &mut impl RowSink<T>) -> io::Result<()> {
+        let is_whole_input = !self.has_released;
+        self.release_all(sink, is_whole_input)
+    }
+
+    fn release_all(&mut self, sink: &mut impl RowSink<T>, is_whole_input: bool) -> io::Result<()> {
+        let is_in_memory = self.stored.iter().all(Vec::is_empty);
+        for released in self.batcher.drain() {
+            self.has_released = true;
+            match released {
+                Released::Lane(class, lane) if !is_in_memory => {
+                    self.requests += lane.fill();
+                    self.stored[class.index()].push(Chunk { lane, place: None });
+                }
+                released => sink.release(released)?,
+            }
+        }
+        if is_in_memory {
+            return Ok(());
+        }
+        self.has_released = true;
+        let parts = (self.requests / FILL / LANES_MAX as f64).ceil() as usize;
+        let parts = parts.next_power_of_two().min(LANES_MAX);
+        let round = (LANES_MAX / parts).min(ROUND_LANES_MAX);
+        for first in (0..LANES_MAX).step_by(round) {
+            self.release_round(first..first + round, parts, sink)?;
+            if is_whole_input {
+                sink.complete_entities();
+            }
+        }
+        (self.requests, self.details_bytes, self.file, self.file_bytes) = (0.0, 0, None, 0);
+        Ok(())
+    }
+
+    /// Divides each of these stored lanes into `parts` lanes, and releases them alternately.
+    fn release_round(
+        &mut self,
+        indexes: Range<usize>,
+        parts: usize,
+        sink: &mut impl RowSink<T>,
+    ) -> io::Result<()> {
+        let mut remaining = Vec::new();
+        for index in indexes {
+            let mut lanes = Lanes::new(SlotClass::ALL.part(index, LANES_MAX), parts, &self.batcher.names);
+            for chunk in std::mem::take(&mut self.stored[index]) {
+                for (class, full) in lanes.add(self.read(chunk)?) {
+                    sink.release(Released::Lane(class, full))?;
+                }
+            }
+            remaining.extend(lanes.finish());
+        }
+        remaining.sort_by_key(|(class, _)| class.index());
+        let mut remaining = remaining.into_iter();
+        remaining.try_for_each(|(class, lane)| sink.release(Released::Lane(class, lane)))
+    }
+
+    /// Appends the rows of a lane to the file; `None` if there is no room.
+    fn write(&mut self, lane: &Lane<T>) -> Option<Range<u64>> {
+        let bytes = lane.encode_rows();
+        let place = self.file_bytes..self.file_bytes + bytes.len() as u64;
+        if place.end > self.file_bytes_max {
+            return None;
+        }
+        if self.file.is_none() {
+            self.file = tempfile::tempfile().ok();
+        }
+        let file = self.file.as_mut()?;
+        file.seek(SeekFrom::Start(place.start)).ok()?;
+        file.write_all(&bytes).ok()?;
+        self.file_bytes = place.end;
+        Some(place)
+    }
+
+    fn read(&mut self, Chunk { mut lane, place }: Chunk<T>) -> io::Result<Lane<T>> {
+        if let (Some(place), Some(file)) = (place, &mut self.file) {
+            let mut bytes = vec![0; (place.end - place.start) as usize];
+            file.seek(SeekFrom::Start(place.start))?;
+            file.read_exact(&mut bytes)?;
+            lane.decode_rows(&bytes).ok_or(io::ErrorKind::InvalidData)?;
+        }
+        Ok(lane)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::super::tests::{batch, check_rows};
+    use super::*;
+
+    const CARDS: u64 = 3_000;
+    const ROWS: u64 = 60_000;
+
+    #[derive(Default)]
+    struct Collected {
+        released: Vec<Released<u64>>,
+        /// The number of releases before each report of complete entities.
+        completions: Vec<usize>,
+    }
+
+    impl RowSink<u64> for Collected {
+        fn release(&mut self, rows: Released<u64>) -> io::Result<()> {
+            self.released.push(rows);
+            Ok(())
+        }
+
+        fn complete_entities(&mut self) {
+            self.completions.push(self.released.len());
+        }
+    }
+
+    /// Groups rows that are wide enough to fill every lane.
+    fn group(file_bytes_max: u64) -> Collected {
+        let mut batcher = SpillingBatcher {
+            file_bytes_max,
+            ..SpillingBatcher::new(vec!["card".to_owned()])
+        };
+        let mut sink = Collected::default();
+        for first in (0..ROWS).step_by(1_000) {
+            let mut rows = batch("a", first..first + 1_000, CARDS);
+            rows.batch.names.push("note".to_owned());
+            let note = covey_state::Value::String("n".repeat(1_500));
+            rows.batch.columns.push(vec![note; 1_000]);
+            batcher.add(rows, &mut sink).unwrap();
+        }
+        batcher.finish(&mut sink).unwrap();
+        sink
+    }
+
+    #[test]
+    fn each_entity_is_in_one_request() {
+        let Collected {
+            released,
+            completions,
+        } = group(FILE_BYTES_MAX);
+        assert_eq!(completions.len(), LANES_MAX / ROUND_LANES_MAX);
+        assert_eq!(completions.last(), Some(&released.len()));
+        let requests: BTreeMap<u64, BTreeSet<usize>> = check_rows(released, ROWS, CARDS);
+        let whole = requests.values().filter(|requests| requests.len() == 1).count();
+        assert!(whole as u64 > CARDS * 9 / 10, "{whole}");
+        for requests in requests.values() {
+            let round = |request: &usize| completions.partition_point(|end| end <= request);
+            assert_eq!(requests.iter().map(round).collect::<BTreeSet<_>>().len(), 1);
+        }
+    }
+
+    #[test]
+    fn rows_are_released_early_without_room_in_the_file() {
+        for file_bytes_max in [0, 4 << 20] {
+            let Collected {
+                released,
+                completions,
+            } = group(file_bytes_max);
+            assert_eq!(completions, []);
+            check_rows(released, ROWS, CARDS);
+        }
+    }
+}
