@@ -6,6 +6,8 @@ import signal
 import subprocess
 import sys
 import time
+import urllib.error
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -39,6 +41,17 @@ def test_a_directory_keeps_its_data_and_has_one_node_at_a_time(tmp_path: Path) -
     with covey.start(directory) as client:
         view = covey.FeatureView(name="cards", entity="card", columns=[covey.Column("x", "int64")])
         assert client.apply(view)[0].version == 1
+
+
+def test_a_restarted_node_knows_its_whole_catalog_at_the_first_request(tmp_path: Path) -> None:
+    for _ in range(3):
+        with covey.start(tmp_path / "node") as client:
+            assert client.node
+            url = f"http://{client.node.endpoint}/covey.v1.Features/Push"
+            body = b'{"view": "missing", "rows": {}}'
+            request = urllib.request.Request(url, body, {"Content-Type": "application/json"})
+            with pytest.raises(urllib.error.HTTPError, match="404"):
+                urllib.request.urlopen(request, timeout=30)  # noqa: S310 (our node)
 
 
 def test_nodes_that_start_at_the_same_time_get_their_own_ports(tmp_path: Path) -> None:

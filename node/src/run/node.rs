@@ -43,6 +43,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for draining in-flight requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a single node waits for its catalog before it serves requests.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the node checks whether a store has stopped.
 const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -80,7 +82,7 @@ impl RunningNode {
         (data, encryption): (DataDir, Encryption),
         identity: Identity,
         ports: Ports,
-        seeds: Vec<String>,
+        mut seeds: Vec<String>,
     ) -> anyhow::Result<Self> {
         let config = Arc::new(config);
         let metrics = Arc::new(Metrics::new()?);
@@ -124,11 +126,11 @@ impl RunningNode {
         bootstrap::record_cluster(&context.groups, &context.config, &data, identity.clone()).await?;
         let data = Arc::new(data);
         let last_known = identity.seeds.iter().map(|seed| seed.peer_addr.clone());
-        let former = data.former_addresses()?;
-        let seeds = seeds.into_iter().chain(last_known).chain(former).collect();
+        seeds.extend(last_known.chain(data.former_addresses()?));
         spawn_seed_persistence(&context, &root, &data, identity);
         membership.spawn(&root, seeds);
         services::spawn(&context, &root, observed, scheduling).await?;
+        wait_for_own_catalog(&context).await;
         let (health, api_routes) = services::public_routes(&context, admission).await?;
         listeners
             .serve((ports.api, tls), Audience::Clients, api_routes)
@@ -316,6 +318,19 @@ fn spawn_catalog_watch(
     root.run("catalog confirmation", move || {
         confirm_caught_up(host.clone(), catalog.clone())
     });
+}
+
+/// Waits until the catalog has caught up, if that needs no other node. The first requests then need no retry.
+async fn wait_for_own_catalog(context: &Context) {
+    let (host, node) = (context.groups.host(), context.groups.node());
+    if host
+        .group(GroupId::CONTROL)
+        .is_some_and(|group| group.voters == [node])
+    {
+        let caught_up = confirm_caught_up(host.clone(), context.control.clone());
+        // After a timeout, requests that need the whole catalog fail as unavailable.
+        let _ = tokio::time::timeout(CATALOG_TIMEOUT, caught_up).await;
+    }
 }
 
 /// Saves the addresses of the other nodes outside the groups, so that a node that has lost all its groups can still find the
