@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_state::GroupId;
+use covey_storage::GroupLog;
 use futures::StreamExt as _;
 use openraft::errors::RaftError;
 use tokio::sync::oneshot;
@@ -21,7 +22,7 @@ use crate::consensus::{Raft, Request};
 use crate::forward::Outcome;
 use crate::host::Inner;
 use crate::machine::{Committed, LogPosition, StateMachine};
-use crate::round_scheduler::{ActiveGroup, RoundScheduler};
+use crate::round_scheduler::{ActiveGroup, BatchSlot, RoundScheduler};
 
 /// How long a round may delay the next one: if the group is the only active one on the node, and if others are active too.
 const SOLO_DELAY_MAX: Duration = Duration::from_millis(5);
@@ -31,6 +32,7 @@ const SHARED_DELAY_MAX: Duration = Duration::from_millis(25);
 pub(crate) struct Proposals {
     group: GroupId,
     raft: Raft,
+    log: GroupLog,
     machine: Arc<dyn StateMachine>,
     /// Entries in one round.
     entries_max: usize,
@@ -52,10 +54,11 @@ struct Proposal {
 }
 
 impl Proposals {
-    pub(crate) fn new(inner: &Inner, group: GroupId, raft: Raft) -> Arc<Self> {
+    pub(crate) fn new(inner: &Inner, log: GroupLog, raft: Raft) -> Arc<Self> {
         Arc::new(Self {
-            group,
+            group: log.id(),
             raft,
+            log,
             machine: Arc::clone(&inner.machine),
             entries_max: inner.config.apply_entries_max,
             bytes_max: inner.config.append_bytes_max,
@@ -80,8 +83,14 @@ impl Proposals {
             !std::mem::replace(&mut queue.running, true)
         };
         if first {
+            let task = ProposalTask::new(self);
+            // Before the task starts, so that all groups of a request are announced before the first of them appends.
+            let slot = task.member.try_first();
+            if slot.is_some() {
+                self.log.announce_append();
+            }
             // In a separate task, because the caller may give up while others still wait.
-            tokio::spawn(ProposalTask::new(self).run());
+            tokio::spawn(task.run(slot));
         }
         receiver
             .await
@@ -177,9 +186,12 @@ impl ProposalTask {
         }
     }
 
-    async fn run(self) {
+    async fn run(self, mut first: Option<BatchSlot>) {
         while self.proposals.has_pending() {
-            let _slot = self.member.next().await;
+            let _slot = match first.take() {
+                Some(slot) => slot,
+                None => self.member.next().await,
+            };
             let round = self.proposals.next_round();
             if round.is_empty() {
                 return;

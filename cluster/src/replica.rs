@@ -142,7 +142,7 @@ impl Replica {
         let config = &inner.config;
         Ok(Arc::new(Self {
             group,
-            rounds: Proposals::new(inner, group, raft.clone()),
+            rounds: Proposals::new(inner, log.clone(), raft.clone()),
             leadership: Leadership::new(raft.clone(), acks, confirming, config),
             raft,
             snapshots,

@@ -1,7 +1,8 @@
 //! Starts the replication rounds of a node's groups in batches, so that they share frames, syncs and wake-ups.
 //!
 //! Invariants: a round starts immediately if no batch is in progress. Otherwise it starts when that batch finishes, or
-//! [`BATCH_TIMEOUT`] after that batch started.
+//! [`BATCH_TIMEOUT`] after that batch started. A batch that starts on an idle node also admits groups for [`OPEN_DURATION`], so
+//! that a request that writes to several groups takes one batch instead of two.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,6 +13,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long a slow round, for instance one with a distant quorum, may delay those of other groups.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// How long a batch that starts on an idle node admits further groups.
+const OPEN_DURATION: Duration = Duration::from_micros(500);
 
 /// A node's scheduler, which runs one batch at a time.
 #[derive(Debug, Default)]
@@ -29,6 +33,8 @@ struct State {
     in_flight: usize,
     /// Deadline for starting the next batch; `None` before the first.
     until: Option<Instant>,
+    /// Until when this batch admits further groups; `None` if it began with queued rounds.
+    open_until: Option<Instant>,
     /// Rounds queued for the next batch.
     waiting: Vec<oneshot::Sender<BatchSlot>>,
 }
@@ -49,6 +55,24 @@ impl RoundScheduler {
     pub(crate) fn enter(self: &Arc<Self>) -> ActiveGroup {
         self.active.fetch_add(1, Ordering::Relaxed);
         ActiveGroup(Arc::clone(self))
+    }
+
+    /// Starts a batch if there is none, or enters one that is still open.
+    fn try_join(self: &Arc<Self>) -> Option<BatchSlot> {
+        let now = Instant::now();
+        let mut state = self.lock();
+        if state.in_flight == 0 && state.waiting.is_empty() {
+            state.number += 1;
+            state.until = Some(now + BATCH_TIMEOUT);
+            state.open_until = Some(now + OPEN_DURATION);
+        } else if state.in_flight == 0 || state.open_until.is_none_or(|until| now >= until) {
+            return None;
+        }
+        state.in_flight += 1;
+        Some(BatchSlot {
+            scheduler: Arc::clone(self),
+            number: state.number,
+        })
     }
 
     /// Waits for the next batch.
@@ -76,6 +100,7 @@ impl RoundScheduler {
         }
         state.number += 1;
         state.until = Some(Instant::now() + BATCH_TIMEOUT);
+        state.open_until = None;
         let number = state.number;
         let waiting = std::mem::take(&mut state.waiting);
         state.in_flight = waiting.len();
@@ -96,6 +121,11 @@ impl ActiveGroup {
     /// Whether no other group of the node is active.
     pub(crate) fn is_alone(&self) -> bool {
         self.0.active.load(Ordering::Relaxed) <= 1
+    }
+
+    /// A slot for the group's first round, if that can start immediately.
+    pub(crate) fn try_first(&self) -> Option<BatchSlot> {
+        self.0.try_join()
     }
 
     /// Waits for the next batch. A group has at most one slot in a batch, so it must drop the previous one first.
@@ -197,6 +227,20 @@ mod tests {
         drop(slot);
         drop(third.now_or_never().unwrap());
         assert!(first.next().now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn simultaneous_rounds_share_a_batch_on_an_idle_node() {
+        let [first, second, late, later] = members();
+        let slots = [first.try_first().unwrap(), second.try_first().unwrap()];
+        assert_eq!(slots[0].number, slots[1].number);
+        tokio::time::advance(OPEN_DURATION).await;
+        assert!(late.try_first().is_none());
+        let mut queued = Box::pin(late.next());
+        assert!(poll!(&mut queued).is_pending());
+        drop(slots);
+        let _slot = queued.now_or_never().unwrap();
+        assert!(later.try_first().is_none(), "a batch of queued rounds is closed");
     }
 
     #[tokio::test]

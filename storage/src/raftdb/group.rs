@@ -118,6 +118,11 @@ impl GroupLog {
         lock(&self.cell.memory).sizes.purge_index(keep)
     }
 
+    /// Announces an imminent [`GroupLog::append`], so that the appends of other groups briefly wait to share its sync.
+    pub fn announce_append(&self) {
+        self.handle.shared.queue.announce(self.cell.group);
+    }
+
     /// Adds entries to the end. They are readable when this returns; `done` is called when they are durable. Entries
     /// that would leave a gap are rejected with [`Error::Gap`].
     pub fn append(&self, entries: Vec<LogEntry>, done: WriteCallback) -> Result<(), Error> {

@@ -1,12 +1,18 @@
 //! The committer's FIFO queue. It is shared by all groups, bounded in bytes, and never blocks the submitter.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use covey_state::GroupId;
 
 use super::job::Job;
 use super::{Backlog, lock};
 use crate::error::Error;
+
+/// How long a batch waits for announced jobs. This is about the duration of the sync that they would otherwise need.
+const ANNOUNCED_WAIT_MAX: Duration = Duration::from_micros(750);
 
 /// Jobs waiting for the committer.
 #[derive(Debug)]
@@ -23,6 +29,8 @@ pub(super) struct Queue {
 struct QueueState {
     jobs: VecDeque<Job>,
     bytes: usize,
+    /// The groups that are about to submit a job.
+    announced: BTreeSet<GroupId>,
     closed: bool,
     failure: Option<Arc<Error>>,
 }
@@ -45,6 +53,11 @@ impl Queue {
         }
     }
 
+    /// Makes the next batch wait for a job of this group, for at most [`ANNOUNCED_WAIT_MAX`].
+    pub(super) fn announce(&self, group: GroupId) {
+        lock(&self.state).announced.insert(group);
+    }
+
     /// Enqueues a job, or returns it with an error.
     pub(super) fn push(&self, job: Job) -> Result<(), Box<RejectedJob>> {
         let mut state = lock(&self.state);
@@ -64,9 +77,14 @@ impl Queue {
         }
         state.bytes += job.size;
         self.queued_bytes.store(state.bytes, Ordering::Relaxed);
+        state.announced.remove(&job.cell.group);
         state.jobs.push_back(job);
+        // The first job starts the wait for announced jobs, and the last of those ends it.
+        let wakes = state.jobs.len() == 1 || state.announced.is_empty();
         drop(state);
-        self.changed.notify_one();
+        if wakes {
+            self.changed.notify_one();
+        }
         Ok(())
     }
 
@@ -77,6 +95,13 @@ impl Queue {
             .changed
             .wait_while(state, |state| state.jobs.is_empty() && !state.closed)
             .unwrap_or_else(PoisonError::into_inner);
+        let is_incomplete = |state: &mut QueueState| !state.announced.is_empty() && !state.closed;
+        let (mut state, _) = self
+            .changed
+            .wait_timeout_while(state, ANNOUNCED_WAIT_MAX, is_incomplete)
+            .unwrap_or_else(PoisonError::into_inner);
+        // A job that never arrives delays only one batch.
+        state.announced.clear();
         self.take_batch(state)
     }
 
