@@ -200,7 +200,9 @@ pub async fn admit(
         }
     };
     let mut response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
-    if let Ok(id) = HeaderValue::from_str(id) {
+    if let Ok(mut id) = HeaderValue::from_str(id) {
+        // Keeps a value that never repeats out of the HPACK table, where it would evict those that do.
+        id.set_sensitive(true);
         response.headers_mut().insert(REQUEST_ID, id);
     }
     let code = code_of(&response);
