@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 
@@ -50,6 +51,24 @@ def retraining(client: covey.Client) -> covey.Client:
     client.train("inverted", algorithm="logistic_regression", model="retrained", alias="live")
     client.apply(covey.Deployment(name="retrained", model="retrained", alias="live"))
     return client
+
+
+def test_a_pipeline_trains_on_predictions_that_are_still_buffered(retraining: covey.Client) -> None:
+    client, name = retraining, "buffered"
+    client.train("inverted", algorithm="logistic_regression", model=name, alias="live")
+    policy = covey.LabelPolicy(maturity="1d", default=0)
+    client.apply(covey.Deployment(name=name, model=name, alias="live", log_predictions=True, labels=policy))
+    served_at = datetime.now(timezone.utc) - timedelta(days=5)
+    client.predict(name, {"x": [1.0, -1.0]}, ids=["a", "b"], as_of=served_at)
+    spine = covey.Spine(deployment=name)
+    client.apply(covey.Dataset(name=name, service="retrained", spine=spine, label="y"))
+    client.apply(replace(PIPELINE, name=name, model=name, dataset=name))
+    client.predict(name, {"x": [2.0, -2.0]}, ids=["c", "d"], as_of=served_at)
+    client.start_pipeline(name)
+    # All labels have the default value, so training fails after the build.
+    with suppress(covey.Error):
+        client.wait_for_pipeline(name)
+    assert sorted(client.dataset(name, 2)["x"].to_pylist()) == [-2, -1, 1, 2]
 
 
 def test_a_pipeline_promotes_only_a_better_candidate(retraining: covey.Client) -> None:

@@ -143,10 +143,17 @@ impl RunnerState {
         let pipeline = &run.pipeline;
         let caller = self.caller(run, "training set");
         let spec = self.training_set(run, &caller).await?;
+        // This also covers the hold-out set, which ends before the run starts.
+        let unflushed = match &spec.spine {
+            Spine::Served { deployment, .. } => {
+                covey_drift::flush_predictions(&self.context, &caller, deployment).await
+            }
+            Spine::View { .. } | Spine::File { .. } | Spine::Grid(_) => None,
+        };
         let (dataset, warnings) =
             covey_features::dataset::build(&self.context, &caller, spec, &|_| false, |_, _| {}).await?;
         // No client waits for a pipeline run, so its warnings go only to the log.
-        for warning in warnings {
+        for warning in warnings.into_iter().chain(unflushed) {
             tracing::warn!(pipeline = pipeline.name, "{warning}");
         }
         covey_features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
