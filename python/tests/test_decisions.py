@@ -210,14 +210,17 @@ def test_a_retry_returns_the_first_result_even_after_a_late_event(node: covey.Cl
     assert sorted((row["id"], row["seen"]) for row in rows) == [("retry-1", 0), ("retry-2", 2)]
 
 
-def test_a_retry_does_not_restore_an_erased_entity(tmp_path: Path) -> None:
+def test_a_retry_neither_restores_an_erased_entity_nor_returns_its_result(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node", timeout=60) as client:
         deploy(client)
         client.predict("risk", event(7000), record="paid", request_id="gone")
         assert len(logged(client, "risk", "gone")) == 1
+        client.predict("risk", event(7001, shop=7000), record="paid", request_id="kept")
         cli(client, "feature", "erase", "--entity", "card=7000")
-        assert client.predict("risk", event(7000), record="paid", request_id="gone").replayed
-        assert (logged(client, "risk", "gone"), counts(client, 7000)) == ([], [0, 1])
+        with pytest.raises(covey.StateError, match="erased"):
+            client.predict("risk", event(7000), record="paid", request_id="gone")
+        assert client.predict("risk", event(7001, shop=7000), record="paid", request_id="kept").replayed
+        assert (logged(client, "risk", "gone"), counts(client, 7000)) == ([], [0, 2])
 
 
 def test_an_unknown_destination_lists_the_streams(node: covey.Client) -> None:

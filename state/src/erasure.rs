@@ -77,6 +77,14 @@ pub enum Erasure {
         #[n(0)]
         id: String,
     },
+    /// The results of calls that scored and recorded events. Tombstones remain, so that a retry records nothing. Needs cluster
+    /// version 3.
+    #[n(6)]
+    Receipts {
+        /// Each receipt's response bucket and unique request id; see [`Key::Answer`].
+        #[n(0)]
+        receipts: BTreeSet<(Timestamp, u128)>,
+    },
 }
 
 /// The location of one day's predictions from one flush; see [`Key::Served`].

@@ -1,7 +1,9 @@
 //! Receipts: the results of calls that score and record events (ADR 0058).
 //!
 //! A receipt is a command whose response is the receipt itself. A group caches the response to every request, so the first receipt
-//! under a request id is returned to all attempts, on every node.
+//! under a request id is returned to all attempts, on every node. Erasure replaces it with a tombstone.
+
+use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -14,11 +16,11 @@ use crate::output::CommandOutput;
 use crate::record::Record;
 use crate::request::{RETENTION_MICROS, RequestId};
 
-/// Maximum size of a receipt's result, in bytes.
+/// Maximum size of a receipt's result and key digests, in bytes.
 pub const RESULT_BYTES_MAX: usize = 1 << 20;
 
 /// The result of one attempt.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Receipt {
     /// The [`digest`] of the events, which tells a retry from a reused request id.
     #[n(0)]
@@ -29,9 +31,23 @@ pub struct Receipt {
     /// The scores and outputs, as the serving layer encodes them. They include no keys and no features.
     #[cbor(n(2), with = "minicbor::bytes")]
     pub result: Vec<u8>,
+    /// The deployment that scored the events.
+    #[n(3)]
+    pub deployment: String,
+    /// The [`key_digest`] of every value of the events that may be a join key. Erasure finds the receipt by them.
+    #[n(4)]
+    pub key_digests: BTreeSet<u64>,
+    /// Whether this is a tombstone, in which all other fields are empty.
+    #[n(5)]
+    pub is_erased: bool,
 }
 
 impl Receipt {
+    /// The size that [`RESULT_BYTES_MAX`] limits.
+    pub fn bytes(&self) -> usize {
+        self.result.len() + self.key_digests.len() * size_of::<u64>()
+    }
+
     /// The keys under which a group whose clock is at `now` may have the response to this request.
     pub fn keys(id: &RequestId, now: Timestamp) -> Vec<Key> {
         let newest = response_bucket(now);
@@ -49,6 +65,12 @@ impl Receipt {
             _ => None,
         }
     }
+}
+
+/// The hash of a column's name, ignoring case, and of a value in the string form in which erasure compares join keys.
+pub fn key_digest(column: &str, value: &str) -> u64 {
+    let bytes = digest(&(column.to_ascii_lowercase(), value)).to_be_bytes();
+    u64::from_be_bytes(*bytes.first_chunk().expect("a digest has 16 bytes"))
 }
 
 /// A hash that is equal on all nodes and in all releases.

@@ -159,7 +159,7 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutDataset(manifest) if matches!(manifest.spec.spine, Spine::Grid(_)) => true,
         Command::PutDataset(manifest) if manifest.part_rows.is_some() => true,
         Command::SubmitLabels(_) => true,
-        Command::KeepReceipt(_) => true,
+        Command::KeepReceipt(_) | Command::Erase(crate::erasure::Erasure::Receipts { .. }) => true,
         Command::PutDeployment(spec) if !spec.outputs.is_empty() => true,
         Command::PutService(service) if service.request.iter().any(|it| it.data_type.is_sequence()) => true,
         Command::PutDeployment(spec) if spec.labels.is_some() => true,

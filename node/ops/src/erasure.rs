@@ -102,6 +102,7 @@ pub async fn erase(
     // Nodes buffer their newest predictions for a few seconds.
     covey_drift::flush_cluster(ctx, caller, "").await?;
     records::erase_predictions(ctx, caller, &target, &mut report).await?;
+    records::erase_receipts(ctx, caller, &target, &mut report).await?;
     // Listed before the training sets, so that a build that ends in between is found as one or the other.
     let running = builds::describe(ctx, caller, &target).await?;
     report.remaining.extend(running);

@@ -6,21 +6,22 @@
 //! Invariants: nothing is written for an invalid request. A reply is sent only after the events and the receipt are durable. Only
 //! the attempt that committed the receipt logs its predictions, so a retry cannot restore erased ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
+use covey_features::group::key_to_string;
 use covey_features::push::{self, EVENT_TIME, Prepared, Push, PushId, PushSummary};
 use covey_proto::v1;
 use covey_registry::registry;
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::rows::to_timestamps;
+use covey_runtime::rows::{TableRows, to_timestamps};
 use covey_state::deployment::DeploymentRecord;
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::ServedRows;
-use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest};
-use covey_state::{ClusterVersion, Command, GroupId, RequestId, StateReader as _, Value};
+use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest, key_digest};
+use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId, StateReader as _, Value};
 use futures::future::join;
 use tokio::time::Instant;
 
@@ -46,6 +47,8 @@ struct Attempt {
     receipt_id: RequestId,
     /// The digest of the events, their prediction IDs and the deployment's name.
     events: u128,
+    /// See [`Receipt::key_digests`].
+    key_digests: BTreeSet<u64>,
 }
 
 /// Scores the rows of a request as events, and writes them to `destination`, a stream or a view.
@@ -79,6 +82,7 @@ pub(super) async fn predict(
         receipt_id: RequestId::Unique(digest(&(destination, &request_id, "receipt")), 0),
         request_id,
         events: digest(&(columns, &query.ids, &query.deployment)),
+        key_digests: key_digests(&query.rows),
     };
     let (reply, written) = match attempt.earlier_receipt().await? {
         Some(first) => {
@@ -172,6 +176,20 @@ fn scoring_query(query: &PredictQuery, request_id: &str) -> Result<(PredictQuery
     Ok((query, is_simultaneous))
 }
 
+/// The digests of all values that may be join keys, under their own name or under an alias.
+fn key_digests(rows: &TableRows) -> BTreeSet<u64> {
+    let as_key = |value: &Value| match value {
+        // Clients may send integers as floats.
+        Value::Float64(number) => (number.fract() == 0.0).then(|| format!("{number:.0}")),
+        other => other.key_part().map(|_| key_to_string(other)),
+    };
+    let mut digests = BTreeSet::new();
+    for (name, values) in rows.names().iter().zip(rows.columns()) {
+        digests.extend(values.iter().filter_map(as_key).map(|key| key_digest(name, &key)));
+    }
+    digests
+}
+
 /// Rejects events whose features cannot be read, for example because a request feature is missing.
 async fn check_readable(
     context: &Context,
@@ -236,7 +254,7 @@ impl Attempt {
         Ok((self.conclude(first, &result, reply)?, written))
     }
 
-    /// The receipt of an earlier attempt, if the nearest replica has one. Fails if it is for other events.
+    /// The receipt of an earlier attempt, if the nearest replica has one. Fails if it is erased or for other events.
     async fn earlier_receipt(&self) -> Result<Option<Receipt>, Failure> {
         let groups = &self.context.groups;
         let keys = Receipt::keys(&self.receipt_id, self.context.clock.now());
@@ -258,6 +276,14 @@ impl Attempt {
     }
 
     fn check_events(&self, receipt: &Receipt) -> Result<(), Failure> {
+        if receipt.is_erased {
+            return Err(Failure::Rejected(Rejection::WrongState {
+                kind: "request".to_owned(),
+                name: self.request_id.clone(),
+                state: "erased".to_owned(),
+                hint: "its result was erased with one of its entities; do not repeat it".to_owned(),
+            }));
+        }
         if receipt.events == self.events {
             return Ok(());
         }
@@ -269,19 +295,22 @@ impl Attempt {
     }
 
     fn receipt(&self, reply: &v1::PredictReply) -> Result<Receipt, Failure> {
-        let result = reply.encode_result();
-        if result.len() > RESULT_BYTES_MAX {
-            let bytes = result.len();
+        let receipt = Receipt {
+            events: self.events,
+            attempt: rand::random(),
+            result: reply.encode_result(),
+            deployment: self.deployment.clone(),
+            key_digests: self.key_digests.clone(),
+            is_erased: false,
+        };
+        let bytes = receipt.bytes();
+        if bytes > RESULT_BYTES_MAX {
             let reason = format!(
                 "their results have {bytes} bytes, the limit is {RESULT_BYTES_MAX}; send fewer events"
             );
             return Err(Failure::invalid("rows", reason));
         }
-        Ok(Receipt {
-            events: self.events,
-            attempt: rand::random(),
-            result,
-        })
+        Ok(receipt)
     }
 
     async fn write(&self, events: Prepared) -> Result<PushSummary, Failure> {

@@ -343,7 +343,8 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
             Erasure::Rows { .. }
             | Erasure::DeadLetters { .. }
             | Erasure::Predictions { .. }
-            | Erasure::Outcomes { .. },
+            | Erasure::Outcomes { .. }
+            | Erasure::Receipts { .. },
         ) => return None,
     })
 }

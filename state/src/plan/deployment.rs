@@ -96,7 +96,7 @@ fn pin_service(
 
 /// Returns a receipt, so that it is cached as the response to its request id.
 pub(super) fn keep_receipt(receipt: &Receipt) -> PlanResult {
-    check_limit(receipt.result.len(), RESULT_BYTES_MAX, "bytes of a receipt")?;
+    check_limit(receipt.bytes(), RESULT_BYTES_MAX, "bytes of a receipt")?;
     Ok(CommandOutput::Receipt(receipt.clone()))
 }
 

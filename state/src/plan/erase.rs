@@ -17,7 +17,9 @@ use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, ensure, wrong_state};
 use crate::prediction_log::ServedRows;
-use crate::record::Record;
+use crate::receipt::Receipt;
+use crate::record::{Answered, Record};
+use crate::request::RequestId;
 use crate::row::RowVersion;
 use crate::window::Hop;
 
@@ -30,9 +32,29 @@ pub(super) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::Outcomes { deployment, outcomes } => self::outcomes(draft, deployment, outcomes)?,
         Erasure::Dataset { name, version } => dataset(draft, name, *version)?,
         Erasure::Job { id } => job(draft, id)?,
+        Erasure::Receipts { receipts } => self::receipts(draft, receipts)?,
     };
     draft.mark_erasure();
     Ok(CommandOutput::Number(erased as u64))
+}
+
+/// Replaces receipts with tombstones, which expire with their response bucket.
+fn receipts(draft: &mut Draft<'_>, receipts: &BTreeSet<(Timestamp, u128)>) -> Result<usize, PlanError> {
+    check_limit(receipts.len(), ERASURE_BATCH_MAX, "receipts in an erasure")?;
+    let mut erased = 0;
+    for (bucket, id) in receipts {
+        let key = Key::Answer(*bucket, RequestId::Unique(*id, 0));
+        let receipt = draft.view().get(&key)?.and_then(Receipt::from_record);
+        if receipt.is_some_and(|receipt| !receipt.is_erased) {
+            let outcome = Ok(CommandOutput::Receipt(Receipt {
+                is_erased: true,
+                ..Receipt::default()
+            }));
+            draft.put(key, Answered { outcome });
+            erased += 1;
+        }
+    }
+    Ok(erased)
 }
 
 /// Uses range deletes, because an entity may have any number of rows. Only the current row is counted.

@@ -5,19 +5,23 @@
 mod raw_keys;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
+use covey_state::output::CommandOutput;
 use covey_state::prediction_log::ServedRows;
+use covey_state::receipt::{Receipt, key_digest};
 use covey_state::record::DeadLetter;
 use covey_state::row::{Columns, RowVersion};
-use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
+use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
 /// The number of predictions scanned per reply.
 const PREDICTIONS_PER_PAGE: usize = 200_000;
+/// The number of cached responses scanned per reply.
+const RESPONSES_PER_PAGE: usize = 200_000;
 
 /// Join keys of entities, as strings, each in the same order.
 pub(super) type KeyStrings = BTreeSet<Vec<String>>;
@@ -64,6 +68,15 @@ pub enum Search {
         /// The entities.
         keys: KeyStrings,
     },
+    /// The receipts of calls that recorded events of these entities. Needs cluster version 3.
+    Receipts {
+        /// The names of the join keys, and their aliases.
+        aliases: BTreeSet<Vec<String>>,
+        /// The entities.
+        keys: KeyStrings,
+        /// The response bucket and the request id at which the page begins.
+        from: (Timestamp, RequestId),
+    },
 }
 
 /// A search result. The variant matches the search.
@@ -82,6 +95,13 @@ pub enum TraceMatches {
     },
     /// See [`Search::Outcomes`]: at most [`ERASURE_BATCH_MAX`], each by the start of its window and its id.
     Outcomes(BTreeSet<(Timestamp, String)>),
+    /// See [`Search::Receipts`].
+    Receipts {
+        /// At most [`ERASURE_BATCH_MAX`] by deployment, each by its response bucket and request id.
+        found: BTreeMap<String, BTreeSet<(Timestamp, u128)>>,
+        /// Where to resume; `None` at the end.
+        next: Option<(Timestamp, RequestId)>,
+    },
 }
 
 /// The string form in which a join key value is compared.
@@ -105,6 +125,7 @@ pub(super) fn find(group: &dyn StateReader, search: &Search) -> Result<TraceMatc
         }
         Search::Predictions { names, keys, after } => predictions(group, (names, keys), after),
         Search::Outcomes { deployment, ids } => outcomes(group, deployment, ids).map(TraceMatches::Outcomes),
+        Search::Receipts { aliases, keys, from } => receipts(group, (aliases, keys), from),
     }
 }
 
@@ -199,6 +220,45 @@ fn matching_ids(rows: &ServedRows, (names, keys): (&[String], &KeyStrings)) -> B
     };
     let matching = (0..rows.len()).filter(is_match);
     matching.map(|row| rows.ids[row].clone()).collect()
+}
+
+fn receipts(
+    group: &dyn StateReader,
+    (aliases, keys): (&BTreeSet<Vec<String>>, &KeyStrings),
+    from: &(Timestamp, RequestId),
+) -> Result<TraceMatches, Fault> {
+    let mut entities: Vec<Vec<u64>> = Vec::new();
+    for names in aliases {
+        for values in keys {
+            let parts = names.iter().zip(values);
+            entities.push(parts.map(|(name, value)| key_digest(name, value)).collect());
+        }
+    }
+    let is_match = |receipt: &Receipt| {
+        let mut entities = entities.iter();
+        entities.any(|parts| parts.iter().all(|part| receipt.key_digests.contains(part)))
+    };
+    let mut found: BTreeMap<String, BTreeSet<(Timestamp, u128)>> = BTreeMap::new();
+    let (mut next, mut scanned, mut matched) = (None, 0, 0);
+    group.glance(&Key::Answer(from.0, from.1.clone()), &mut |key, record| {
+        let (Key::Answer(bucket, id), Record::Answered(cached)) = (key, record) else {
+            return ControlFlow::Break(());
+        };
+        if scanned == RESPONSES_PER_PAGE || matched == ERASURE_BATCH_MAX {
+            next = Some((*bucket, id.clone()));
+            return ControlFlow::Break(());
+        }
+        scanned += 1;
+        if let (RequestId::Unique(id, _), Ok(CommandOutput::Receipt(receipt))) = (id, &cached.outcome)
+            && is_match(receipt)
+        {
+            let receipts = found.entry(receipt.deployment.clone()).or_default();
+            receipts.insert((*bucket, *id));
+            matched += 1;
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(TraceMatches::Receipts { found, next })
 }
 
 fn outcomes(

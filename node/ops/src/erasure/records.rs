@@ -1,4 +1,5 @@
-//! Finds and erases entities' records in the groups: rows with their windows, dead letters, and predictions with their labels.
+//! Finds and erases entities' records in the groups: rows with their windows, dead letters, predictions with their labels, and
+//! receipts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
-use covey_state::{GroupId, Rejection, ViewId};
+use covey_state::{ClusterVersion, GroupId, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
 use super::{Report, Target};
@@ -207,6 +208,39 @@ async fn erase_outcomes(
             return Ok(());
         }
     }
+}
+
+/// Erases the stored results of calls that scored and recorded the entities' events.
+pub(super) async fn erase_receipts(
+    ctx: &Context,
+    caller: &Caller,
+    target: &Target,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    if ctx.control.current().version() < ClusterVersion::V3 {
+        return Ok(());
+    }
+    for group in ctx.groups.data_groups() {
+        let mut page = Some((Timestamp::MIN, RequestId::Unique(0, 0)));
+        while let Some(from) = page {
+            let search = Search::Receipts {
+                aliases: target.aliases.clone(),
+                keys: target.keys.clone(),
+                from,
+            };
+            let TraceMatches::Receipts { found, next } = find(ctx, caller, group, search).await? else {
+                return Err(unexpected_response());
+            };
+            for (name, receipts) in found {
+                let object = (ObjectKind::Deployment, name.as_str());
+                let erasure = Erasure::Receipts { receipts };
+                let count = report.propose(ctx, caller, (group, object), erasure).await?;
+                report.record("receipts", &name, count);
+            }
+            page = next;
+        }
+    }
+    Ok(())
 }
 
 /// Searches a group with linearizable consistency.
