@@ -95,11 +95,14 @@ fn sum(left: &Vector, right: &Vector, term: impl Fn(f64, f64) -> f64) -> f64 {
     let (left, _) = left.0.as_chunks::<NUMBER_BYTES>();
     let (right, _) = right.0.as_chunks::<NUMBER_BYTES>();
     let number = |bytes: &[u8; NUMBER_BYTES]| f64::from(f32::from_le_bytes(*bytes));
-    let mut lanes = [0.0; LANES];
-    for (left, right) in left.chunks(LANES).zip(right.chunks(LANES)) {
-        for ((lane, left), right) in lanes.iter_mut().zip(left).zip(right) {
-            *lane += term(number(left), number(right));
-        }
+    let mut lanes = [0.0_f64; LANES];
+    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<LANES>(), right.as_chunks::<LANES>());
+    // Chunks of a constant length let the compiler use SIMD instructions.
+    for (left, right) in left.iter().zip(right) {
+        lanes = std::array::from_fn(|lane| lanes[lane] + term(number(&left[lane]), number(&right[lane])));
+    }
+    for ((lane, left), right) in lanes.iter_mut().zip(left_rest).zip(right_rest) {
+        *lane += term(number(left), number(right));
     }
     lanes.iter().sum()
 }

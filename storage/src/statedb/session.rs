@@ -29,6 +29,8 @@ const BATCH_ROWS: usize = 32;
 pub struct Session<'a> {
     view: &'a GroupView,
     options: ReadOptions,
+    /// Whether scans add the blocks that they read to the block cache.
+    fills_cache: bool,
     /// Unused iterators. A nested scan takes its own.
     idle: RefCell<Vec<(Table, DBRawIterator<'a>)>>,
 }
@@ -38,8 +40,16 @@ impl<'a> Session<'a> {
         Self {
             view,
             options: view.read_options(),
+            fills_cache: true,
             idle: RefCell::default(),
         }
+    }
+
+    /// Keeps the blocks of its scans out of the block cache, for data that is read only once.
+    #[must_use]
+    pub fn without_cache_fill(mut self) -> Self {
+        self.fills_cache = false;
+        self
     }
 
     /// Visits a table's stored bytes from `start` on, within the group.
@@ -76,6 +86,7 @@ impl<'a> Session<'a> {
             return idle.swap_remove(position).1;
         }
         let mut options = self.view.read_options();
+        options.fill_cache(self.fills_cache);
         options.set_iterate_upper_bound(layout::group_bounds(self.view.group()).1);
         let db = self.view.db();
         db.raw_iterator_cf_opt(super::family(db, table), options)

@@ -25,6 +25,8 @@ const TESTS_PER_SCORE: usize = 4;
 const INLINE_NUMBERS_MAX: usize = 1 << 19;
 /// The cost of a score besides its components, in components.
 const SCORE_OVERHEAD: usize = 32;
+/// The number of rows whose cache misses overlap during scoring.
+const PREFETCHED_ROWS: usize = 32;
 
 /// Where a search runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,12 +107,10 @@ impl<'t, 'q> TableSearch<'t, 'q> {
     /// Searches the graph and the unlinked rows; `None` if the graph yields too few rows.
     fn walk(&self, kept: usize, scored: usize, tests_max: usize) -> Option<TopK<'q>> {
         let (graph, nearest) = (self.table.graph()?, &self.query.nearest);
-        // USearch does not write the key of a reused node atomically, and a panic in its callback would abort the process.
-        let exists = |slot: usize| slot < self.table.entries().len();
-        let passes = |slot: usize| exists(slot) && self.passes(slot);
+        let passes = |slot: usize| self.passes(slot);
         let found = match self.is_restricted() {
             true => graph.search_filtered(&nearest.vector, (kept, tests_max), passes)?,
-            false => graph.search(&nearest.vector, kept)?,
+            false => graph.search(&nearest.vector, kept),
         };
         if found.len() < nearest.count {
             return None;
@@ -119,7 +119,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let unlinked = self.table.unlinked();
         let linked = found
             .into_iter()
-            .filter(|slot| exists(*slot) && !unlinked.contains(slot))
+            .filter(|slot| !unlinked.contains(slot))
             .take(scored);
         Some(self.score(linked.chain(unlinked.iter().copied().filter(|slot| self.passes(*slot)))))
     }
@@ -144,15 +144,22 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         Ok(self.score(slots.into_iter().filter(|slot| self.is_eligible(*slot))))
     }
 
-    fn score(&self, slots: impl Iterator<Item = usize>) -> TopK<'q> {
+    fn score(&self, mut slots: impl Iterator<Item = usize>) -> TopK<'q> {
         let query: &'q FilteredQuery = self.query;
         let mut nearest = TopK::new(&query.nearest);
-        for slot in slots {
-            if let Some(entry) = &self.table.entries()[slot] {
-                nearest.offer(&entry.vector, || self.table.entity(slot));
+        let mut batch = Vec::with_capacity(PREFETCHED_ROWS);
+        loop {
+            batch.extend(slots.by_ref().take(PREFETCHED_ROWS));
+            if batch.is_empty() {
+                return nearest;
+            }
+            self.table.prefetch(&batch);
+            for slot in batch.drain(..) {
+                if let Some(entry) = &self.table.entries()[slot] {
+                    nearest.offer(&entry.vector, || self.table.entity(slot));
+                }
             }
         }
-        nearest
     }
 
     fn estimate_passing(&self) -> usize {
@@ -266,7 +273,7 @@ mod tests {
             build_effort: 32,
             sources: vec![Source::Key(0)],
         };
-        let mut table = Table::new(spec, 1);
+        let mut table = Table::new(spec);
         table
             .apply(
                 (0..1_000)
