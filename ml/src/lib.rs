@@ -22,7 +22,6 @@ pub mod feature;
 pub mod forest;
 pub mod frame;
 pub mod free_text;
-pub mod hnsw;
 pub mod linear;
 pub mod local;
 pub mod logistic;

@@ -1,6 +1,6 @@
 //! Runtime SIMD dispatch and unchecked indexing.
 //!
-//! Each unsafe block states its safety invariant, which outside code cannot violate.
+//! This is the crate's only module with unsafe code. Each block states its safety invariant, which outside code cannot violate.
 #![allow(unsafe_code, reason = "see above")]
 
 pub(super) mod page;

@@ -1,74 +1,114 @@
-//! The HNSW graph of an index. Its keys are the slots of the index's table.
+//! The HNSW graph of an index, from USearch. Its keys are the slots of the index's table.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use covey_ml::hnsw::{Config, Hnsw, Metric};
 use covey_runtime::error::Failure;
 use covey_state::value::vector::{Similarity, Vector};
+use usearch::{IndexOptions, MetricKind, ScalarKind};
 
 use super::Spec;
 
-/// Unit vectors of at least this dimension are stored in 16 bits, which halves the cache misses of a search. Other vectors may
-/// need the range or the precision of `f32`.
-const FIXED_POINT_DIMENSION_MIN: usize = 32;
+/// With cosine similarity, vectors of at least this dimension are stored in one byte per component, because a search mostly waits
+/// for memory. Other vectors may need the range or the precision of `f32`.
+const QUANTIZED_DIMENSION_MIN: usize = 32;
+/// USearch's memory per node besides its vector and base links: the header, upper links, pointers and the key lookup.
+const NODE_BYTES: usize = 112;
 
-/// A graph. Searches and insertions may run concurrently; [`Self::reserve`] and [`Self::remove`] wait for them.
+/// A graph. Searches and insertions may run concurrently; [`Self::reserve`] and [`Self::remove`] must run alone.
 pub(super) struct Graph {
-    hnsw: RwLock<Hnsw>,
+    index: usearch::Index,
     similarity: Similarity,
-    /// The number of removed nodes at the last [`Self::inspect`].
+    is_quantized: bool,
+    /// The number of nodes that were removed. Each keeps its vector until it is reused, and the oldest is reused first.
+    removed: AtomicUsize,
+    /// The number of removed nodes that were reused.
+    reused: AtomicUsize,
+    /// The value of `removed` at the last [`Self::inspect`].
     inspected: AtomicUsize,
 }
 
 impl Graph {
-    pub(super) fn new(spec: &Spec) -> Self {
-        Self {
-            hnsw: RwLock::new(Hnsw::new(config(spec))),
+    pub(super) fn new(spec: &Spec) -> Result<Self, Failure> {
+        let options = IndexOptions {
+            dimensions: spec.dimension,
+            metric: match spec.similarity {
+                Similarity::Cosine if is_quantized(spec) => MetricKind::Cos,
+                Similarity::Cosine | Similarity::DotProduct => MetricKind::IP,
+                Similarity::Euclidean => MetricKind::L2sq,
+            },
+            quantization: if is_quantized(spec) {
+                ScalarKind::I8
+            } else {
+                ScalarKind::F32
+            },
+            connectivity: spec.connectivity,
+            expansion_add: spec.build_effort,
+            // A search keeps the larger of this and the number of results, which can differ between concurrent searches.
+            expansion_search: 1,
+            multi: false,
+        };
+        Ok(Self {
+            index: usearch::Index::new(&options).map_err(failure)?,
             similarity: spec.similarity,
+            is_quantized: is_quantized(spec),
+            removed: AtomicUsize::new(0),
+            reused: AtomicUsize::new(0),
             inspected: AtomicUsize::new(0),
-        }
+        })
     }
 
     /// The memory of one node.
     pub(super) fn node_bytes(spec: &Spec) -> usize {
-        config(spec).node_bytes()
+        let number_bytes = if is_quantized(spec) { 1 } else { 4 };
+        NODE_BYTES + 2 * spec.connectivity * size_of::<u32>() + spec.dimension * number_bytes
     }
 
-    /// Allows this many slots.
-    pub(super) fn reserve(&self, slots: usize) -> Result<(), Failure> {
-        if slots > Hnsw::KEYS_MAX {
-            return Err(failure(format!("{slots} rows, the limit is {}", Hnsw::KEYS_MAX)));
-        }
-        self.write().reserve(slots);
-        Ok(())
+    /// Allows this many nodes, and this many concurrent searches and insertions.
+    pub(super) fn reserve(&self, nodes: usize, threads: usize) -> Result<(), Failure> {
+        self.index
+            .reserve_capacity_and_threads(nodes, threads)
+            .map_err(failure)
     }
 
     /// Links a vector, reusing the node of a removed one if possible.
     pub(super) fn add(&self, slot: usize, vector: &Vector) -> Result<(), Failure> {
-        match self.read().insert(slot, &self.numbers(vector)) {
-            true => Ok(()),
-            false => Err(failure(format!("slot {slot} is already linked, or not reserved"))),
-        }
+        let added = match self.is_quantized {
+            true => self.index.add(slot as u64, &quantize(vector)),
+            false => self.index.add(slot as u64, &self.numbers(vector)),
+        };
+        added.map_err(failure)?;
+        let removed = self.removed.load(Ordering::Relaxed);
+        let reuse = |reused: usize| (reused < removed).then_some(reused + 1);
+        // An error means that there was no node to reuse.
+        let _ = self
+            .reused
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, reuse);
+        Ok(())
     }
 
     /// Removes a slot, if the graph has it.
-    pub(super) fn remove(&self, slot: usize) {
-        self.write().remove(slot);
+    pub(super) fn remove(&self, slot: usize) -> Result<(), Failure> {
+        let count = self.index.remove(slot as u64).map_err(failure)?;
+        self.removed.fetch_add(count, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Returns whether the graph must be rebuilt: it still holds a vector that was removed before the previous inspection, or
     /// reuse has left many outdated links, which lower recall.
     pub(super) fn inspect(&self) -> bool {
-        let counts = self.read().counts();
-        counts.reused < self.inspected.swap(counts.removed, Ordering::Relaxed)
-            || counts.reused > counts.present / 2
+        let removed = self.removed.load(Ordering::Relaxed);
+        let reused = self.reused.load(Ordering::Relaxed);
+        reused < self.inspected.swap(removed, Ordering::Relaxed) || reused > self.index.size() / 2
     }
 
-    /// Up to `count` slots near the vector, nearest first.
-    pub(super) fn search(&self, vector: &Vector, count: usize) -> Vec<usize> {
-        self.read().search(&self.numbers(vector), count, &|_| true)
+    /// Up to `count` slots near the vector, nearest first; `None` if the search cannot run.
+    pub(super) fn search(&self, vector: &Vector, count: usize) -> Option<Vec<usize>> {
+        let matches = match self.is_quantized {
+            true => self.index.search(&quantize(vector), count),
+            false => self.index.search(&self.numbers(vector), count),
+        };
+        Some(matches.ok()?.keys.into_iter().map(|key| key as usize).collect())
     }
 
     /// Like [`Self::search`], among the slots that pass. Gives up after testing `tests_max` slots.
@@ -79,13 +119,19 @@ impl Graph {
         passes: impl Fn(usize) -> bool,
     ) -> Option<Vec<usize>> {
         let tests = Cell::new(0_usize);
-        let test = |slot: usize| {
+        let test = |key: u64| {
             tests.set(tests.get() + 1);
-            // A search ends soon once everything passes.
-            tests.get() > tests_max || passes(slot)
+            // A search cannot be cancelled, but it ends soon once everything passes.
+            tests.get() > tests_max || passes(key as usize)
         };
-        let slots = self.read().search(&self.numbers(vector), count, &test);
-        (tests.get() <= tests_max).then_some(slots)
+        let matches = match self.is_quantized {
+            true => self.index.filtered_search(&quantize(vector), count, test).ok()?,
+            false => self
+                .index
+                .filtered_search(&self.numbers(vector), count, test)
+                .ok()?,
+        };
+        (tests.get() <= tests_max).then(|| matches.keys.into_iter().map(|key| key as usize).collect())
     }
 
     /// The vector as the graph compares it. Cosine similarity is the dot product of unit vectors.
@@ -100,29 +146,19 @@ impl Graph {
             .map(|number| (f64::from(number) * scale) as f32)
             .collect()
     }
-
-    fn read(&self) -> RwLockReadGuard<'_, Hnsw> {
-        self.hnsw.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Hnsw> {
-        self.hnsw.write().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
-fn config(spec: &Spec) -> Config {
-    Config {
-        metric: match spec.similarity {
-            Similarity::Cosine if spec.dimension >= FIXED_POINT_DIMENSION_MIN => Metric::UnitDotProduct,
-            Similarity::Cosine | Similarity::DotProduct => Metric::DotProduct,
-            Similarity::Euclidean => Metric::Euclidean,
-        },
-        dimension: spec.dimension,
-        connectivity: spec.connectivity,
-        build_effort: spec.build_effort,
-    }
+fn is_quantized(spec: &Spec) -> bool {
+    spec.similarity == Similarity::Cosine && spec.dimension >= QUANTIZED_DIMENSION_MIN
 }
 
-fn failure(reason: String) -> Failure {
-    Failure::internal("updating a vector index", reason)
+/// Scales the largest component to 127, which does not change a cosine. USearch would scale the norm, and lose more precision.
+fn quantize(vector: &Vector) -> Vec<i8> {
+    let largest = vector.numbers().map(f32::abs).fold(f32::MIN_POSITIVE, f32::max);
+    let component = |number: f32| (number / largest * f32::from(i8::MAX)).round() as i8;
+    vector.numbers().map(component).collect()
+}
+
+fn failure(error: impl std::fmt::Display) -> Failure {
+    Failure::internal("updating a vector index", error.to_string())
 }

@@ -16,6 +16,7 @@ use covey_state::load::RetiredState;
 use covey_state::{GroupId, Key, Record, StateReader, ViewId};
 use covey_storage::StateDb;
 use futures::future::join_all;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
@@ -40,6 +41,8 @@ const BATCH_NUMBERS_MAX: usize = 1 << 18;
 const SCANNED_ROWS_MAX: usize = 8_192;
 /// The number of vectors that one thread links per step.
 const LINKED_ROWS_MAX: usize = 128;
+/// Allows for searches from the workers of other runtimes.
+const SPARE_THREADS: usize = 4;
 /// The delay after a failed step. It doubles while the index has to be discarded.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(600);
@@ -99,13 +102,15 @@ fn declared(ctx: &Context) -> Vec<Spec> {
 fn create(ctx: &Context, spec: Spec) -> (Arc<Index>, Arc<Notify>) {
     let changed = Arc::new(Notify::new());
     let notify = Arc::clone(&changed);
+    // Each async worker may search, and the compute pool may search and insert on every CPU.
+    let threads = Handle::current().metrics().num_workers() + 2 * ctx.compute.slots() + SPARE_THREADS;
     let lease = ctx.memory.requests.reserve(OWNER, INDEXING, 0);
     let index = Index {
         feed: ctx
             .groups
             .statedb()
             .row_feed(spec.view, Box::new(move || notify.notify_one())),
-        table: RwLock::new(Table::new(spec.clone())),
+        table: RwLock::new(Table::new(spec.clone(), threads)),
         progress: Mutex::default(),
         lease: lease.expect("an empty reservation always fits"),
         spec,

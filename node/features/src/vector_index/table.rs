@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use covey_ml::hnsw::prefetch;
 use covey_runtime::error::Failure;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::value::Content;
@@ -17,6 +16,7 @@ use super::graph::Graph;
 use super::selection::Selections;
 use crate::nearest::filter::Source;
 
+const CACHE_LINE_BYTES: usize = 64;
 /// The memory per slot for the entity lookup, the free and unlinked slots, and cached selections.
 const BOOKKEEPING_BYTES: usize = 112;
 /// The memory of an index with any rows besides its slots: the row feed, batches and search buffers.
@@ -52,6 +52,8 @@ pub(super) enum Generation {
 
 pub(super) struct Table {
     spec: Spec,
+    /// The maximum number of concurrent searches and insertions.
+    threads: usize,
     slots: HashMap<EntityKey, usize>,
     entries: Vec<Option<Entry>>,
     /// One column per source of the spec.
@@ -71,10 +73,11 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(spec: Spec) -> Self {
+    pub(super) fn new(spec: Spec, threads: usize) -> Self {
         Self {
             columns: vec![Vec::new(); spec.sources.len()],
             spec,
+            threads,
             slots: HashMap::new(),
             entries: Vec::new(),
             free: Vec::new(),
@@ -91,7 +94,7 @@ impl Table {
 
     /// Empties the table and returns its contents.
     pub(super) fn take(&mut self) -> Self {
-        let empty = Self::new(self.spec.clone());
+        let empty = Self::new(self.spec.clone(), self.threads);
         std::mem::replace(self, empty)
     }
 
@@ -108,6 +111,13 @@ impl Table {
         &self.entries
     }
 
+    /// Loads the vectors of these slots into the CPU cache, so that the cache misses overlap.
+    pub(super) fn preload(&self, slots: &[usize]) {
+        let entries = slots.iter().filter_map(|slot| self.entries[*slot].as_ref());
+        let lines = entries.flat_map(|entry| entry.vector.as_bytes().iter().step_by(CACHE_LINE_BYTES));
+        std::hint::black_box(lines.fold(0, |all, byte| all | byte));
+    }
+
     pub(super) fn slot_of(&self, entity: &EntityKey) -> Option<usize> {
         self.slots.get(entity).copied()
     }
@@ -117,19 +127,6 @@ impl Table {
         let columns = self.spec.sources.iter().zip(&self.columns);
         let keys = columns.take_while(|(source, _)| matches!(source, Source::Key(_)));
         EntityKey(keys.filter_map(|(_, column)| column[slot].key_part()).collect())
-    }
-
-    /// Starts to load the entries and keys of these slots into the CPU's cache, and then their vectors.
-    pub(super) fn prefetch(&self, slots: &[usize]) {
-        for &slot in slots {
-            prefetch(&self.entries[slot..=slot]);
-            if let Some(keys) = self.columns.first() {
-                prefetch(&keys[slot..=slot]);
-            }
-        }
-        for entry in slots.iter().filter_map(|slot| self.entries[*slot].as_ref()) {
-            prefetch(entry.vector.as_bytes());
-        }
     }
 
     /// The values of a filter input by slot, if the table holds them.
@@ -249,13 +246,14 @@ impl Table {
         self.successor.is_some()
     }
 
-    /// Starts a successor if [`Graph::inspect`] asks for one. No other way to overwrite a removed vector preserves recall.
+    /// Starts a successor if [`Graph::inspect`] asks for one. USearch cannot overwrite a removed vector in any other way that
+    /// preserves recall.
     pub(super) fn inspect(&mut self) -> Result<(), Failure> {
         if self.is_rebuilding() || !self.graph.as_ref().is_some_and(|graph| graph.inspect()) {
             return Ok(());
         }
-        let graph = Arc::new(Graph::new(&self.spec));
-        graph.reserve(self.capacity)?;
+        let graph = Arc::new(Graph::new(&self.spec)?);
+        graph.reserve(self.capacity, self.threads)?;
         let unlinked = self.slots.values().copied().collect();
         self.successor = Some(Successor { graph, unlinked });
         Ok(())
@@ -303,7 +301,7 @@ impl Table {
         if previous.is_none_or(|previous| previous.vector != *vector) {
             self.for_each_graph(|graph, unlinked| {
                 if unlinked.insert(slot) && known.is_some() {
-                    graph.remove(slot);
+                    graph.remove(slot)?;
                 }
                 Ok(())
             })?;
@@ -324,11 +322,9 @@ impl Table {
         }
         self.free.push(slot);
         self.selections.record_change(slot);
-        self.for_each_graph(|graph, unlinked| {
-            if !unlinked.remove(&slot) {
-                graph.remove(slot);
-            }
-            Ok(())
+        self.for_each_graph(|graph, unlinked| match unlinked.remove(&slot) {
+            true => Ok(()),
+            false => graph.remove(slot),
         })
     }
 
@@ -373,9 +369,10 @@ impl Table {
 
     fn grow(&mut self, capacity: usize) -> Result<(), Failure> {
         if self.graph.is_none() {
-            self.graph = Some(Arc::new(Graph::new(&self.spec)));
+            self.graph = Some(Arc::new(Graph::new(&self.spec)?));
         }
-        self.for_each_graph(|graph, _| graph.reserve(capacity))?;
+        let threads = self.threads;
+        self.for_each_graph(|graph, _| graph.reserve(capacity, threads))?;
         let additional = capacity - self.entries.len();
         self.entries.reserve_exact(additional);
         for column in &mut self.columns {

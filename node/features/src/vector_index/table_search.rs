@@ -15,6 +15,8 @@ const SAMPLES_MAX: usize = 1_024;
 const SAMPLE_PASSES_MAX: usize = 32;
 /// A prime that scatters the sample, so that periodic values do not bias it.
 const SAMPLE_STEP: u64 = 2_654_435_761;
+/// The graph's distances are rounded, so an eighth more rows than requested are scored, and this many.
+const ROUNDING_MARGIN: usize = 16;
 /// The cost of a graph walk per candidate that it tests, in exact scores.
 const SCORES_PER_CANDIDATE: usize = 8;
 /// A walk gives up after testing this many times the expected number of candidates.
@@ -26,7 +28,7 @@ const INLINE_NUMBERS_MAX: usize = 1 << 19;
 /// The cost of a score besides its components, in components.
 const SCORE_OVERHEAD: usize = 32;
 /// The number of rows whose cache misses overlap during scoring.
-const PREFETCHED_ROWS: usize = 32;
+const PRELOADED_ROWS: usize = 32;
 
 /// Where a search runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,8 +88,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let (nearest, slots) = (&self.query.nearest, self.table.entries().len());
         let passing = self.estimate_passing();
         if let Some(effort) = effort.filter(|_| nearest.similarity == self.table.spec().similarity) {
-            // The graph's distances are rounded, so a few more rows than requested are scored.
-            let scored = nearest.count + nearest.count / 8 + 4;
+            let scored = nearest.count + nearest.count / 8 + ROUNDING_MARGIN;
             let kept = effort.max(scored);
             let candidates = kept * slots / passing.max(1);
             if candidates * SCORES_PER_CANDIDATE < passing {
@@ -107,10 +108,12 @@ impl<'t, 'q> TableSearch<'t, 'q> {
     /// Searches the graph and the unlinked rows; `None` if the graph yields too few rows.
     fn walk(&self, kept: usize, scored: usize, tests_max: usize) -> Option<TopK<'q>> {
         let (graph, nearest) = (self.table.graph()?, &self.query.nearest);
-        let passes = |slot: usize| self.passes(slot);
+        // USearch does not write the key of a reused node atomically, and a panic in its callback would abort the process.
+        let exists = |slot: usize| slot < self.table.entries().len();
+        let passes = |slot: usize| exists(slot) && self.passes(slot);
         let found = match self.is_restricted() {
             true => graph.search_filtered(&nearest.vector, (kept, tests_max), passes)?,
-            false => graph.search(&nearest.vector, kept),
+            false => graph.search(&nearest.vector, kept)?,
         };
         if found.len() < nearest.count {
             return None;
@@ -119,7 +122,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let unlinked = self.table.unlinked();
         let linked = found
             .into_iter()
-            .filter(|slot| !unlinked.contains(slot))
+            .filter(|slot| exists(*slot) && !unlinked.contains(slot))
             .take(scored);
         Some(self.score(linked.chain(unlinked.iter().copied().filter(|slot| self.passes(*slot)))))
     }
@@ -147,13 +150,13 @@ impl<'t, 'q> TableSearch<'t, 'q> {
     fn score(&self, mut slots: impl Iterator<Item = usize>) -> TopK<'q> {
         let query: &'q FilteredQuery = self.query;
         let mut nearest = TopK::new(&query.nearest);
-        let mut batch = Vec::with_capacity(PREFETCHED_ROWS);
+        let mut batch = Vec::with_capacity(PRELOADED_ROWS);
         loop {
-            batch.extend(slots.by_ref().take(PREFETCHED_ROWS));
+            batch.extend(slots.by_ref().take(PRELOADED_ROWS));
             if batch.is_empty() {
                 return nearest;
             }
-            self.table.prefetch(&batch);
+            self.table.preload(&batch);
             for slot in batch.drain(..) {
                 if let Some(entry) = &self.table.entries()[slot] {
                     nearest.offer(&entry.vector, || self.table.entity(slot));
@@ -273,7 +276,7 @@ mod tests {
             build_effort: 32,
             sources: vec![Source::Key(0)],
         };
-        let mut table = Table::new(spec);
+        let mut table = Table::new(spec, 1);
         table
             .apply(
                 (0..1_000)
