@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
+use std::ops::Range;
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
@@ -13,9 +14,7 @@ use covey_runtime::running_jobs::ProgressGuard;
 use covey_state::registry::Artifact;
 use covey_state::{NodeId, Record};
 use covey_training::{Claim, unfinished};
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use futures::stream::{FuturesUnordered, StreamExt as _};
+use futures::stream::{self, BoxStream, FuturesUnordered, SelectAll, StreamExt as _};
 use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::Code;
@@ -29,7 +28,7 @@ const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for a partition. It can be generous, because a broken connection reveals a lost node.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(3600);
-/// An attempt ends after this many consecutive partition failures.
+/// An attempt ends after this many consecutive partition failures, once every node has failed. Until then, a node may be in a long run.
 const FAILURES_MAX: usize = 20;
 /// A job fails after this many attempts without progress, which takes about seven hours.
 const FAILED_ATTEMPTS_MAX: u32 = 50;
@@ -131,13 +130,13 @@ impl Failures {
     fn add(&mut self, node: NodeId, error: Failure, all_nodes: &[NodeId]) -> Result<(), Failure> {
         self.count += 1;
         self.nodes.insert(node);
-        if self.count >= FAILURES_MAX {
+        let have_all_failed = all_nodes.iter().all(|node| self.nodes.contains(node));
+        if self.count >= FAILURES_MAX && have_all_failed {
             return Err(error);
         }
         if error.code().1 == "limit" {
             self.lasting = Some(error);
         }
-        let have_all_failed = all_nodes.iter().all(|node| self.nodes.contains(node));
         self.lasting.take_if(|_| have_all_failed).map_or(Ok(()), Err)
     }
 }
@@ -183,21 +182,24 @@ impl Coordinator {
         let (context, job) = (&watched.context, &watched.job.id);
         let is_missing = |partition: &u64| !self.checkpoint.partitions.contains_key(partition);
         let slots = self.task.slots(context.compute.slots());
-        let mut scheduler = PartitionScheduler::new((0..parts).filter(is_missing), slots);
-        let mut in_flight: FuturesUnordered<BoxFuture<'static, PartitionResult>> = FuturesUnordered::new();
+        let missing = parts.saturating_sub(self.checkpoint.partitions.len() as u64);
+        let share = missing.div_ceil(nodes(context).len().max(1) as u64);
+        let mut scheduler = PartitionScheduler::new((0..parts).filter(is_missing), slots)
+            .with_run_length(share.min(self.task.run_length_max(context)));
+        let mut in_flight: SelectAll<BoxStream<'static, PartitionResult>> = SelectAll::new();
         let (mut ticks, mut failures) = (interval(CHECKPOINT_INTERVAL), Failures::default());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut claim_lost = std::pin::pin!(watched.revoked());
         while (self.checkpoint.partitions.len() as u64) < parts {
             let nodes = nodes(context);
-            while let Some((node, partition)) = scheduler.assign(&nodes, Instant::now()) {
-                in_flight.push(run_partition(context.clone(), job.clone(), node, partition).boxed());
+            while let Some((node, run)) = scheduler.assign(&nodes, Instant::now()) {
+                in_flight.push(start_run(context, job, node, run));
             }
             tokio::select! {
                 Some((node, partition, result)) = in_flight.next() => match result {
                     Ok(done) => {
                         (failures, self.checkpoint.failed_attempts) = (Failures::default(), None);
-                        scheduler.finished(node, partition);
+                        scheduler.finished(node, partition, Instant::now());
                         self.checkpoint.partitions.entry(partition).or_insert(done);
                         self.is_committed = false;
                         let files = self.checkpoint.partitions.values();
@@ -321,14 +323,40 @@ fn nodes(context: &Context) -> Vec<NodeId> {
     active
 }
 
-async fn run_partition(context: Context, job: String, node: NodeId, partition: u64) -> PartitionResult {
+/// Requests all partitions of a run at once. The first failure ends the results and abandons the other partitions.
+fn start_run(
+    context: &Context,
+    job: &str,
+    node: NodeId,
+    run: Range<u64>,
+) -> BoxStream<'static, PartitionResult> {
+    let call = |partition| run_partition(context.clone(), job.to_owned(), node, (partition, run.clone()));
+    let calls: FuturesUnordered<_> = run.clone().map(call).collect();
+    let results = stream::unfold(calls, |mut calls| async move {
+        let result: PartitionResult = calls.next().await?;
+        if result.2.is_err() {
+            calls.clear();
+        }
+        Some((result, calls))
+    });
+    results.boxed()
+}
+
+async fn run_partition(
+    context: Context,
+    job: String,
+    node: NodeId,
+    (partition, run): (u64, Range<u64>),
+) -> PartitionResult {
     let call = async {
         if node == context.groups.node() {
-            return super::worker::run_partition(&context, &job, partition).await;
+            return super::worker::run_partition(&context, &job, (partition, run)).await;
         }
         let mut request = tonic::Request::new(node_v1::PredictPieceRequest {
             job,
             piece: partition,
+            run_start: run.start,
+            run_end: run.end,
         });
         // Without a timeout, the other node would apply the default one for requests.
         request.set_timeout(PARTITION_TIMEOUT);
@@ -382,6 +410,21 @@ mod tests {
         failures.add(nodes[0], too_large, &nodes).unwrap();
         let ended = failures.add(nodes[1], Failure::unavailable("n2"), &nodes);
         assert!(matches!(ended, Err(Failure::TooLarge { .. })), "{ended:?}");
+    }
+
+    #[test]
+    fn unreachable_node_does_not_end_the_attempt_while_another_one_works() {
+        let (nodes, mut failures) = ([NodeId::new(1), NodeId::new(2)], Failures::default());
+        for _ in 0..2 * FAILURES_MAX {
+            failures
+                .add(nodes[1], Failure::unavailable("n2"), &nodes)
+                .unwrap();
+        }
+        assert!(
+            failures
+                .add(nodes[0], Failure::unavailable("n1"), &nodes)
+                .is_err()
+        );
     }
 
     #[test]

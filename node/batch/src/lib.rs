@@ -150,7 +150,11 @@ pub async fn predict_piece(
     context: &Context,
     request: node_v1::PredictPieceRequest,
 ) -> Result<node_v1::PredictPieceReply, Failure> {
-    let done = worker::run_partition(context, &request.job, request.piece).await?;
+    let run = match request.run_end {
+        0 => request.piece..request.piece.saturating_add(1),
+        end => request.run_start..end,
+    };
+    let done = worker::run_partition(context, &request.job, (request.piece, run)).await?;
     Ok(node_v1::PredictPieceReply {
         file: Some(done.file.into()),
         refused: done.rejected,

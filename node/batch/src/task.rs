@@ -1,5 +1,6 @@
 //! The two kinds of job that consist of partitions, and everything in which they differ.
 
+use covey_features::dataset::run_parts_max;
 use covey_features::dataset::worker::{self as builds, LoadedBuild};
 use covey_proto::v1;
 use covey_runtime::artifacts::{BatchCheckpoint, RecordedFailure, assemble};
@@ -12,7 +13,7 @@ use covey_training::Claim;
 
 use super::partition::LoadedJob;
 
-/// The most parts of training sets that a node builds at a time. Each uses several CPUs and up to a third of its user's memory.
+/// The most runs of training set parts that a node builds at a time. Each uses several CPUs and up to a third of its user's memory.
 pub(super) const BUILD_SLOTS_MAX: usize = 2;
 /// The most characters of an error that a job's record repeats.
 const REASON_CHARS_MAX: usize = 1_000;
@@ -63,11 +64,19 @@ impl Task {
         }
     }
 
-    /// The number of partitions that a node with this many CPUs runs at a time.
-    pub(super) fn slots(&self, cpus: usize) -> usize {
+    /// The number of runs that a node with this many CPUs is assigned at a time.
+    pub(super) const fn slots(&self, cpus: usize) -> usize {
         match self {
-            Self::Build(_) => cpus.min(BUILD_SLOTS_MAX),
+            Self::Build(_) => 1,
             Self::Prediction(_) => cpus,
+        }
+    }
+
+    /// The most partitions in a run. The parts of a build share their reads, and those of a prediction do not.
+    pub(super) fn run_length_max(&self, context: &Context) -> u64 {
+        match self {
+            Self::Build(build) => run_parts_max(context, &build.parts),
+            Self::Prediction(_) => 1,
         }
     }
 

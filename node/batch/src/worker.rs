@@ -1,8 +1,9 @@
 //! A node's worker: an actor that starts partitions for coordinators on any node.
 //!
-//! Invariant: at most one partition per CPU runs for each kind of task, whatever the number of jobs. Predictions pause for online
-//! requests, so builds do not queue behind them.
+//! Invariant: at most one prediction partition and one run of a build per CPU are in progress, whatever the number of jobs.
+//! Predictions pause for online requests, so builds do not queue behind them.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ pub(super) enum Message {
 pub(super) struct Work {
     job: String,
     partition: u64,
+    /// The partitions that were assigned together with it.
+    run: Range<u64>,
     /// The span of the request, for its log lines.
     span: Span,
     reply: oneshot::Sender<Result<FinishedPartition, Failure>>,
@@ -57,7 +60,7 @@ pub(super) struct WorkerState {
 
 /// The permits to run a partition.
 struct Slots {
-    builds: Semaphore,
+    builds: Arc<Semaphore>,
     predictions: Semaphore,
 }
 
@@ -73,7 +76,7 @@ impl Actor for Worker {
     ) -> Result<WorkerState, ActorProcessingErr> {
         myself.send_interval(IDLE_TIMEOUT, || Message::EvictIdle);
         let slots = Slots {
-            builds: Semaphore::new(context.compute.slots().min(BUILD_SLOTS_MAX)),
+            builds: Arc::new(Semaphore::new(context.compute.slots().min(BUILD_SLOTS_MAX))),
             predictions: Semaphore::new(context.compute.slots()),
         };
         Ok(WorkerState {
@@ -145,23 +148,22 @@ impl Work {
         let task = inputs
             .get_or_try_init(|| LoadedTask::open(context, &self.job))
             .await?;
-        let number = self.partition;
-        let slots = match task {
-            LoadedTask::Build(_) => &slots.builds,
-            LoadedTask::Prediction(_) => &slots.predictions,
-        };
-        let _permit = tokio::select! {
-            biased;
-            () = self.reply.closed() => return Err(abandoned()),
-            permit = slots.acquire() => permit.expect("the semaphore is never closed"),
-        };
+        let (number, run) = (self.partition, self.run.clone());
         match task {
             LoadedTask::Build(build) => tokio::select! {
-                file = build.part(context, number) => Ok(FinishedPartition { file: file?, rejected: 0 }),
+                biased;
                 () = self.reply.closed() => Err(abandoned()),
+                file = build.part(context, (number, run), &slots.builds) => Ok(FinishedPartition { file: file?, rejected: 0 }),
             },
-            // A prediction is not dropped, because it must give up the compute slot of a model call that hangs.
-            LoadedTask::Prediction(job) => job.predict(context, number, &|| !self.reply.is_closed()).await,
+            LoadedTask::Prediction(job) => {
+                let _permit = tokio::select! {
+                    biased;
+                    () = self.reply.closed() => return Err(abandoned()),
+                    permit = slots.predictions.acquire() => permit.expect("the semaphore is never closed"),
+                };
+                // A prediction is not dropped, because it must give up the compute slot of a model call that hangs.
+                job.predict(context, number, &|| !self.reply.is_closed()).await
+            }
         }
     }
 }
@@ -180,7 +182,7 @@ pub(super) fn name(context: &Context) -> String {
 pub(super) async fn run_partition(
     context: &Context,
     job: &str,
-    partition: u64,
+    (partition, run): (u64, Range<u64>),
 ) -> Result<FinishedPartition, Failure> {
     let gone = || Failure::unavailable(format!("the batch worker of {}", context.groups.node()));
     let worker: ActorRef<Message> = ActorRef::where_is(name(context)).ok_or_else(gone)?;
@@ -188,6 +190,7 @@ pub(super) async fn run_partition(
     let work = Work {
         job: job.to_owned(),
         partition,
+        run,
         span: Span::current(),
         reply,
     };

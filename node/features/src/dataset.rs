@@ -12,11 +12,15 @@ mod inputs;
 pub mod job;
 mod join;
 mod layout;
+mod memory;
 pub mod null_features;
 mod parts;
 mod rebuild;
 mod registration;
 mod served_spine;
+mod shuffle;
+mod slice;
+mod spool;
 pub mod staleness;
 mod view_spine;
 pub mod worker;
@@ -34,6 +38,7 @@ use tokio::time::Instant;
 
 pub use grid_spine::grid_rows;
 use inputs::BuildInputs;
+pub use memory::run_parts_max;
 pub use rebuild::{for_model, rebuild};
 
 /// The time limit of a single step of a build, which applies even if the caller's deadline is earlier.

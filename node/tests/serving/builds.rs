@@ -124,6 +124,24 @@ async fn a_build_resumes_after_its_coordinator_is_killed_and_a_retry_gets_its_ve
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_build_has_the_same_bytes_in_memory_and_spilled_and_in_runs_of_any_length() {
+    let content = async |faults: &'static str| {
+        let cluster = start(1, faults).await;
+        let built = build(&cluster, 0, |request| request.part_rows = 200).await;
+        let manifest = built.unwrap().manifest.unwrap();
+        assert_eq!(manifest.rows, 800);
+        (manifest.partitions, manifest.artifact.unwrap().sha256)
+    };
+    let (in_memory, spilled, small) = tokio::join!(
+        content("build::spill=off"),
+        content("build::spill=return"),
+        content("build::spill=return;build::small_buffers=return"),
+    );
+    assert_eq!(spilled, in_memory);
+    assert_eq!(small, in_memory);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_build_shows_its_progress_and_registers_nothing_if_it_is_cancelled() {
     let cluster = start(1, "build::part=sleep(500)").await;
     let invalid = build(&cluster, 0, |request| {

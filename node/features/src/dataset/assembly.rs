@@ -1,46 +1,33 @@
-//! Builds one part of a training set. Slice by slice, its examples are read, joined with their features and written.
+//! Builds a run of consecutive parts: reads and joins the examples of all, and then writes each part.
 //!
-//! Invariant: the slices only limit the memory. A slice consists of whole partitions, and each partition is written in one call,
-//! because the bytes of a Parquet file depend on how its rows are passed to the writer.
+//! Invariant: runs and slices only affect speed and memory. Each partition is written in one call, because the bytes of a Parquet
+//! file depend on how its rows are passed to the writer.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use arrow_array::RecordBatch;
+use arrow_array::{Array, RecordBatch, make_array};
 use arrow_select::concat::concat_batches;
 use covey_files::encode::DatasetWriter;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{Lease, Purpose};
 use covey_state::dataset::{DatasetPart, DatasetSpec};
+use futures::{StreamExt, TryStreamExt, stream};
 
 use super::destination::Destination;
-use super::examples::ExampleSource;
+use super::examples::{ExampleSchema, ExampleSource};
 use super::inputs::{Build, BuildInputs};
+use super::join;
 use super::layout::{Layout, partition_sizes};
-use super::{join, with_step_deadline};
+use super::memory::{BuildMemory, COPIES, slice_rows};
+use super::shuffle::Bucket;
+use super::slice::Slice;
+use super::spool::Spool;
 use crate::arrays;
 
-/// The purpose of the reserved memory, for error messages.
-const BUILDING: Purpose = Purpose {
-    what: "building this training set",
-    hint: "build it from fewer examples at a time, or with fewer features",
-};
-
-/// A slice takes at most this fraction of a caller's memory limit, so that two parts and their reads fit.
-const MEMORY_SHARES: u64 = 3;
-/// The largest slice.
-const SLICE_ROWS_MAX: u64 = 1 << 21;
-/// The copies of a value that exist at the same time: as it was read, and in the order of the set.
-pub(super) const COPIES: u64 = 2;
-/// The memory per row for sorting and grouping.
-const INDEX_BYTES: u64 = 48;
-/// The assumed size of a value until rows have been measured.
-const VALUE_BYTES: u64 = 16;
-/// The approximate number of columns besides the features: keys, time and label.
-const OTHER_COLUMNS: usize = 4;
+/// The number of parts of a run whose examples are read, or which are written, at a time.
+pub(super) const CONCURRENT_PARTS: usize = 2;
 /// Small batches of examples are concatenated once there are this many.
 const LOOSE_BATCHES_MAX: usize = 64;
 
@@ -55,8 +42,125 @@ pub(super) struct BuildSummary {
     pub(super) partitions: Vec<u64>,
 }
 
-/// Reads a part's examples, joins the features and writes a Parquet file to `destination`, all as of the pinned log indexes.
-/// `progress` receives the number of written rows.
+/// The examples of consecutive parts with their stored features, as of the pinned log indexes.
+pub(super) struct Run {
+    parts: Vec<DatasetPart>,
+    layout: Arc<Layout>,
+    /// The slices of all parts, in row order.
+    slices: Vec<Slice>,
+    memory: BuildMemory,
+}
+
+impl Run {
+    /// Reads and joins the examples of at least one part.
+    pub(super) async fn prepare(build: Build<'_>, parts: &[DatasetPart]) -> Result<Self, Failure> {
+        Self::read(build, parts, usize::MAX).await
+    }
+
+    /// Like [`Self::prepare`], for only the first `slices_max` slices of each part.
+    async fn read(build: Build<'_>, parts: &[DatasetPart], slices_max: usize) -> Result<Self, Failure> {
+        let (memory, spool) = (BuildMemory::reserve(build, parts).await?, Spool::new(build.ctx));
+        let (ranges, mut reads) = (ExampleSource::scan(build, parts, &memory).await?, Vec::new());
+        for (index, (part, ranges)) in parts.iter().zip(ranges).enumerate() {
+            reads.push(read_slices(
+                build,
+                (index, part, ranges),
+                (&spool, &memory),
+                slices_max,
+            ));
+        }
+        let found: Vec<(ExampleSchema, Vec<Slice>)> = stream::iter(reads)
+            .buffered(CONCURRENT_PARTS)
+            .try_collect()
+            .await?;
+        let schema = found[0].0.clone();
+        let mut slices: Vec<Slice> = found.into_iter().flat_map(|(_, slices)| slices).collect();
+        let layout = Layout::new(&build.inputs.plan, &schema, build.spec.sampling)?;
+        if !schema.has_features {
+            join::stored_features(build, (&schema, slices.as_mut_slice()), &memory).await?;
+        }
+        Ok(Self {
+            parts: parts.to_vec(),
+            layout: Arc::new(layout.masked(&build.inputs.pinned.masked)),
+            slices,
+            memory,
+        })
+    }
+
+    /// Writes the part at a position of the run as a Parquet file. `progress` receives the number of written rows.
+    pub(super) async fn write(
+        &self,
+        build: Build<'_>,
+        index: usize,
+        destination: &mut impl Destination,
+        progress: &(impl Fn(u64) + Sync),
+    ) -> Result<BuildSummary, Failure> {
+        let part = &self.parts[index];
+        let slices: Vec<&Slice> = self.slices.iter().filter(|slice| slice.part == index).collect();
+        let partitions = partitions(part, slices.iter().map(|slice| slice.examples.rows as u64).sum())?;
+        let mut writer = match part.partition_rows {
+            Some(_) => DatasetWriter::for_part(self.layout.schema())?,
+            None => DatasetWriter::new(self.layout.schema())?,
+        };
+        // The rows of the next partition so far.
+        let (mut pending, mut pending_rows) = (Vec::<RecordBatch>::new(), 0);
+        let (mut written, mut rows) = (0, 0);
+        for slice in slices {
+            self.memory.charge(COPIES * slice.bytes())?;
+            let mut rest = self.joined(build, slice).await?;
+            while rest.num_rows() > 0 && written < partitions.len() {
+                let size = partitions[written];
+                let count = rest.num_rows().min(size as usize - pending_rows);
+                let taken = rest.slice(0, count);
+                self.memory.charge(arrays::bytes(taken.columns()))?;
+                pending.push(taken);
+                (rest, pending_rows) = (rest.slice(count, rest.num_rows() - count), pending_rows + count);
+                if pending_rows < size as usize {
+                    break;
+                }
+                let charged: u64 = pending.iter().map(|batch| arrays::bytes(batch.columns())).sum();
+                let (layout, batches) = (Arc::clone(&self.layout), std::mem::take(&mut pending));
+                let write = move || -> Result<_, Failure> {
+                    let joined = without_unused_bitmaps(&concat(batches)?)?;
+                    let bytes = writer.write(&layout.batch(&joined)?)?;
+                    Ok((writer, bytes))
+                };
+                let (returned, bytes) = build.ctx.compute.run(write).await?;
+                writer = returned;
+                self.memory.release(charged);
+                destination.push(bytes).await?;
+                (pending_rows, written, rows) = (0, written + 1, rows + size);
+                progress(rows);
+            }
+            self.memory.release(COPIES * slice.bytes());
+        }
+        destination.push(writer.finish()?).await?;
+        Ok(BuildSummary {
+            rows,
+            columns: self.layout.names(),
+            partitions,
+        })
+    }
+
+    /// The examples of a slice, followed by their stored features.
+    async fn joined(&self, build: Build<'_>, slice: &Slice) -> Result<RecordBatch, Failure> {
+        let (slice, plan, pinned_at) = (
+            slice.clone(),
+            Arc::clone(&build.inputs.plan),
+            build.inputs.pinned.pinned_at,
+        );
+        let (examples, features) = build
+            .ctx
+            .compute
+            .run(move || slice.load(&plan, pinned_at))
+            .await?;
+        let mut columns = examples.columns().to_vec();
+        columns.extend(features.into_iter().flatten());
+        arrays::batch(columns)
+    }
+}
+
+/// Builds one part as a run of its own; see [`Run::write`].
 pub(super) async fn build_part(
     ctx: &Context,
     caller: &Caller,
@@ -64,57 +168,14 @@ pub(super) async fn build_part(
     destination: &mut impl Destination,
     progress: &(impl Fn(u64) + Sync),
 ) -> Result<BuildSummary, Failure> {
-    let mut table = Table::open(
-        Build {
-            ctx,
-            caller,
-            spec,
-            inputs,
-        },
-        part,
-    )
-    .await?;
-    let (mut writer, mut sizes) = match part.partition_rows {
-        Some(_) => (DatasetWriter::for_part(table.layout.schema())?, VecDeque::new()),
-        None => (
-            DatasetWriter::new(table.layout.schema())?,
-            VecDeque::from(partition_sizes(part.rows)),
-        ),
+    let build = Build {
+        ctx,
+        caller,
+        spec,
+        inputs,
     };
-    let (mut rows, mut partitions) = (0, Vec::new());
-    loop {
-        let slice_sizes = next_sizes(&mut sizes, part.partition_rows, table.slice_rows());
-        let Some(slice) = table.next_slice(slice_sizes.iter().sum()).await? else {
-            break;
-        };
-        let mut first = 0;
-        for size in slice_sizes {
-            let size = (size as usize).min(slice.num_rows() - first);
-            if size == 0 {
-                break;
-            }
-            let (layout, joined) = (Arc::clone(&table.layout), slice.slice(first, size));
-            let write = move || -> Result<_, Failure> {
-                let bytes = writer.write(&layout.batch(&joined)?)?;
-                Ok((writer, bytes))
-            };
-            let (returned, bytes) = ctx.compute.run(write).await?;
-            writer = returned;
-            destination.push(bytes).await?;
-            (first, rows) = (first + size, rows + size as u64);
-            partitions.push(size as u64);
-            progress(rows);
-        }
-    }
-    if rows == 0 || (part.partition_rows.is_none() && rows != part.rows) {
-        return Err(examples_vanished());
-    }
-    destination.push(writer.finish()?).await?;
-    Ok(BuildSummary {
-        rows,
-        columns: table.layout.names(),
-        partitions,
-    })
+    let run = Run::prepare(build, std::slice::from_ref(part)).await?;
+    run.write(build, 0, destination, progress).await
 }
 
 /// The error for a build that finds fewer examples than its plan.
@@ -123,148 +184,108 @@ pub(super) fn examples_vanished() -> Failure {
     Failure::invalid("spine", reason)
 }
 
-/// The average size of the values in the first rows of a part; at least 1.
+/// The average size of the values in the first slice of a part; at least 1.
 pub(super) async fn row_bytes(build: Build<'_>, part: &DatasetPart) -> Result<u64, Failure> {
-    let mut table = Table::open(build, part).await?;
-    let joined = table.next_slice(part.rows).await?.ok_or_else(examples_vanished)?;
-    let layout = Arc::clone(&table.layout);
+    let run = Run::read(build, std::slice::from_ref(part), 1).await?;
+    let slice = run.slices.first().ok_or_else(examples_vanished)?;
+    run.memory.charge(COPIES * slice.bytes())?;
+    let (joined, layout) = (run.joined(build, slice).await?, Arc::clone(&run.layout));
     let batch = build.ctx.compute.run(move || layout.batch(&joined)).await?;
     Ok(arrays::bytes(batch.columns()).div_ceil(batch.num_rows() as u64))
 }
 
-/// The sizes of the next partitions, as many as fit into `rows_max` but at least one: all of `uniform` rows, or else from `sizes`.
-fn next_sizes(sizes: &mut VecDeque<u64>, uniform: Option<u64>, rows_max: u64) -> Vec<u64> {
-    if let Some(size) = uniform {
-        return vec![size; (rows_max / size).max(1) as usize];
-    }
-    let (mut taken, mut rows) = (Vec::new(), 0);
-    while let Some(size) = sizes.pop_front_if(|size| rows == 0 || rows + *size <= rows_max) {
-        rows += size;
-        taken.push(size);
-    }
-    taken
-}
-
-/// The memory of a part: reserved in advance by an estimate, and increased if its values need more.
-pub(super) struct BuildMemory {
-    lease: Lease,
-    used: AtomicU64,
-}
-
-impl BuildMemory {
-    /// Accounts for more bytes.
-    pub(super) fn charge(&self, bytes: u64) -> Result<(), Failure> {
-        let used = self.used.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        match used > self.lease.bytes() {
-            true => self.lease.resize(BUILDING, used),
-            false => Ok(()),
-        }
-    }
-
-    /// Returns charged bytes for reuse.
-    pub(super) fn release(&self, bytes: u64) {
-        self.used.fetch_sub(bytes, Ordering::Relaxed);
+/// The sizes of the partitions of a part for which `rows` examples were found.
+fn partitions(part: &DatasetPart, rows: u64) -> Result<Vec<u64>, Failure> {
+    match part.partition_rows {
+        Some(size) if rows > 0 => Ok((0..rows)
+            .step_by(size as usize)
+            .map(|first| size.min(rows - first))
+            .collect()),
+        None if rows > 0 && rows >= part.rows => Ok(partition_sizes(part.rows)),
+        _ => Err(examples_vanished()),
     }
 }
 
-/// The joined rows of a part, of which one slice is in memory at a time.
-struct Table<'a> {
-    build: Build<'a>,
-    examples: ExampleSource,
-    layout: Arc<Layout>,
-    memory: BuildMemory,
-    /// The highest average row size so far; `None` until it is measured.
-    row_bytes: Option<u64>,
-    /// The bytes that are charged for the current slice.
-    slice_bytes: u64,
-}
-
-impl<'a> Table<'a> {
-    /// Waits for the memory of one slice. This is the first step, because a request that waits for memory must not hold any.
-    async fn open(build: Build<'a>, part: &DatasetPart) -> Result<Self, Failure> {
-        let (budget, step) = (&build.ctx.memory.requests, with_step_deadline(build.caller));
-        let assumed = (build.inputs.plan.names.len() + OTHER_COLUMNS) as u64 * VALUE_BYTES;
-        let bytes = part
-            .rows
-            .saturating_mul(row_memory(part.row_bytes.unwrap_or(assumed)));
-        let bytes = bytes.min(budget.caller_limit() / MEMORY_SHARES);
-        let lease = budget
-            .reserve_or_wait(step.holder(), BUILDING, bytes, step.deadline)
-            .await?;
-        let examples = ExampleSource::open(build, part).await?;
-        let layout = Layout::new(&build.inputs.plan, examples.schema(), build.spec.sampling)?;
-        Ok(Self {
-            build,
-            examples,
-            layout: Arc::new(layout.masked(&build.inputs.pinned.masked)),
-            memory: BuildMemory {
-                lease,
-                used: AtomicU64::new(0),
-            },
-            row_bytes: part.row_bytes,
-            slice_bytes: 0,
-        })
-    }
-
-    /// The number of rows that fit into memory. Large slices are faster, because an entity's examples are read together.
-    fn slice_rows(&self) -> u64 {
-        let limit = self.build.ctx.memory.requests.caller_limit() / MEMORY_SHARES;
-        self.row_bytes
-            .map_or(0, |bytes| (limit / row_memory(bytes)).min(SLICE_ROWS_MAX))
-    }
-
-    /// The next `rows` examples, or all that are left, followed by their stored features. The previous slice must have been dropped.
-    async fn next_slice(&mut self, rows: u64) -> Result<Option<RecordBatch>, Failure> {
-        self.memory.release(std::mem::take(&mut self.slice_bytes));
-        let Some(examples) = self.next_examples(rows as usize).await? else {
-            return Ok(None);
-        };
-        let mut columns = examples.columns().to_vec();
-        let schema = self.examples.schema();
-        if !schema.has_features {
-            let features = join::stored_features(self.build, (schema, &examples), &self.memory).await?;
-            self.slice_bytes += arrays::bytes(&features);
-            columns.extend(features);
-        }
-        let row_bytes = arrays::bytes(&columns).div_ceil(examples.num_rows() as u64);
-        self.row_bytes = self.row_bytes.max(Some(row_bytes));
-        arrays::batch(columns).map(Some)
-    }
-
-    async fn next_examples(&mut self, rows: usize) -> Result<Option<RecordBatch>, Failure> {
-        let (mut batches, mut merged, mut missing) = (Vec::new(), 0, rows);
+/// Stores the examples of the part at `index` of a run as slices.
+async fn read_slices(
+    build: Build<'_>,
+    (index, part, ranges): (usize, &DatasetPart, Vec<Bucket>),
+    (spool, memory): (&Spool, &BuildMemory),
+    slices_max: usize,
+) -> Result<(ExampleSchema, Vec<Slice>), Failure> {
+    let mut source = ExampleSource::open(build, part, ranges).await?;
+    let (rows, mut slices) = (slice_rows(build.ctx, part), Vec::new());
+    while slices.len() < slices_max {
+        let (mut batches, mut merged, mut missing, mut bytes) = (Vec::new(), 0, rows, 0);
         while missing > 0 {
-            let Some(batch) = self.examples.next(self.build, missing, &self.memory).await? else {
+            let Some(batch) = source.next(build, missing, memory).await? else {
                 break;
             };
-            let bytes = arrays::bytes(batch.columns());
-            self.memory.charge(bytes)?;
-            self.slice_bytes += bytes;
+            memory.charge(arrays::bytes(batch.columns()))?;
+            bytes += arrays::bytes(batch.columns());
             missing -= batch.num_rows();
             batches.push(batch);
             if batches.len() - merged == LOOSE_BATCHES_MAX {
                 let loose = batches.split_off(merged);
-                batches.push(concat(self.build.ctx, loose).await?);
+                batches.push(build.ctx.compute.run(move || concat(loose)).await?);
                 merged += 1;
             }
         }
-        if missing == rows {
-            return Ok(None);
+        if missing < rows {
+            let spool = spool.clone();
+            let examples = build.ctx.compute.run(move || spool.put(concat(batches)?)).await?;
+            slices.push(Slice {
+                part: index,
+                examples,
+                values: BTreeMap::new(),
+            });
         }
-        concat(self.build.ctx, batches).await.map(Some)
+        memory.release(bytes);
+        if missing > 0 {
+            break;
+        }
     }
+    Ok((source.schema().clone(), slices))
 }
 
-/// The memory for a row whose values have this size.
-const fn row_memory(row_bytes: u64) -> u64 {
-    COPIES * row_bytes + INDEX_BYTES
+/// Removes the null bitmaps of columns without nulls. Whether a partition has one depends on the other rows of its slice, and it
+/// changes where the writer ends a page.
+fn without_unused_bitmaps(batch: &RecordBatch) -> Result<RecordBatch, Failure> {
+    let mut columns = batch.columns().to_vec();
+    for column in &mut columns {
+        if column.nulls().is_some() && column.null_count() == 0 {
+            let data = column.to_data().into_builder().nulls(None).build();
+            *column = make_array(data.map_err(arrays::failed)?);
+        }
+    }
+    arrays::batch(columns)
 }
 
 /// Concatenates at least one batch.
-async fn concat(ctx: &Context, batches: Vec<RecordBatch>) -> Result<RecordBatch, Failure> {
+fn concat(batches: Vec<RecordBatch>) -> Result<RecordBatch, Failure> {
     if let [only] = batches.as_slice() {
         return Ok(only.clone());
     }
-    let work = move || concat_batches(&batches[0].schema(), &batches);
-    ctx.compute.run(work).await.map_err(arrays::failed)
+    concat_batches(&batches[0].schema(), &batches).map_err(arrays::failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_array::{ArrayRef, Float64Array};
+    use covey_files::encode;
+
+    use super::*;
+
+    #[test]
+    fn bytes_of_a_partition_do_not_depend_on_nulls_elsewhere_in_its_slice() {
+        const ROWS: u32 = 30_000;
+        let file = |slice_rows: u32| {
+            let values: Float64Array = (0..slice_rows)
+                .map(|row| (row < ROWS).then_some(f64::from(row)))
+                .collect();
+            let slice = arrays::batch(vec![Arc::new(values) as ArrayRef]).unwrap();
+            encode::parquet(&[without_unused_bitmaps(&slice.slice(0, ROWS as usize)).unwrap()]).unwrap()
+        };
+        assert!(file(ROWS) == file(ROWS + 1));
+    }
 }

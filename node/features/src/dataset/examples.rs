@@ -10,11 +10,12 @@ use covey_runtime::rows::quoted;
 use covey_state::dataset::{DatasetPart, Spine, SpinePosition};
 use covey_state::{DataType, Timestamp, Value};
 
-use super::assembly::BuildMemory;
 use super::file_spine::FileSpine;
 use super::grid_spine::GridExamples;
 use super::inputs::Build;
+use super::memory::BuildMemory;
 use super::served_spine::ServedSpine;
+use super::shuffle::Bucket;
 use super::view_spine::ViewSpine;
 use crate::arrays;
 
@@ -114,10 +115,30 @@ pub(super) enum ExampleSource {
 }
 
 impl ExampleSource {
+    /// The ranges to open each of these consecutive parts with. Only a view has any, because it is not stored in the order of its
+    /// examples: one scan finds those of all parts.
+    pub(super) async fn scan(
+        build: Build<'_>,
+        parts: &[DatasetPart],
+        memory: &BuildMemory,
+    ) -> Result<Vec<Vec<Bucket>>, Failure> {
+        match &build.spec.spine {
+            Spine::View { .. } => {
+                let spine = ViewSpine::open(build, Vec::new())?;
+                spine.scan_ranges(build, parts, memory).await
+            }
+            Spine::File { .. } | Spine::Served { .. } | Spine::Grid(_) => Ok(vec![Vec::new(); parts.len()]),
+        }
+    }
+
     /// Opens the examples of a part.
-    pub(super) async fn open(build: Build<'_>, part: &DatasetPart) -> Result<Self, Failure> {
+    pub(super) async fn open(
+        build: Build<'_>,
+        part: &DatasetPart,
+        ranges: Vec<Bucket>,
+    ) -> Result<Self, Failure> {
         Ok(match &build.spec.spine {
-            Spine::View { .. } => Self::View(Box::new(ViewSpine::open(build, part)?)),
+            Spine::View { .. } => Self::View(Box::new(ViewSpine::open(build, ranges)?)),
             Spine::File { .. } => Self::File(Box::new(FileSpine::open(build, part).await?)),
             Spine::Served { .. } => Self::Served(Box::new(ServedSpine::open(build, part)?)),
             Spine::Grid(grid) => Self::Grid(Box::new(GridExamples::open(build, grid, part)?)),
@@ -126,7 +147,7 @@ impl ExampleSource {
 
     /// Counts the examples of a whole spine. A view has marks only if it has more than `unmarked_rows_max` examples.
     pub(super) async fn census(build: Build<'_>, unmarked_rows_max: u64) -> Result<Census, Failure> {
-        match Self::open(build, &DatasetPart::default()).await? {
+        match Self::open(build, &DatasetPart::default(), Vec::new()).await? {
             Self::View(spine) => spine.census(build, unmarked_rows_max).await,
             Self::File(mut spine) => spine.census(build).await,
             Self::Grid(mut spine) => spine.census(build).await,

@@ -21,9 +21,9 @@ use covey_state::entity::EntityKey;
 use covey_state::{ClusterVersion, DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
 
-use super::assembly::BuildMemory;
 use super::examples::{Census, ExampleColumn, ExampleSchema, ends};
 use super::inputs::{self, Build};
+use super::memory::BuildMemory;
 use super::with_step_deadline;
 use crate::group::bulk::{BulkQuery, BulkReply, GridQuery, GridSeries};
 use crate::group::{self, Bounds, Query, READING, Reply};

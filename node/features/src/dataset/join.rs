@@ -1,93 +1,326 @@
-//! Reads the stored features of many examples, like online features but only up to the pinned log indexes.
+//! Reads the stored features of a run's examples, like online features but only up to the pinned log indexes.
 //!
-//! Each view's examples are grouped by entity, so that an entity's history is read once for all its timestamps. They are read in
-//! chunks of bounded size, and the values are then put back into the order of the examples.
+//! The join keys and times of all slices are shuffled into key ranges. Each range is grouped by entity, so that an entity's history
+//! is read once for all its timestamps, and the values are shuffled back to their slices.
+//!
+//! Concurrent steps are always awaited together: a suspended one could hold the compute slot that another one waits for.
 
 mod grouping;
+mod key_ranges;
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
-use arrow_select::concat::concat;
-use arrow_select::nullif::nullif;
-use arrow_select::take::take;
-use covey_files::arrow_type;
+use arrow_array::cast::AsArray;
+use arrow_array::types::UInt64Type;
+use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{ServicePlan, ViewPlan};
+use covey_state::entity::KeyPart;
 use covey_state::{DataType, GroupId, Timestamp};
+use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::assembly::BuildMemory;
 use super::examples::ExampleSchema;
 use super::inputs::Build;
+use super::memory::{BuildMemory, COPIES, INDEX_BYTES, VALUE_BYTES, buffer_bytes};
+use super::shuffle::{self, Bucket, Shuffle};
+use super::slice::{Slice, address, slice_of};
+use super::spool::{Spool, SpooledBatch, load_all};
 use crate::group::bulk::{BulkQuery, BulkReply, FeatureRead};
 use crate::group::{Query, Reply, ViewRead};
 use crate::lookup::{ReadTimes, Times};
-use crate::{arrays, future, retention};
+use crate::{arrays, retention};
 use grouping::Grouping;
+use key_ranges::{KeyRanges, SAMPLES_PER_RANGE};
 
 /// The maximum number of values in one query.
 const CHUNK_VALUES_MAX: usize = 1 << 17;
-/// The number of views that are read concurrently, so that one is grouped while another is read.
-const CONCURRENT_VIEWS: usize = 2;
-/// The maximum number of concurrent queries for one view.
+/// The number of slices or key ranges that are processed concurrently.
+const CONCURRENT_STEPS: usize = 2;
+/// The maximum number of concurrent queries for one key range.
 const CONCURRENT_CHUNKS_MAX: usize = 4;
 
-/// One column for each stored feature of the service, in the order of the examples. The columns stay charged to `memory`.
+/// Join key columns with their types.
+type Keys = Vec<(ArrayRef, DataType)>;
+
+/// Adds the values of all stored features to the slices.
 pub(super) async fn stored_features(
     build: Build<'_>,
-    (schema, examples): (&ExampleSchema, &RecordBatch),
+    (schema, slices): (&ExampleSchema, &mut [Slice]),
     memory: &BuildMemory,
-) -> Result<Vec<ArrayRef>, Failure> {
+) -> Result<(), Failure> {
     let plan = &build.inputs.plan;
-    let earliest = arrays::micros(examples.column(0)).iter().copied().min();
-    let earliest = ReadTimes {
-        times: Times::One(earliest.map_or(Timestamp::MAX, Timestamp::from_micros)),
-        cutoff: build.inputs.pinned.cutoff,
-    };
-    retention::check(plan, &earliest, 0..1, build.ctx.clock.now())?;
-    // The columns of each view, in the order of the plan.
-    let mut columns: Vec<Vec<ArrayRef>> = vec![Vec::new(); plan.views.len()];
-    for stage in 0..plan.stages() {
-        let (mut positions, mut reads) = (Vec::new(), Vec::new());
-        for (position, view) in plan.views.iter().enumerate() {
-            if view.stage == stage && !view.sources.is_empty() {
-                let keys = key_columns((&**plan, view), (schema, examples), &columns)?;
-                positions.push(position);
-                reads.push(read_view(build, view, (keys, examples), memory));
+    for number in 0..plan.stages() {
+        let views: Vec<usize> = (0..plan.views.len())
+            .filter(|view| plan.views[*view].stage == number && !plan.views[*view].sources.is_empty())
+            .collect();
+        if views.is_empty() || slices.is_empty() {
+            continue;
+        }
+        let stage = Stage {
+            build,
+            schema,
+            slices: &*slices,
+            views,
+            memory,
+        };
+        let found = stage.read().await?;
+        for (view, buckets) in found {
+            for (slice, bucket) in slices.iter_mut().zip(buckets) {
+                slice.values.entry(view).or_default().extend(bucket);
             }
         }
-        let found: Vec<Vec<ArrayRef>> = stream::iter(reads)
-            .buffered(CONCURRENT_VIEWS)
-            .try_collect()
-            .await?;
-        for (position, found) in positions.into_iter().zip(found) {
-            columns[position] = clear_future(build, &plan.views[position], examples, found)?;
-        }
     }
-    Ok(columns.concat())
+    Ok(())
 }
 
-/// Sets the windows that ended in the future at the start of the build to null.
-fn clear_future(
-    build: Build<'_>,
-    view: &ViewPlan,
-    examples: &RecordBatch,
-    mut columns: Vec<ArrayRef>,
-) -> Result<Vec<ArrayRef>, Failure> {
-    let times = arrays::micros(examples.column(0));
-    let (Some(now), Some(last)) = (build.inputs.pinned.pinned_at, times.iter().copied().max()) else {
-        return Ok(columns);
-    };
-    for (column, source) in columns.iter_mut().zip(view.sources.iter()) {
-        let latest = future::latest_read(view, *source, now).map(Timestamp::micros);
-        if let Some(latest) = latest.filter(|latest| last > *latest) {
-            let is_future: Vec<bool> = times.iter().map(|at| *at > latest).collect();
-            *column = nullif(column.as_ref(), &BooleanArray::from(is_future)).map_err(arrays::failed)?;
+/// The views whose keys are known, and the examples to read them for.
+struct Stage<'a> {
+    build: Build<'a>,
+    schema: &'a ExampleSchema,
+    slices: &'a [Slice],
+    /// The positions of the views in the plan.
+    views: Vec<usize>,
+    memory: &'a BuildMemory,
+}
+
+impl Stage<'_> {
+    /// The position of a view and one bucket for each slice, at least once for each view.
+    async fn read(&self) -> Result<Vec<(usize, Vec<Bucket>)>, Failure> {
+        let ctx = self.build.ctx;
+        let ranges = Arc::new(self.key_ranges().await?);
+        let (spool, count) = (Spool::new(ctx), self.slices.len());
+        let mut producers = Vec::new();
+        for step in 0..CONCURRENT_STEPS {
+            let slices = count * step / CONCURRENT_STEPS..count * (step + 1) / CONCURRENT_STEPS;
+            producers.push(self.shuffle_keys(slices, &ranges, &spool));
+        }
+        let mut shuffled = try_join_all(producers).await?;
+        drop(spool);
+        let (spool, mut reads) = (Spool::new(ctx), Vec::new());
+        for (index, view) in self.views.iter().enumerate() {
+            let buckets = shuffle::merge(shuffled.iter_mut().map(|views| std::mem::take(&mut views[index])));
+            for bucket in buckets {
+                for keys in split(bucket, self.range_memory()) {
+                    reads.push(self.read_range(*view, keys, &spool));
+                }
+            }
+        }
+        stream::iter(reads)
+            .buffer_unordered(CONCURRENT_STEPS)
+            .try_collect()
+            .await
+    }
+
+    /// The memory for grouping a key range.
+    fn range_memory(&self) -> u64 {
+        COPIES * buffer_bytes(self.build.ctx)
+    }
+
+    /// The key ranges of each view, from a sample of the examples.
+    async fn key_ranges(&self) -> Result<Vec<KeyRanges>, Failure> {
+        let views = &self.build.inputs.plan.views;
+        let keys = self.views.iter().map(|view| views[*view].keys.len()).max();
+        // The time and the address take as much as a key. Ranges vary in size, so the average one leaves a third unused.
+        let row_memory = COPIES * (keys.unwrap_or(0) as u64 + 1) * VALUE_BYTES + INDEX_BYTES;
+        let range_rows = (self.range_memory() / row_memory * 2 / 3) as usize;
+        let rows: usize = self.slices.iter().map(|slice| slice.examples.rows).sum();
+        let (spacing, mut before) = ((range_rows / SAMPLES_PER_RANGE).max(1), 0_usize);
+        let mut samples: Vec<Vec<Vec<KeyPart>>> = vec![Vec::new(); self.views.len()];
+        let sampled_slices = if rows > range_rows { self.slices.len() } else { 0 };
+        for index in 0..sampled_slices {
+            let count = self.slices[index].examples.rows;
+            let sampled = (before.next_multiple_of(spacing) - before..count).step_by(spacing);
+            before += count;
+            let sample = move |_: ArrayRef, views: Vec<Keys>| -> Vec<Vec<Vec<KeyPart>>> {
+                views
+                    .iter()
+                    .map(|keys| key_ranges::sample(keys, sampled.clone()))
+                    .collect()
+            };
+            let found = self.with_keys(index, sample).await?;
+            for (all, sample) in samples.iter_mut().zip(found) {
+                all.extend(sample);
+            }
+        }
+        let divide = move || samples.into_iter().map(KeyRanges::new).collect::<Vec<_>>();
+        Ok(self.build.ctx.compute.run(divide).await)
+    }
+
+    /// For each view and key range, the examples of these slices: their join keys, time and address.
+    async fn shuffle_keys(
+        &self,
+        slices: Range<usize>,
+        ranges: &Arc<Vec<KeyRanges>>,
+        spool: &Spool,
+    ) -> Result<Vec<Vec<Bucket>>, Failure> {
+        let ctx = self.build.ctx;
+        let (buffer, mut shuffles) = (buffer_bytes(ctx) / self.views.len() as u64, Vec::new());
+        for view in ranges.iter() {
+            shuffles.push(Shuffle::new((ctx, spool, self.memory), view.count(), buffer));
+        }
+        for index in slices {
+            let ranges = Arc::clone(ranges);
+            let assign = move |at: ArrayRef, views: Vec<Keys>| {
+                let rows = arrays::micros(&at).len();
+                let addresses = (0..rows).map(|row| address(index, row));
+                let addresses: ArrayRef = Arc::new(UInt64Array::from_iter_values(addresses));
+                let mut assigned: Vec<(Vec<ArrayRef>, Vec<u32>)> = Vec::new();
+                for (keys, ranges) in views.into_iter().zip(ranges.iter()) {
+                    let targets = ranges.assign(&keys, rows);
+                    let mut columns: Vec<ArrayRef> = keys.into_iter().map(|(column, _)| column).collect();
+                    columns.extend([Arc::clone(&at), Arc::clone(&addresses)]);
+                    assigned.push((columns, targets));
+                }
+                assigned
+            };
+            let assigned = self.with_keys(index, assign).await?;
+            for (shuffle, (columns, targets)) in shuffles.iter_mut().zip(assigned) {
+                shuffle.push(arrays::batch(columns)?, &targets).await?;
+            }
+        }
+        let mut buckets = Vec::with_capacity(shuffles.len());
+        for shuffle in shuffles {
+            buckets.push(shuffle.finish().await?);
+        }
+        Ok(buckets)
+    }
+
+    /// Applies `work` to the times of a slice and to its keys for each view, in the compute pool.
+    async fn with_keys<T: Send + 'static>(
+        &self,
+        index: usize,
+        work: impl FnOnce(ArrayRef, Vec<Keys>) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (slice, inputs) = (self.slices[index].clone(), self.build.inputs);
+        let (plan, pinned_at) = (Arc::clone(&inputs.plan), inputs.pinned.pinned_at);
+        let (schema, views, bytes) = (self.schema.clone(), self.views.clone(), slice.bytes());
+        let load = move || -> Result<T, Failure> {
+            let (examples, features) = slice.load(&plan, pinned_at)?;
+            let mut keys = Vec::with_capacity(views.len());
+            for view in views {
+                keys.push(key_columns(
+                    (&*plan, &plan.views[view]),
+                    (&schema, &examples),
+                    &features,
+                )?);
+            }
+            Ok(work(Arc::clone(examples.column(0)), keys))
+        };
+        self.memory.charge(bytes)?;
+        let result = self.build.ctx.compute.run(load).await;
+        self.memory.release(bytes);
+        result
+    }
+
+    /// Reads a view for the examples in a key range. Returns the view's position and one bucket for each slice.
+    async fn read_range(
+        &self,
+        position: usize,
+        keys: Bucket,
+        spool: &Spool,
+    ) -> Result<(usize, Vec<Bucket>), Failure> {
+        let (ctx, plan) = (self.build.ctx, &self.build.inputs.plan);
+        let view = &plan.views[position];
+        let bytes: u64 = keys.iter().map(grouping_memory).sum();
+        self.memory.charge(bytes)?;
+        let (owned, key_types) = (view.clone(), self.key_types(view)?);
+        let (grouping, addresses, earliest) = ctx.compute.run(move || group(owned, keys, key_types)).await?;
+        let earliest = ReadTimes {
+            times: Times::One(earliest),
+            cutoff: self.build.inputs.pinned.cutoff,
+        };
+        retention::check(plan, &earliest, 0..1, ctx.clock.now())?;
+        let (grouping, data_types) = (
+            Arc::new(grouping),
+            &plan.data_types[view.first..view.first + view.sources.len()],
+        );
+        let mut shuffle = Shuffle::new((ctx, spool, self.memory), self.slices.len(), buffer_bytes(ctx));
+        let mut chunks = grouping.chunks(CHUNK_VALUES_MAX.div_ceil(data_types.len()));
+        let concurrency = ctx.compute.slots().clamp(2, CONCURRENT_CHUNKS_MAX);
+        while !chunks.is_empty() {
+            let (mut reads, wave) = (
+                Vec::new(),
+                chunks.split_off(chunks.len().saturating_sub(concurrency)),
+            );
+            for chunk in wave {
+                reads.push(read_chunk(self.build, (&grouping, data_types), chunk));
+            }
+            for ((group, rows), batch) in try_join_all(reads).await? {
+                let Some(batch) = batch else {
+                    let middle = rows.start + rows.len() / 2;
+                    chunks.extend([(group, rows.start..middle), (group, middle..rows.end)]);
+                    continue;
+                };
+                let targets: Vec<u32> = addresses[rows.clone()].iter().copied().map(slice_of).collect();
+                let mut columns = batch.columns().to_vec();
+                columns.push(Arc::new(UInt64Array::from(addresses[rows].to_vec())));
+                shuffle.push(arrays::batch(columns)?, &targets).await?;
+            }
+        }
+        drop((grouping, addresses));
+        self.memory.release(bytes);
+        Ok((position, shuffle.finish().await?))
+    }
+
+    /// The types of the columns from [`key_columns`].
+    fn key_types(&self, view: &ViewPlan) -> Result<Vec<DataType>, Failure> {
+        let (plan, mut types) = (&self.build.inputs.plan, Vec::with_capacity(view.keys.len()));
+        for key in &view.keys {
+            let is_feature = self.slices[0].values.keys().any(|earlier| {
+                let earlier = &plan.views[*earlier];
+                plan.names[earlier.first..earlier.first + earlier.sources.len()].contains(&key.name)
+            });
+            types.push(match is_feature {
+                true => key.data_type,
+                false => self.schema.find(&key.name)?.1,
+            });
+        }
+        Ok(types)
+    }
+}
+
+/// The memory for grouping a batch of keys.
+fn grouping_memory(keys: &SpooledBatch) -> u64 {
+    COPIES * keys.bytes + keys.rows as u64 * INDEX_BYTES
+}
+
+/// Splits a key range that is too large to group at once, as that of a hot key is, into consecutive batches.
+fn split(range: Bucket, memory_max: u64) -> Vec<Bucket> {
+    let (mut buckets, mut memory) = (Vec::<Bucket>::new(), 0);
+    for keys in range {
+        let needed = grouping_memory(&keys);
+        memory += needed;
+        match buckets.last_mut() {
+            Some(last) if memory <= memory_max => last.push(keys),
+            _ => {
+                buckets.push(vec![keys]);
+                memory = needed;
+            }
         }
     }
-    Ok(columns)
+    buckets
+}
+
+/// Groups shuffled keys. Also returns the address of each grouped row, and the earliest time. Blocks.
+fn group(
+    view: ViewPlan,
+    keys: Bucket,
+    key_types: Vec<DataType>,
+) -> Result<(Grouping, Vec<u64>, Timestamp), Failure> {
+    let all = load_all(keys)?;
+    let (at, addresses) = (all.column(key_types.len()), all.column(key_types.len() + 1));
+    let keys: Keys = all.columns().iter().cloned().zip(key_types).collect();
+    let (grouping, order) = Grouping::new(view, &keys, Arc::clone(at))?;
+    let addresses = addresses.as_primitive::<UInt64Type>().values();
+    let addresses = order.into_iter().map(|row| addresses[row as usize]).collect();
+    let earliest = arrays::micros(at).iter().copied().min();
+    Ok((
+        grouping,
+        addresses,
+        earliest.map_or(Timestamp::MAX, Timestamp::from_micros),
+    ))
 }
 
 /// The join keys of a view with their types: columns of the examples, or unmasked features of earlier stages.
@@ -95,7 +328,7 @@ fn key_columns(
     (plan, view): (&ServicePlan, &ViewPlan),
     (schema, examples): (&ExampleSchema, &RecordBatch),
     features: &[Vec<ArrayRef>],
-) -> Result<Vec<(ArrayRef, DataType)>, Failure> {
+) -> Result<Keys, Failure> {
     let mut keys = Vec::with_capacity(view.keys.len());
     for key in &view.keys {
         let views = plan.views.iter().zip(features);
@@ -111,60 +344,19 @@ fn key_columns(
     Ok(keys)
 }
 
-async fn read_view(
-    build: Build<'_>,
-    view: &ViewPlan,
-    (keys, examples): (Vec<(ArrayRef, DataType)>, &RecordBatch),
-    memory: &BuildMemory,
-) -> Result<Vec<ArrayRef>, Failure> {
-    let (plan, at, compute) = (view.clone(), Arc::clone(examples.column(0)), &build.ctx.compute);
-    let grouping = Arc::new(compute.run(move || Grouping::new(plan, &keys, at)).await?);
-    let data_types = &build.inputs.plan.data_types[view.first..view.first + view.sources.len()];
-    let chunks = grouping
-        .chunks(CHUNK_VALUES_MAX.div_ceil(data_types.len()))
-        .into_iter();
-    let reads: Vec<_> = chunks
-        .map(|chunk| read_chunk(build, (&grouping, data_types), chunk, memory))
-        .collect();
-    let concurrency = compute.slots().clamp(2, CONCURRENT_CHUNKS_MAX);
-    let batches: Vec<Vec<RecordBatch>> = stream::iter(reads).buffered(concurrency).try_collect().await?;
-    let batches: Vec<RecordBatch> = batches.into_iter().flatten().collect();
-    let read_bytes: u64 = batches.iter().map(|batch| arrays::bytes(batch.columns())).sum();
-    let (data_types, shared) = (data_types.to_vec(), Arc::clone(&grouping));
-    let columns = compute
-        .run(move || restore_order(batches, &data_types, shared.positions()))
-        .await?;
-    memory.release(read_bytes);
-    memory.charge(arrays::bytes(&columns))?;
-    Ok(columns)
-}
+/// Consecutive grouped rows in one group.
+type Chunk = (GroupId, Range<usize>);
 
-/// Reads consecutive grouped rows. They are halved until their strings fit into a reply.
+/// The values of a chunk; `None` if it must be halved for its strings to fit into a reply.
 async fn read_chunk(
     build: Build<'_>,
     (grouping, data_types): (&Arc<Grouping>, &[DataType]),
-    (group, rows): (GroupId, Range<usize>),
-    memory: &BuildMemory,
-) -> Result<Vec<RecordBatch>, Failure> {
-    let (mut batches, mut first, mut length) = (Vec::new(), rows.start, rows.len());
-    while first < rows.end {
-        let end = rows.end.min(first + length);
-        let (grouping, cutoff) = (Arc::clone(grouping), build.inputs.pinned.cutoff);
-        let read = build
-            .ctx
-            .compute
-            .run(move || grouping.read(first..end, cutoff))
-            .await;
-        match query(build, group, read, data_types).await? {
-            Some(batch) => {
-                memory.charge(arrays::bytes(batch.columns()))?;
-                batches.push(batch);
-                first = end;
-            }
-            None => length = (end - first).div_ceil(2),
-        }
-    }
-    Ok(batches)
+    chunk: Chunk,
+) -> Result<(Chunk, Option<RecordBatch>), Failure> {
+    let (grouping, rows, cutoff) = (Arc::clone(grouping), chunk.1.clone(), build.inputs.pinned.cutoff);
+    let read = build.ctx.compute.run(move || grouping.read(rows, cutoff)).await;
+    let values = query(build, chunk.0, read, data_types).await?;
+    Ok((chunk, values))
 }
 
 /// The values of a read; `None` if it has too many rows for its strings.
@@ -192,27 +384,4 @@ async fn query(
             "unexpected response type from a group",
         )),
     }
-}
-
-/// Reorders the values one column at a time, so that only one column is in memory twice.
-fn restore_order(
-    batches: Vec<RecordBatch>,
-    data_types: &[DataType],
-    positions: &UInt32Array,
-) -> Result<Vec<ArrayRef>, Failure> {
-    let mut columns: Vec<Vec<ArrayRef>> = vec![Vec::new(); data_types.len()];
-    for batch in batches {
-        for (chunks, chunk) in columns.iter_mut().zip(batch.columns()) {
-            chunks.push(Arc::clone(chunk));
-        }
-    }
-    let reorder = |(mut chunks, data_type): (Vec<ArrayRef>, &DataType)| {
-        // The value of the examples without an entity.
-        chunks.push(new_null_array(&arrow_type(*data_type), 1));
-        let grouped = concat(&chunks.iter().map(AsRef::as_ref).collect::<Vec<&dyn Array>>())?;
-        drop(chunks);
-        take(grouped.as_ref(), positions, None)
-    };
-    let columns = columns.into_iter().zip(data_types).map(reorder);
-    columns.collect::<Result<_, _>>().map_err(arrays::failed)
 }

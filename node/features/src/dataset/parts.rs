@@ -16,7 +16,7 @@ use super::layout::{PARTITION_ROWS, PARTITIONS_MAX};
 /// A set with at most this many rows and bytes of values is one part.
 const WHOLE_ROWS_MAX: u64 = 65_536;
 const WHOLE_BYTES_MAX: u64 = 256 << 20;
-/// The target size of a part. Large parts are faster, because each part reads the history of its entities again.
+/// The target size of a part. A part is the unit of checkpoints and of parallel downloads.
 const PART_ROWS: u64 = 1 << 20;
 const PART_BYTES: u64 = 128 << 20;
 /// The largest logical partition of a part, which is one row group.

@@ -13,11 +13,11 @@ use covey_state::registry::VersionSpec;
 use covey_state::revision::ServiceRef;
 use covey_state::{Digest, Rejection};
 
-use super::assembly::{BuildSummary, build_part, examples_vanished};
+use super::assembly::{BuildSummary, Run, build_part, examples_vanished};
 use super::destination::HashingSink;
-use super::inputs::{BuildInputs, definitions, log_indexes};
+use super::inputs::{Build, BuildInputs, definitions, log_indexes};
 use super::parts::{self, DatasetPlan};
-use super::with_step_deadline;
+use super::{run_parts_max, with_step_deadline};
 use crate::retention;
 
 /// Rebuilds a version from its manifest and returns the digest of the bytes.
@@ -124,12 +124,21 @@ async fn store(
         ctx.groups.group_of_name(&spec.name),
     );
     let (mut files, mut columns, mut partitions) = (Vec::new(), Vec::new(), Vec::new());
-    for part in &plan.parts {
-        let mut upload = Upload::for_group(ctx.artifacts.clone(), &name, group);
-        let built = build_part(ctx, caller, (spec, inputs, part), &mut upload, &|_| {}).await?;
-        files.push(upload.finish().await?);
-        columns = built.columns;
-        partitions.extend(built.partitions);
+    let build = Build {
+        ctx,
+        caller,
+        spec,
+        inputs,
+    };
+    for parts in plan.parts.chunks(run_parts_max(ctx, &plan.parts) as usize) {
+        let run = Run::prepare(build, parts).await?;
+        for index in 0..parts.len() {
+            let mut upload = Upload::for_group(ctx.artifacts.clone(), &name, group);
+            let built = run.write(build, index, &mut upload, &|_| {}).await?;
+            files.push(upload.finish().await?);
+            columns = built.columns;
+            partitions.extend(built.partitions);
+        }
     }
     let rows: u64 = partitions.iter().sum();
     if rows != plan.rows {

@@ -1,15 +1,15 @@
 //! Examples from the history of a view, sorted by time and then by entity.
 //!
-//! A row without a time or without a label cannot be used for training, so it is skipped. History is stored by entity, so the
-//! examples of a range are collected from all groups and sorted in memory.
+//! A row without a time or without a label cannot be used for training, so it is skipped. History is stored by entity, so one scan
+//! shuffles the examples of a run into the ranges of its parts, and each range is then sorted in memory.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::sync::atomic::{self, AtomicU64};
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
 use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
-use arrow_select::concat::concat_batches;
 use arrow_select::take::take_record_batch;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
@@ -20,9 +20,11 @@ use covey_state::entity::EntityKey;
 use covey_state::{DataType, GroupId, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::assembly::{BuildMemory, COPIES};
 use super::examples::{Census, ExampleColumn, ExampleSchema, MARKS, not_binary};
 use super::inputs::Build;
+use super::memory::{BuildMemory, COPIES, buffer_bytes};
+use super::shuffle::{self, Bucket, Shuffle};
+use super::spool::{Spool, load_all, total_bytes};
 use super::with_step_deadline;
 use crate::arrays;
 use crate::group::bulk::{BulkQuery, BulkReply, ExampleOutput, ExamplePage, ExampleQuery};
@@ -40,17 +42,15 @@ pub(super) struct ViewSpine {
     /// The query for all examples of the set.
     query: ExampleQuery,
     groups: Vec<GroupId>,
-    /// The bounds of the unread ranges.
-    bounds: VecDeque<Option<ViewPosition>>,
-    /// The estimated number of examples in a range.
-    range_rows: usize,
-    /// Sorted examples that were not requested yet.
-    buffered: Option<RecordBatch>,
+    /// The unread ranges.
+    ranges: VecDeque<Bucket>,
+    /// The current range, and the order of its rows that were not requested yet.
+    current: Option<(RecordBatch, UInt32Array)>,
 }
 
 impl ViewSpine {
-    /// Prepares to read a part.
-    pub(super) fn open(build: Build<'_>, part: &DatasetPart) -> Result<Self, Failure> {
+    /// Prepares to read a part's ranges from [`Self::scan_ranges`].
+    pub(super) fn open(build: Build<'_>, ranges: Vec<Bucket>) -> Result<Self, Failure> {
         let Build { spec, inputs, .. } = build;
         let Spine::View {
             view: name,
@@ -102,31 +102,29 @@ impl ViewSpine {
             sampling: spec.sampling,
             start: None,
             end: None,
+            splits: Vec::new(),
             output: ExampleOutput::Rows,
             cursor: None,
-        };
-        let position = |bound: &Option<SpinePosition>| match bound {
-            Some(SpinePosition::View(position)) => Some(position.clone()),
-            _ => None,
         };
         let groups = inputs.pinned.log_indexes.keys().copied();
         Ok(Self {
             schema,
             query,
             groups: groups.filter(|group| view.span.contains(*group)).collect(),
-            bounds: part.bounds.iter().map(position).collect(),
-            range_rows: (part.rows as usize / part.bounds.len().saturating_sub(1).max(1)).max(1),
-            buffered: None,
+            ranges: ranges.into(),
+            current: None,
         })
     }
 
-    /// Counts all examples of the view. If there are more than `unmarked_rows_max`, a second scan samples their positions.
+    /// Counts all examples of the view, and samples their positions if there are more than `unmarked_rows_max`. The sampling rate of
+    /// a large view depends on the count, so it needs a second scan.
     pub(super) async fn census(&self, build: Build<'_>, unmarked_rows_max: u64) -> Result<Census, Failure> {
-        let query = |output| ExampleQuery {
-            output,
-            ..self.query.clone()
+        let spacing = build.mark_spacing(MARK_SPACING);
+        let sampled_rows = match unmarked_rows_max {
+            u64::MAX => 0,
+            _ => (spacing + 1) * MARKS,
         };
-        let pages = self.scan(build, query(ExampleOutput::Count), None).await?;
+        let mut pages = self.count(build, (spacing, sampled_rows)).await?;
         if let Some(value) = pages.iter().find_map(|page| page.non_binary_label.as_ref()) {
             return Err(not_binary(
                 self.schema.label.as_deref().unwrap_or_default(),
@@ -145,9 +143,9 @@ impl ViewSpine {
             ));
         }
         if census.rows > unmarked_rows_max {
-            let output =
-                ExampleOutput::Positions((census.rows / MARKS).max(build.mark_spacing(MARK_SPACING)));
-            let pages = self.scan(build, query(output), None).await?;
+            if census.rows >= sampled_rows {
+                pages = self.count(build, (census.rows / MARKS, u64::MAX)).await?;
+            }
             let (sample, rows): (Vec<_>, _) = (
                 pages.into_iter().flat_map(|page| page.positions).collect(),
                 census.rows,
@@ -157,6 +155,100 @@ impl ViewSpine {
         Ok(census)
     }
 
+    /// The pages of all groups without rows. They have the position of one in `spacing` examples until `sampled_rows` are counted.
+    async fn count(
+        &self,
+        build: Build<'_>,
+        (spacing, sampled_rows): (u64, u64),
+    ) -> Result<Vec<ExamplePage>, Failure> {
+        let (counted, mut scans) = (AtomicU64::new(0), Vec::new());
+        for group in &self.groups {
+            let (mut query, group, counted) = (self.query.clone(), *group, &counted);
+            scans.push(async move {
+                let mut pages = Vec::new();
+                loop {
+                    query.output = match counted.load(atomic::Ordering::Relaxed) < sampled_rows {
+                        true => ExampleOutput::Positions(spacing),
+                        false => ExampleOutput::Count,
+                    };
+                    let mut page = next_page(build, group, &mut query).await?;
+                    counted.fetch_add(page.count, atomic::Ordering::Relaxed);
+                    (page.rows, page.ranges) = (None, Vec::new());
+                    pages.push(page);
+                    if is_finished(&query) {
+                        return Ok::<_, Failure>(pages);
+                    }
+                }
+            });
+        }
+        let pages: Vec<Vec<ExamplePage>> = stream::iter(scans)
+            .buffered(CONCURRENT_GROUPS)
+            .try_collect()
+            .await?;
+        Ok(pages.into_iter().flatten().collect())
+    }
+
+    /// The unsorted examples in each range of each of these consecutive parts.
+    pub(super) async fn scan_ranges(
+        &self,
+        build: Build<'_>,
+        parts: &[DatasetPart],
+        memory: &BuildMemory,
+    ) -> Result<Vec<Vec<Bucket>>, Failure> {
+        let (query, spool, mut scans) = (self.query_for(parts), Spool::new(build.ctx), Vec::new());
+        for group in &self.groups {
+            let (mut query, group) = (query.clone(), *group);
+            let (ranges, buffer) = (query.splits.len() + 1, buffer_bytes(build.ctx) / COPIES);
+            let mut shuffle = Shuffle::new((build.ctx, &spool, memory), ranges, buffer);
+            scans.push(async move {
+                loop {
+                    let page = next_page(build, group, &mut query).await?;
+                    if let Some(rows) = page.rows {
+                        shuffle.push(rows.0, &page.ranges).await?;
+                    }
+                    if is_finished(&query) {
+                        return shuffle.finish().await;
+                    }
+                }
+            });
+        }
+        let found: Vec<Vec<Bucket>> = stream::iter(scans)
+            .buffered(CONCURRENT_GROUPS)
+            .try_collect()
+            .await?;
+        let (mut ranges, mut by_part) = (shuffle::merge(found).into_iter(), Vec::new());
+        for part in parts {
+            by_part.push(
+                ranges
+                    .by_ref()
+                    .take(part.bounds.len().saturating_sub(1))
+                    .collect(),
+            );
+        }
+        Ok(by_part)
+    }
+
+    /// The query for the examples of consecutive parts, split at the bounds of their ranges.
+    fn query_for(&self, parts: &[DatasetPart]) -> ExampleQuery {
+        let first = parts.first().and_then(|part| part.bounds.first());
+        let later = parts.iter().flat_map(|part| part.bounds.iter().skip(1));
+        let position = |bound: &Option<SpinePosition>| match bound {
+            Some(SpinePosition::View(position)) => Some(position.clone()),
+            _ => None,
+        };
+        let mut ends: Vec<Option<ViewPosition>> = later.map(position).collect();
+        let mut query = self.query.clone();
+        (query.start, query.end) = (first.and_then(position), ends.pop().flatten());
+        query.splits = ends.into_iter().flatten().collect();
+        if let Some(start) = &query.start {
+            query.page.from = start.at;
+        }
+        if let Some(end) = &query.end {
+            query.page.until = end.at.plus_micros(1);
+        }
+        query
+    }
+
     /// The next examples, at most `rows`; `None` at the end.
     pub(super) async fn next(
         &mut self,
@@ -164,105 +256,66 @@ impl ViewSpine {
         rows: usize,
         memory: &BuildMemory,
     ) -> Result<Option<RecordBatch>, Failure> {
-        while self.buffered.is_none() && self.bounds.len() > 1 {
-            self.buffered = self
-                .read_ranges(build, rows.div_ceil(self.range_rows), memory)
-                .await?;
-        }
-        let Some(buffered) = self.buffered.take() else {
-            return Ok(None);
+        let (all, order) = loop {
+            if let Some(current) = self.current.take() {
+                break current;
+            }
+            let Some(range) = self.ranges.pop_front() else {
+                return Ok(None);
+            };
+            if !range.is_empty() {
+                let (bytes, keys) = (total_bytes(&range), self.schema.keys.len());
+                memory.charge(COPIES * bytes)?;
+                let load = move || load_all(range).map(|all| (sort(&all, keys), all));
+                let (order, all) = build.ctx.compute.run(load).await?;
+                memory.release(COPIES * bytes);
+                memory.charge(arrays::bytes(all.columns()))?;
+                break (all, order);
+            }
         };
-        let rows = rows.min(buffered.num_rows());
-        let rest = buffered.slice(rows, buffered.num_rows() - rows);
-        // The caller accounts for the returned rows.
-        memory.release(arrays::bytes(buffered.columns()));
-        memory.charge(arrays::bytes(rest.columns()))?;
-        self.buffered = (rest.num_rows() > 0).then_some(rest);
-        Ok(Some(buffered.slice(0, rows)))
-    }
-
-    /// Reads and sorts up to `count` ranges, and charges them to `memory`.
-    async fn read_ranges(
-        &mut self,
-        build: Build<'_>,
-        count: usize,
-        memory: &BuildMemory,
-    ) -> Result<Option<RecordBatch>, Failure> {
-        let count = count.clamp(1, self.bounds.len() - 1);
-        let mut query = self.query.clone();
-        (query.start, query.end) = (self.bounds[0].clone(), self.bounds[count].clone());
-        self.bounds.drain(..count);
-        if let Some(start) = &query.start {
-            query.page.from = start.at;
+        let rows = rows.min(order.len());
+        match order.len() - rows {
+            0 => memory.release(arrays::bytes(all.columns())),
+            rest => self.current = Some((all.clone(), order.slice(rows, rest))),
         }
-        if let Some(end) = &query.end {
-            query.page.until = end.at.plus_micros(1);
-        }
-        let pages = self.scan(build, query, Some(memory)).await?;
-        let batches: Vec<RecordBatch> = pages.into_iter().filter_map(|page| Some(page.rows?.0)).collect();
-        if batches.is_empty() {
-            return Ok(None);
-        }
-        let keys = self.schema.keys.len();
-        let sorted = build.ctx.compute.run(move || sort(batches, keys)).await?;
-        memory.release((COPIES - 1) * arrays::bytes(sorted.columns()));
-        Ok(Some(sorted))
-    }
-
-    /// All pages of all groups.
-    async fn scan(
-        &self,
-        build: Build<'_>,
-        query: ExampleQuery,
-        memory: Option<&BuildMemory>,
-    ) -> Result<Vec<ExamplePage>, Failure> {
-        let scans: Vec<_> = self
-            .groups
-            .iter()
-            .map(|group| scan_group(build, *group, query.clone(), memory))
-            .collect();
-        let pages: Vec<Vec<ExamplePage>> = stream::iter(scans)
-            .buffered(CONCURRENT_GROUPS)
-            .try_collect()
-            .await?;
-        Ok(pages.into_iter().flatten().collect())
+        let take = move || take_record_batch(&all, &order.slice(0, rows));
+        build
+            .ctx
+            .compute
+            .run(take)
+            .await
+            .map(Some)
+            .map_err(arrays::failed)
     }
 }
 
-/// Reads the pages of one group sequentially. Without `memory`, only their counts and positions are kept.
-async fn scan_group(
+/// Reads a page of one group, and advances the query.
+async fn next_page(
     build: Build<'_>,
     group: GroupId,
-    mut query: ExampleQuery,
-    memory: Option<&BuildMemory>,
-) -> Result<Vec<ExamplePage>, Failure> {
-    let (mut pages, is_bulk) = (Vec::new(), build.is_bulk());
-    loop {
-        let mut page = if is_bulk {
-            let bulk = Query::Bulk(BulkQuery::Examples(Box::new(query.clone())));
-            let Reply::Bulk(BulkReply::Examples(mut page)) = build.query(group, bulk).await? else {
-                return Err(Failure::internal(
-                    "reading a spine",
-                    "unexpected response type from a group",
-                ));
-            };
-            query.cursor = page.next.take();
-            *page
-        } else {
-            let (step, pinned) = (with_step_deadline(build.caller), (group, build.log_index(group)));
-            let mut found = group::read_history(build.ctx, &step, pinned, query.page.clone()).await?;
-            query.page.after = found.next.take();
-            query.convert(found)?
-        };
-        match (memory, &page.rows) {
-            (Some(memory), Some(rows)) => memory.charge(COPIES * arrays::bytes(rows.0.columns()))?,
-            _ => page.rows = None,
-        }
-        pages.push(page);
-        if query.cursor.is_none() && query.page.after.is_none() {
-            return Ok(pages);
-        }
+    query: &mut ExampleQuery,
+) -> Result<ExamplePage, Failure> {
+    // A scan that began before an upgrade was finalized keeps its kind of cursor.
+    if !build.is_bulk() || query.page.after.is_some() {
+        let (step, pinned) = (with_step_deadline(build.caller), (group, build.log_index(group)));
+        let mut found = group::read_history(build.ctx, &step, pinned, query.page.clone()).await?;
+        query.page.after = found.next.take();
+        return query.convert(found);
     }
+    let bulk = Query::Bulk(BulkQuery::Examples(Box::new(query.clone())));
+    let Reply::Bulk(BulkReply::Examples(mut page)) = build.query(group, bulk).await? else {
+        return Err(Failure::internal(
+            "reading a spine",
+            "unexpected response type from a group",
+        ));
+    };
+    query.cursor = page.next.take();
+    Ok(*page)
+}
+
+/// Whether [`next_page`] has returned the last page.
+fn is_finished(query: &ExampleQuery) -> bool {
+    query.cursor.is_none() && query.page.after.is_none()
 }
 
 /// Turns a uniform sample of `rows` examples into marks. A mark names an entity only where the time does not suffice.
@@ -281,10 +334,8 @@ fn marks(mut sample: Vec<ViewPosition>, rows: u64) -> Vec<(SpinePosition, u64)> 
     (1..sample.len()).map(mark).collect()
 }
 
-/// Sorts pages with `keys` join keys by time, entity and event time. Ties keep their order, which is newest first.
-fn sort(batches: Vec<RecordBatch>, keys: usize) -> Result<RecordBatch, Failure> {
-    let all = concat_batches(&batches[0].schema(), &batches).map_err(arrays::failed)?;
-    drop(batches);
+/// The order of examples with `keys` join keys by time, entity and event time. Ties keep their order, which is newest first.
+fn sort(all: &RecordBatch, keys: usize) -> UInt32Array {
     let event_times = arrays::micros(all.column(all.num_columns() - 1));
     let mut order: Vec<(i64, u32)> = arrays::micros(all.column(0)).iter().copied().zip(0..).collect();
     order.sort_unstable_by_key(|(at, _)| *at);
@@ -298,8 +349,7 @@ fn sort(batches: Vec<RecordBatch>, keys: usize) -> Result<RecordBatch, Failure> 
             by_entity.then_with(|| (event_times[one], one).cmp(&(event_times[other], other)))
         });
     }
-    let order = UInt32Array::from_iter_values(order.into_iter().map(|(_, row)| row));
-    take_record_batch(&all, &order).map_err(arrays::failed)
+    UInt32Array::from_iter_values(order.into_iter().map(|(_, row)| row))
 }
 
 /// Compares two rows of a join key column.
@@ -384,6 +434,7 @@ mod tests {
     use std::sync::Arc;
 
     use arrow_array::{Int64Array, StringArray};
+    use arrow_select::concat::concat_batches;
 
     use super::*;
 
@@ -398,11 +449,12 @@ mod tests {
             ];
             arrays::batch(columns).unwrap()
         };
-        let pages = vec![
+        let pages = [
             page(&[(5, "b", 3, 2), (5, "b", 4, 2), (5, "b", 2, 1)]),
             page(&[(9, "a", 5, 0), (5, "a", 1, 7), (1, "c", 0, 9)]),
         ];
-        let sorted = sort(pages, 1).unwrap();
+        let all = concat_batches(&pages[0].schema(), &pages).unwrap();
+        let sorted = take_record_batch(&all, &sort(&all, 1)).unwrap();
         assert_eq!(
             sorted.column(2).as_primitive::<Int64Type>().values().to_vec(),
             [0, 1, 2, 3, 4, 5]

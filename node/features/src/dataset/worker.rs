@@ -1,5 +1,9 @@
 //! The steps of a build job that its workers and its coordinator run: computing a part, and registering the result.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
 use covey_runtime::artifacts::{BatchCheckpoint, Upload, assemble};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -8,9 +12,11 @@ use covey_state::Command;
 use covey_state::job::{DatasetBuild, Job, RegisterBuild};
 use covey_state::output_files::OutputFiles;
 use covey_state::registry::Artifact;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-use super::assembly::{self, BuildSummary};
-use super::inputs::BuildInputs;
+use super::assembly::{self, BuildSummary, CONCURRENT_PARTS, Run};
+use super::inputs::{Build, BuildInputs};
+use super::memory::RUN_PARTS_MAX;
 use super::{registration, with_step_deadline};
 
 /// The name of a build's coordinator in the log.
@@ -22,6 +28,14 @@ pub struct LoadedBuild {
     inputs: BuildInputs,
     /// The user whose memory limit applies.
     submitted_by: String,
+    /// The runs by their first part and end. A run lasts as long as a request for one of its parts.
+    runs: Mutex<BTreeMap<(u64, u64), Weak<SharedRun>>>,
+}
+
+/// A run, which the first request for one of its parts prepares.
+struct SharedRun {
+    prepared: OnceCell<(Run, OwnedSemaphorePermit)>,
+    writers: Semaphore,
 }
 
 impl LoadedBuild {
@@ -39,23 +53,73 @@ impl LoadedBuild {
             build: build.clone(),
             inputs: inputs.map_err(|failure| lag.unwrap_or(failure))?,
             submitted_by: submitted_by.to_owned(),
+            runs: Mutex::default(),
         })
     }
 
     /// Computes a part and stores it on the members of the dataset's group. Every node and attempt gives the same bytes.
-    pub async fn part(&self, ctx: &Context, number: u64) -> Result<Artifact, Failure> {
+    ///
+    /// The concurrent calls for the parts of a `run` share one join, which holds one of the `slots` until the last call ends.
+    pub async fn part(
+        &self,
+        ctx: &Context,
+        (number, run): (u64, Range<u64>),
+        slots: &Arc<Semaphore>,
+    ) -> Result<Artifact, Failure> {
         let DatasetBuild { spec, parts, .. } = &self.build;
-        let part = usize::try_from(number).ok().and_then(|number| parts.get(number));
-        let part = part.ok_or_else(|| Failure::invalid("piece", format!("there is no part {number}")))?;
-        ctx.compute.run(|| fail::fail_point!("build::part")).await;
+        if !run.contains(&number) || run.end > parts.len() as u64 || run.end - run.start > RUN_PARTS_MAX {
+            let reason = format!(
+                "there is no part {number} in a run {run:?} of {} parts",
+                parts.len()
+            );
+            return Err(Failure::invalid("piece", reason));
+        }
         let caller = &with_step_deadline(&Caller::internal(&self.submitted_by));
+        let build = Build {
+            ctx,
+            caller,
+            spec,
+            inputs: &self.inputs,
+        };
+        let (shared, parts) = (
+            self.shared_run(&run),
+            &parts[run.start as usize..run.end as usize],
+        );
+        let prepare = move || async move {
+            let slot = Arc::clone(slots).acquire_owned().await;
+            let slot = slot.expect("the semaphore is never closed");
+            Ok::<_, Failure>((Run::prepare(build, parts).await?, slot))
+        };
+        let (prepared, _) = shared.prepared.get_or_try_init(prepare).await?;
+        let _writer = shared
+            .writers
+            .acquire()
+            .await
+            .expect("the semaphore is never closed");
+        ctx.compute.run(|| fail::fail_point!("build::part")).await;
         let (name, group) = (
             format!("{}.parquet", spec.name),
             ctx.groups.group_of_name(&spec.name),
         );
         let mut upload = Upload::for_group(ctx.artifacts.clone(), &name, group);
-        assembly::build_part(ctx, caller, (spec, &self.inputs, part), &mut upload, &|_| {}).await?;
+        prepared
+            .write(build, (number - run.start) as usize, &mut upload, &|_| {})
+            .await?;
         upload.finish().await
+    }
+
+    fn shared_run(&self, run: &Range<u64>) -> Arc<SharedRun> {
+        let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        runs.retain(|_, shared| shared.strong_count() > 0);
+        let known = runs.entry((run.start, run.end)).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let shared = Arc::new(SharedRun {
+                prepared: OnceCell::new(),
+                writers: Semaphore::new(CONCURRENT_PARTS),
+            });
+            *known = Arc::downgrade(&shared);
+            shared
+        })
     }
 }
 

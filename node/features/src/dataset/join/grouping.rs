@@ -1,7 +1,7 @@
 //! Orders examples by group, entity and time for reading one view. Pure.
 
 use std::collections::HashMap;
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -26,7 +26,6 @@ pub(super) struct Grouping {
     entities: Vec<GroupedEntity>,
     /// The time of each grouped row, ascending within an entity.
     times: Vec<i64>,
-    positions: UInt32Array,
 }
 
 struct GroupedEntity {
@@ -37,8 +36,13 @@ struct GroupedEntity {
 }
 
 impl Grouping {
-    /// Groups examples by their join key columns, which are given with their types. `at` holds their times.
-    pub(super) fn new(plan: ViewPlan, keys: &[(ArrayRef, DataType)], at: ArrayRef) -> Result<Self, Failure> {
+    /// Groups examples by their join key columns, which are given with their types. `at` holds their times. Also returns the
+    /// example of each grouped row.
+    pub(super) fn new(
+        plan: ViewPlan,
+        keys: &[(ArrayRef, DataType)],
+        at: ArrayRef,
+    ) -> Result<(Self, Vec<u32>), Failure> {
         let at = arrays::micros(&at);
         let (mut ids, mut first_rows) = (vec![0_u32; at.len()], vec![0_u32]);
         for (array, data_type) in keys {
@@ -72,21 +76,15 @@ impl Grouping {
         for entity in &entities {
             grouped[entity.rows.clone()].sort_unstable();
         }
-        let mut positions = vec![total as u32; at.len()];
-        for (position, (_, row)) in grouped.iter().enumerate() {
-            positions[*row as usize] = position as u32;
-        }
-        Ok(Self {
-            plan,
-            entities,
-            times: grouped.iter().map(|(at, _)| *at).collect(),
-            positions: positions.into(),
-        })
-    }
-
-    /// For each example its grouped row, or the number of grouped rows if it has no entity.
-    pub(super) const fn positions(&self) -> &UInt32Array {
-        &self.positions
+        let (times, order): (Vec<i64>, Vec<u32>) = grouped.into_iter().unzip();
+        Ok((
+            Self {
+                plan,
+                entities,
+                times,
+            },
+            order,
+        ))
     }
 
     /// Splits the grouped rows into ranges of one group with at most `rows_max` rows.
@@ -127,9 +125,42 @@ impl Grouping {
     }
 }
 
+/// A randomly seeded hash that takes one multiplication per word. The default one would take most of the time of grouping.
+#[derive(Clone, Copy)]
+struct KeyHasher(u64);
+
+impl BuildHasher for KeyHasher {
+    type Hasher = Self;
+
+    fn build_hasher(&self) -> Self {
+        *self
+    }
+}
+
+impl Hasher for KeyHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for chunk in bytes.chunks(size_of::<u64>()) {
+            let word = chunk
+                .iter()
+                .fold(0_u64, |word, byte| (word << 8) | u64::from(*byte));
+            self.write_u64(word);
+        }
+    }
+
+    fn write_u64(&mut self, word: u64) {
+        let product = u128::from(self.0 ^ word) * 0x9e37_79b9_7f4a_7c15;
+        self.0 = (product as u64) ^ ((product >> 64) as u64);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 /// Renumbers rows so that two have the same ID only if they also have the same value. Returns the first row of each ID.
 fn refine<T: Hash + Eq>(ids: &mut [u32], values: impl Iterator<Item = T>) -> Vec<u32> {
-    let (mut seen, mut first_rows) = (HashMap::new(), Vec::new());
+    let hasher = KeyHasher(RandomState::new().hash_one(ids.len()));
+    let (mut seen, mut first_rows) = (HashMap::with_hasher(hasher), Vec::new());
     for (row, (id, value)) in ids.iter_mut().zip(values).enumerate() {
         *id = *seen.entry((*id, value)).or_insert_with(|| {
             first_rows.push(row as u32);
@@ -209,7 +240,7 @@ mod tests {
             Arc::new(StringArray::from(origins.to_vec())) as ArrayRef,
             DataType::String,
         )];
-        let grouping = Grouping::new(plan(), &keys, arrays::timestamps(times.to_vec())).unwrap();
+        let (grouping, order) = Grouping::new(plan(), &keys, arrays::timestamps(times.to_vec())).unwrap();
         for rows_max in 1..7 {
             let mut grouped = Vec::new();
             for (group, rows) in grouping.chunks(rows_max) {
@@ -224,7 +255,8 @@ mod tests {
                 grouped.extend((0..read.rows.len()).map(row));
             }
             for (row, (origin, at)) in origins.into_iter().zip(times).enumerate() {
-                let found = grouped.get(grouping.positions().value(row) as usize).cloned();
+                let position = order.iter().position(|example| *example as usize == row);
+                let found = position.map(|position| grouped[position].clone());
                 assert_eq!(found, origin.map(|origin| (EntityKey::text(origin), at)));
             }
         }

@@ -37,6 +37,8 @@ pub struct ExampleQuery {
     pub start: Option<ViewPosition>,
     /// The exclusive end, likewise.
     pub end: Option<ViewPosition>,
+    /// Ascending positions that divide the examples into ranges; see [`ExamplePage::ranges`].
+    pub splits: Vec<ViewPosition>,
     /// What to return.
     pub output: ExampleOutput,
     /// The first row to visit; `None` for the first page.
@@ -76,6 +78,8 @@ pub struct ExamplePage {
     pub positions: Vec<ViewPosition>,
     /// See [`ExampleOutput::Rows`]: the time, the join keys, the requested columns and the event time. `None` if there are no rows.
     pub rows: Option<WireBatch>,
+    /// For each of these rows, the number of [splits](ExampleQuery::splits) at or before it.
+    pub ranges: Vec<u32>,
     /// The start of the next page; `None` on the last page.
     pub next: Option<ScanCursor>,
 }
@@ -234,8 +238,12 @@ impl<'a> PageBuilder<'a> {
         }
     }
 
-    fn push(&mut self, (at, entity, event_time, _): PositionRef<'_>, values: impl Iterator<Item = Value>) {
-        let query = self.query;
+    fn push(&mut self, position: PositionRef<'_>, values: impl Iterator<Item = Value>) {
+        let (query, (at, entity, event_time, _)) = (self.query, position);
+        let range = query
+            .splits
+            .partition_point(|split| compare(position, split).is_ge());
+        self.page.ranges.push(range as u32);
         self.at.push(at.micros());
         self.event_times.push(event_time.micros());
         let keys = (0..query.key_types.len()).map(|part| entity.0.get(part).map_or(Value::Null, Value::from));
@@ -298,6 +306,7 @@ mod tests {
             sampling: None,
             start: None,
             end: None,
+            splits: Vec::new(),
             output,
             cursor: None,
         }
@@ -323,6 +332,10 @@ mod tests {
         assert_eq!(sample.positions.len(), 9);
         for (index, position) in sample.positions.into_iter().enumerate() {
             let (mut before, mut after) = (rows.clone(), rows.clone());
+            let mut split = rows.clone();
+            split.splits.push(position.clone());
+            let expected: Vec<u32> = (0..9).map(|row| u32::from(row >= index)).collect();
+            assert_eq!(split.scan(&replay.group, None).unwrap().ranges, expected);
             (before.end, after.start) = (Some(position.clone()), Some(position));
             assert_eq!(winds(&replay, &before), all[..index]);
             assert_eq!(winds(&replay, &after), all[index..]);
