@@ -186,10 +186,10 @@ mod tests {
         let mut by_card: BTreeMap<u64, (SlotClass, Vec<u64>)> = BTreeMap::new();
         let mut requests: BTreeMap<u64, BTreeSet<usize>> = BTreeMap::new();
         for (request, rows) in released.into_iter().enumerate() {
-            let Released::Lane(class, lane) = rows else {
-                panic!("the input is large");
+            let (class, (batch, tags)) = match rows {
+                Released::Lane(class, lane) => (class, lane.into_parts()),
+                Released::Unchanged(rows) => (SlotClass::ALL, (rows.batch, vec![(usize::MAX, rows.tag)])),
             };
-            let (batch, tags) = lane.into_parts();
             for (position, RowLocation { row, line }) in batch.locations.iter().copied().enumerate() {
                 let card = Value::String(format!("card-{}", row % cards));
                 assert_eq!((&batch.columns[0][position], line), (&card, row + 2));
@@ -220,6 +220,7 @@ mod tests {
         let mut released: Vec<_> = (0..12).flat_map(add).collect();
         assert!(!released.is_empty(), "full lanes are released early");
         released.extend(batcher.drain());
+        assert!(released.iter().all(|rows| matches!(rows, Released::Lane(..))));
         check_rows(released, 120_000, 50);
     }
 }

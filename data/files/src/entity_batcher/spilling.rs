@@ -232,6 +232,7 @@ mod tests {
         } = group(FILE_BYTES_MAX);
         assert_eq!(completions.len(), LANES_MAX / ROUND_LANES_MAX);
         assert_eq!(completions.last(), Some(&released.len()));
+        assert!(released.iter().all(|rows| matches!(rows, Released::Lane(..))));
         let requests: BTreeMap<u64, BTreeSet<usize>> = check_rows(released, ROWS, CARDS);
         let whole = requests.values().filter(|requests| requests.len() == 1).count();
         assert!(whole as u64 > CARDS * 9 / 10, "{whole}");
@@ -248,7 +249,7 @@ mod tests {
                 released,
                 completions,
             } = group(file_bytes_max);
-            assert_eq!(completions, []);
+            assert!(completions.is_empty(), "{completions:?}");
             check_rows(released, ROWS, CARDS);
         }
     }

@@ -115,7 +115,7 @@ impl Table {
     pub(super) fn preload(&self, slots: &[usize]) {
         let entries = slots.iter().filter_map(|slot| self.entries[*slot].as_ref());
         let lines = entries.flat_map(|entry| entry.vector.as_bytes().iter().step_by(CACHE_LINE_BYTES));
-        std::hint::black_box(lines.fold(0, |all, byte| all | byte));
+        std::hint::black_box(lines.fold(0_u8, |all, byte| all | byte));
     }
 
     pub(super) fn slot_of(&self, entity: &EntityKey) -> Option<usize> {
