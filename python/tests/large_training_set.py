@@ -1,7 +1,7 @@
 """A training set that exceeds the cluster's memory builds and trains while nodes are killed.
 
 `make large-test` runs this file; pytest does not collect it by default. COVEY_LARGE_GB is the size of the
-training set. The three nodes need about four times as much disk space.
+training set. The three nodes need about five times as much disk space.
 """
 
 from __future__ import annotations

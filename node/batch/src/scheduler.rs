@@ -59,13 +59,15 @@ impl PartitionScheduler {
         self
     }
 
-    /// Assigns a run to the least loaded node with a free slot, if both exist.
+    /// Assigns a run to the least loaded node with a free slot, if both exist. Among equals, it takes the one that has gone
+    /// longest without a failure, because an attempt ends only when every node has failed.
     pub(super) fn assign(&mut self, nodes: &[NodeId], now: Instant) -> Option<(NodeId, Range<u64>)> {
         let free = nodes
             .iter()
             .copied()
             .filter(|node| self.load(*node) < self.capacity(*node, now));
-        let node = free.min_by_key(|node| self.load(*node))?;
+        let backoff_end = |node: NodeId| self.failed.get(&node).map(|(until, _)| *until);
+        let node = free.min_by_key(|node| (self.load(*node), backoff_end(*node)))?;
         let length = self.run_length_of(node);
         let run = match first_run(&self.waiting, length) {
             Some(run) => run,
@@ -182,6 +184,17 @@ mod tests {
         scheduler.finished(node(1), 1, now);
         scheduler.finished(node(1), 0, now);
         assert_eq!(scheduler.assign(&nodes, now), Some((node(1), 6..10)));
+    }
+
+    #[test]
+    fn partition_that_fails_slowly_is_tried_on_every_node() {
+        let (mut scheduler, mut now) = (PartitionScheduler::new(0..1, 1), Instant::now());
+        let nodes = [node(1), node(2), node(3)];
+        for expected in nodes.into_iter().cycle().take(6) {
+            assert_eq!(scheduler.assign(&nodes, now), Some((expected, 0..1)));
+            now += 2 * FAILURE_BACKOFF;
+            scheduler.failed(expected, 0, now);
+        }
     }
 
     #[test]

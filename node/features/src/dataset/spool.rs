@@ -26,12 +26,15 @@ const MEMORY_DIVISOR: u64 = 2;
 /// The owner of the reserved memory.
 const OWNER: &str = "dataset build";
 
+/// A file and an offset in it.
+type FilePosition = (Arc<NewFile>, u64);
+
 /// A store for batches. Clones share the file, which is deleted with the last of its batches.
 #[derive(Clone)]
 pub(super) struct Spool {
     ctx: Context,
-    /// The file and its length, once a batch did not fit in memory.
-    file: Arc<Mutex<Option<(Arc<NewFile>, u64)>>>,
+    /// The end of the file, once a batch did not fit in memory.
+    file: Arc<Mutex<Option<FilePosition>>>,
 }
 
 /// A stored batch. Clones share it.
@@ -88,7 +91,7 @@ impl Spool {
     }
 
     /// The file, and the offset of `bytes` unused bytes in it.
-    fn allocate(&self, bytes: u64) -> io::Result<(Arc<NewFile>, u64)> {
+    fn allocate(&self, bytes: u64) -> io::Result<FilePosition> {
         let mut state = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let (file, offset) = match &*state {
             Some((file, length)) => (Arc::clone(file), *length),
@@ -99,9 +102,10 @@ impl Spool {
                 (Arc::new(file), 0)
             }
         };
-        let (length, free) = (offset + bytes, self.ctx.disks.local().0.free);
-        if length > free {
-            let (length, free) = (ByteCount(length), ByteCount(free));
+        let (length, (volume, _)) = (offset + bytes, self.ctx.disks.local());
+        let is_measured = volume.bytes > 0;
+        if is_measured && length > volume.free {
+            let (length, free) = (ByteCount(length), ByteCount(volume.free));
             let reason = format!("a temporary file has reached {length}, and only {free} are free");
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
