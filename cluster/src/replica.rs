@@ -138,7 +138,7 @@ impl Replica {
         let config = &inner.config;
         Ok(Arc::new(Self {
             group,
-            rounds: Proposals::new(inner, group, raft.clone()),
+            rounds: Proposals::new(inner, log.clone(), raft.clone()),
             leadership: Leadership::new(raft.clone(), Arc::clone(&shared.acks), shared.confirming, config),
             raft,
             snapshots,

@@ -1,4 +1,4 @@
-//! Online shard splits (ADR 0062): a data group gives half of its slots to a new group.
+//! Online shard splits (ADR 0063): a data group gives half of its slots to a new group.
 //!
 //! A group's own [`ShardState`] decides which slots it owns. The control group's [`SlotTable`] follows it, and is what nodes route
 //! by.

@@ -216,7 +216,9 @@ pub async fn admit(
 
 /// Adds the request ID and the staleness to a response.
 fn annotate(admission: &AdmissionControl, (caller, id): (&Caller, &str), headers: &mut HeaderMap) {
-    if let Ok(id) = HeaderValue::from_str(id) {
+    if let Ok(mut id) = HeaderValue::from_str(id) {
+        // Keeps a value that never repeats out of the HPACK table, where it would evict those that do.
+        id.set_sensitive(true);
         headers.insert(REQUEST_ID, id);
     }
     degraded::report(admission, caller, headers);

@@ -308,9 +308,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::FinishJob { id, .. }
         | Command::FailJob { id, .. }
         | Command::CancelJob { id } => Key::Job(id.clone()),
-        Command::StartPipeline { pipeline, .. } => {
-            Key::PipelineRun(pipeline.name.clone(), number_of(output)?)
-        }
+        Command::StartPipeline { pipeline: it, .. } => Key::PipelineRun(it.name.clone(), number_of(output)?),
         Command::AdvancePipeline { name, number, .. } => Key::PipelineRun(name.clone(), *number),
         Command::RegisterBuild(build) => Key::Job(build.id.clone()),
         Command::FinishPrediction(prediction) => Key::Job(prediction.id.clone()),
@@ -345,7 +343,8 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
             Erasure::Rows { .. }
             | Erasure::DeadLetters { .. }
             | Erasure::Predictions { .. }
-            | Erasure::Outcomes { .. },
+            | Erasure::Outcomes { .. }
+            | Erasure::Receipts { .. },
         ) => return None,
     })
 }

@@ -22,9 +22,9 @@ use covey_state::split::SlotTable;
 use covey_state::{ClusterVersion, DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
 
-use super::assembly::BuildMemory;
 use super::examples::{Census, ExampleColumn, ExampleSchema, ends};
 use super::inputs::Build;
+use super::memory::BuildMemory;
 use super::with_step_deadline;
 use crate::group::bulk::{BulkQuery, BulkReply, GridQuery, GridSeries};
 use crate::group::{Pages, Query, READING, Reply};

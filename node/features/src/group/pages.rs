@@ -11,7 +11,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::last_cut;
 use covey_state::{ClusterVersion, GroupId, Rejection};
 
-use super::bulk::{BulkQuery, BulkReply};
+use super::bulk::{BulkQuery, BulkReply, ExampleOutput};
 use super::{Bounds, Query, Reply, SpinePage, SpineRows, run_query};
 
 /// The remaining pages of a scan.
@@ -49,6 +49,15 @@ impl Pages {
             false => Query::Spine(page),
         };
         Self::new(pinned, query)
+    }
+
+    /// Sets the output of the remaining pages, if this is a scan of examples.
+    pub(crate) fn set_output(&mut self, output: ExampleOutput) {
+        for cursor in &mut self.pending {
+            if let Query::Bulk(BulkQuery::Examples(query)) = &mut cursor.query {
+                query.output = output;
+            }
+        }
     }
 
     /// The next page; `None` at the end. The scan must not be continued after an error.

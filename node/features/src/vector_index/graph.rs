@@ -9,9 +9,9 @@ use usearch::{IndexOptions, MetricKind, ScalarKind};
 
 use super::Spec;
 
-/// Unit vectors of at least this dimension are stored in half precision, which halves the cache misses of a search. Other vectors
-/// may need the range or the precision of `f32`.
-const HALF_PRECISION_DIMENSION_MIN: usize = 32;
+/// With cosine similarity, vectors of at least this dimension are stored in one byte per component, because a search mostly waits
+/// for memory. Other vectors may need the range or the precision of `f32`.
+const QUANTIZED_DIMENSION_MIN: usize = 32;
 /// USearch's memory per node besides its vector and base links: the header, upper links, pointers and the key lookup.
 const NODE_BYTES: usize = 112;
 
@@ -19,6 +19,7 @@ const NODE_BYTES: usize = 112;
 pub(super) struct Graph {
     index: usearch::Index,
     similarity: Similarity,
+    is_quantized: bool,
     /// The number of nodes that were removed. Each keeps its vector until it is reused, and the oldest is reused first.
     removed: AtomicUsize,
     /// The number of removed nodes that were reused.
@@ -32,11 +33,12 @@ impl Graph {
         let options = IndexOptions {
             dimensions: spec.dimension,
             metric: match spec.similarity {
+                Similarity::Cosine if is_quantized(spec) => MetricKind::Cos,
                 Similarity::Cosine | Similarity::DotProduct => MetricKind::IP,
                 Similarity::Euclidean => MetricKind::L2sq,
             },
-            quantization: if is_half(spec) {
-                ScalarKind::F16
+            quantization: if is_quantized(spec) {
+                ScalarKind::I8
             } else {
                 ScalarKind::F32
             },
@@ -49,6 +51,7 @@ impl Graph {
         Ok(Self {
             index: usearch::Index::new(&options).map_err(failure)?,
             similarity: spec.similarity,
+            is_quantized: is_quantized(spec),
             removed: AtomicUsize::new(0),
             reused: AtomicUsize::new(0),
             inspected: AtomicUsize::new(0),
@@ -57,7 +60,7 @@ impl Graph {
 
     /// The memory of one node.
     pub(super) fn node_bytes(spec: &Spec) -> usize {
-        let number_bytes = if is_half(spec) { 2 } else { 4 };
+        let number_bytes = if is_quantized(spec) { 1 } else { 4 };
         NODE_BYTES + 2 * spec.connectivity * size_of::<u32>() + spec.dimension * number_bytes
     }
 
@@ -70,9 +73,11 @@ impl Graph {
 
     /// Links a vector, reusing the node of a removed one if possible.
     pub(super) fn add(&self, slot: usize, vector: &Vector) -> Result<(), Failure> {
-        self.index
-            .add(slot as u64, &self.numbers(vector))
-            .map_err(failure)?;
+        let added = match self.is_quantized {
+            true => self.index.add(slot as u64, &quantize(vector)),
+            false => self.index.add(slot as u64, &self.numbers(vector)),
+        };
+        added.map_err(failure)?;
         let removed = self.removed.load(Ordering::Relaxed);
         let reuse = |reused: usize| (reused < removed).then_some(reused + 1);
         // An error means that there was no node to reuse.
@@ -99,8 +104,11 @@ impl Graph {
 
     /// Up to `count` slots near the vector, nearest first; `None` if the search cannot run.
     pub(super) fn search(&self, vector: &Vector, count: usize) -> Option<Vec<usize>> {
-        let matches = self.index.search(&self.numbers(vector), count).ok()?;
-        Some(matches.keys.into_iter().map(|key| key as usize).collect())
+        let matches = match self.is_quantized {
+            true => self.index.search(&quantize(vector), count),
+            false => self.index.search(&self.numbers(vector), count),
+        };
+        Some(matches.ok()?.keys.into_iter().map(|key| key as usize).collect())
     }
 
     /// Like [`Self::search`], among the slots that pass. Gives up after testing `tests_max` slots.
@@ -116,10 +124,13 @@ impl Graph {
             // A search cannot be cancelled, but it ends soon once everything passes.
             tests.get() > tests_max || passes(key as usize)
         };
-        let matches = self
-            .index
-            .filtered_search(&self.numbers(vector), count, test)
-            .ok()?;
+        let matches = match self.is_quantized {
+            true => self.index.filtered_search(&quantize(vector), count, test).ok()?,
+            false => self
+                .index
+                .filtered_search(&self.numbers(vector), count, test)
+                .ok()?,
+        };
         (tests.get() <= tests_max).then(|| matches.keys.into_iter().map(|key| key as usize).collect())
     }
 
@@ -137,8 +148,15 @@ impl Graph {
     }
 }
 
-fn is_half(spec: &Spec) -> bool {
-    spec.similarity == Similarity::Cosine && spec.dimension >= HALF_PRECISION_DIMENSION_MIN
+fn is_quantized(spec: &Spec) -> bool {
+    spec.similarity == Similarity::Cosine && spec.dimension >= QUANTIZED_DIMENSION_MIN
+}
+
+/// Scales the largest component to 127, which does not change a cosine. USearch would scale the norm, and lose more precision.
+fn quantize(vector: &Vector) -> Vec<i8> {
+    let largest = vector.numbers().map(f32::abs).fold(f32::MIN_POSITIVE, f32::max);
+    let component = |number: f32| (number / largest * f32::from(i8::MAX)).round() as i8;
+    vector.numbers().map(component).collect()
 }
 
 fn failure(error: impl std::fmt::Display) -> Failure {

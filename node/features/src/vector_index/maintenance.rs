@@ -385,7 +385,8 @@ impl Index {
             return Err(Failure::unavailable("a view that was replaced or deleted"));
         }
         let (mut updates, mut next, mut scanned) = (Vec::new(), None, 0);
-        group.scan(&load.next, &mut |key, record| {
+        let session = group.session().without_cache_fill();
+        session.scan(&load.next, &mut |key, record| {
             if scanned == SCANNED_ROWS_MAX || updates.len() == self.batch_rows() {
                 next = Some(key);
                 return ControlFlow::Break(());

@@ -17,6 +17,7 @@ use super::graph::Graph;
 use super::selection::Selections;
 use crate::nearest::filter::Source;
 
+const CACHE_LINE_BYTES: usize = 64;
 /// The memory per slot for the entity lookup, the free and unlinked slots, and cached selections.
 const BOOKKEEPING_BYTES: usize = 112;
 /// The memory of an index with any rows besides its slots: the row feed, batches and search buffers.
@@ -109,6 +110,13 @@ impl Table {
     /// All slots; `None` for a free one.
     pub(super) fn entries(&self) -> &[Option<Entry>] {
         &self.entries
+    }
+
+    /// Loads the vectors of these slots into the CPU cache, so that the cache misses overlap.
+    pub(super) fn preload(&self, slots: &[usize]) {
+        let entries = slots.iter().filter_map(|slot| self.entries[*slot].as_ref());
+        let lines = entries.flat_map(|entry| entry.vector.as_bytes().iter().step_by(CACHE_LINE_BYTES));
+        std::hint::black_box(lines.fold(0_u8, |all, byte| all | byte));
     }
 
     pub(super) fn slot_of(&self, entity: &EntityKey) -> Option<usize> {

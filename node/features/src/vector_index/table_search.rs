@@ -15,6 +15,8 @@ const SAMPLES_MAX: usize = 1_024;
 const SAMPLE_PASSES_MAX: usize = 32;
 /// A prime that scatters the sample, so that periodic values do not bias it.
 const SAMPLE_STEP: u64 = 2_654_435_761;
+/// The graph's distances are rounded, so an eighth more rows than requested are scored, and this many.
+const ROUNDING_MARGIN: usize = 16;
 /// The cost of a graph walk per candidate that it tests, in exact scores.
 const SCORES_PER_CANDIDATE: usize = 8;
 /// A walk gives up after testing this many times the expected number of candidates.
@@ -25,6 +27,8 @@ const TESTS_PER_SCORE: usize = 4;
 const INLINE_NUMBERS_MAX: usize = 1 << 19;
 /// The cost of a score besides its components, in components.
 const SCORE_OVERHEAD: usize = 32;
+/// The number of rows whose cache misses overlap during scoring.
+const PRELOADED_ROWS: usize = 32;
 
 /// Where a search runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,8 +88,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         let (nearest, slots) = (&self.query.nearest, self.table.entries().len());
         let passing = self.estimate_passing();
         if let Some(effort) = effort.filter(|_| nearest.similarity == self.table.spec().similarity) {
-            // The graph's distances are rounded, so a few more rows than requested are scored.
-            let scored = nearest.count + nearest.count / 8 + 4;
+            let scored = nearest.count + nearest.count / 8 + ROUNDING_MARGIN;
             let kept = effort.max(scored);
             let candidates = kept * slots / passing.max(1);
             if candidates * SCORES_PER_CANDIDATE < passing {
@@ -144,15 +147,22 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         Ok(self.score(slots.into_iter().filter(|slot| self.is_eligible(*slot))))
     }
 
-    fn score(&self, slots: impl Iterator<Item = usize>) -> TopK<'q> {
+    fn score(&self, mut slots: impl Iterator<Item = usize>) -> TopK<'q> {
         let query: &'q FilteredQuery = self.query;
         let mut nearest = TopK::new(&query.nearest);
-        for slot in slots {
-            if let Some(entry) = &self.table.entries()[slot] {
-                nearest.offer(&entry.vector, || self.table.entity(slot));
+        let mut batch = Vec::with_capacity(PRELOADED_ROWS);
+        loop {
+            batch.extend(slots.by_ref().take(PRELOADED_ROWS));
+            if batch.is_empty() {
+                return nearest;
+            }
+            self.table.preload(&batch);
+            for slot in batch.drain(..) {
+                if let Some(entry) = &self.table.entries()[slot] {
+                    nearest.offer(&entry.vector, || self.table.entity(slot));
+                }
             }
         }
-        nearest
     }
 
     fn estimate_passing(&self) -> usize {

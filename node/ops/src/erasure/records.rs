@@ -1,4 +1,5 @@
-//! Finds and erases entities' records in the groups: rows with their windows, dead letters, and predictions with their labels.
+//! Finds and erases entities' records in the groups: rows with their windows, dead letters, predictions with their labels, and
+//! receipts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +9,13 @@ use covey_features::group::{self, Bounds, Query, Reply, Search, TraceMatches};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::group_client::GroupWalk;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
 use covey_state::split::SlotTable;
-use covey_state::{GroupId, Rejection, ViewId};
+use covey_state::{ClusterVersion, GroupId, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
 use super::{Report, Target};
@@ -257,6 +259,58 @@ async fn erase_outcomes(
             return Ok(());
         }
     }
+}
+
+/// Erases the stored results of calls that scored and recorded the entities' events. A split copies all of them to the child,
+/// whichever entities it receives.
+pub(super) async fn erase_receipts(
+    ctx: &Context,
+    caller: &Caller,
+    target: &Target,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    if ctx.control.current().version() < ClusterVersion::V3 {
+        return Ok(());
+    }
+    for root in ctx.groups.data_groups() {
+        let (mut walk, mut counted) = (GroupWalk::new(root), BTreeSet::new());
+        while let Some(group) = walk.current() {
+            erase_group_receipts(ctx, caller, (group, target), &mut counted, report).await?;
+            walk.advance(&ctx.groups, caller).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Erases the entities' receipts in one group. Those in `counted` were found in another group, and are not reported again.
+async fn erase_group_receipts(
+    ctx: &Context,
+    caller: &Caller,
+    (group, target): (GroupId, &Target),
+    counted: &mut BTreeSet<(Timestamp, u128)>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let mut page = Some((Timestamp::MIN, RequestId::Unique(0, 0)));
+    while let Some(from) = page {
+        let search = Search::Receipts {
+            aliases: target.aliases.clone(),
+            keys: target.keys.clone(),
+            from,
+        };
+        let TraceMatches::Receipts { found, next } = find(ctx, caller, group, search).await? else {
+            return Err(unexpected_response());
+        };
+        for (name, receipts) in found {
+            let uncounted = receipts.difference(counted).count() as u64;
+            counted.extend(receipts.iter().copied());
+            let object = (ObjectKind::Deployment, name.as_str());
+            let erasure = Erasure::Receipts { receipts };
+            let count = report.propose(ctx, caller, (group, object), erasure).await?;
+            report.record("receipts", &name, count.min(uncounted));
+        }
+        page = next;
+    }
+    Ok(())
 }
 
 /// Makes the groups that `group` was split from purge their logs, by an erasure of `nothing`. A record that was first sent to one of

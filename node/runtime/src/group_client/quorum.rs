@@ -165,6 +165,16 @@ impl GroupClient {
         self.parts.control.is_caught_up() && !self.is_stale(GroupId::CONTROL)
     }
 
+    /// Waits until [`Self::is_confirmed`] holds. It is checked again after each pass of the quorum monitor.
+    pub async fn wait_until_confirmed(&self) {
+        let mut changed = self.quorum.changed.subscribe();
+        while !self.is_confirmed() {
+            if changed.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Whether the local replica of a group is known to be stale.
     pub(super) fn is_stale(&self, group: GroupId) -> bool {
         self.degraded()
