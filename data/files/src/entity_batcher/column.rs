@@ -40,6 +40,12 @@ impl CompactColumn {
         }
     }
 
+    pub(super) fn reserve(&mut self, values: usize, content_bytes: usize) {
+        self.types.reserve(values);
+        self.words.reserve(values);
+        self.content.reserve(content_bytes);
+    }
+
     pub(super) const fn content_bytes(&self) -> usize {
         self.content.len()
     }

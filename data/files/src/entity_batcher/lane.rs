@@ -111,9 +111,16 @@ impl<T: Clone + PartialEq> Lane<T> {
                 .sum::<usize>()
     }
 
-    /// Takes the rows, and leaves an empty lane.
+    /// Takes the rows, and leaves an empty lane with room for as many.
     pub(super) fn take(&mut self) -> Self {
-        std::mem::replace(self, Self::new(&self.batch.names))
+        let mut empty = Self::new(&self.batch.names);
+        let rows = self.batch.rows() + self.batch.rows() / 16;
+        empty.slots.reserve(rows);
+        empty.batch.locations.reserve(rows);
+        for (column, full) in empty.columns.iter_mut().zip(&self.columns) {
+            column.reserve(rows, full.content_bytes() + full.content_bytes() / 16);
+        }
+        std::mem::replace(self, empty)
     }
 
     /// Assigns each row to one of `count` shares by its slot.

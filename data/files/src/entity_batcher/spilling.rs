@@ -5,6 +5,7 @@
 //!
 //! If the file cannot be written or reaches its limit, the rows so far are released and the grouping starts again.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
@@ -119,10 +120,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
         let parts = parts.next_power_of_two().min(LANES_MAX);
         let round = (LANES_MAX / parts).min(ROUND_LANES_MAX);
         for first in (0..LANES_MAX).step_by(round) {
-            self.release_round(first..first + round, parts, sink)?;
-            if is_whole_input {
-                sink.complete_entities();
-            }
+            self.release_round((first..first + round, parts), sink, is_whole_input)?;
         }
         (self.requests, self.details_bytes, self.file, self.file_bytes) = (0.0, 0, None, 0);
         Ok(())
@@ -131,23 +129,32 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
     /// Divides each of these stored lanes into `parts` lanes, and releases them alternately.
     fn release_round(
         &mut self,
-        indexes: Range<usize>,
-        parts: usize,
+        (indexes, parts): (Range<usize>, usize),
         sink: &mut impl RowSink<T>,
+        is_whole_input: bool,
     ) -> io::Result<()> {
-        let mut remaining = Vec::new();
+        let (mut remaining, mut started) = (Vec::new(), BTreeSet::new());
         for index in indexes {
             let mut lanes = Lanes::new(SlotClass::ALL.part(index, LANES_MAX), parts, &self.batcher.names);
             for chunk in std::mem::take(&mut self.stored[index]) {
                 for (class, full) in lanes.add(self.read(chunk)?) {
+                    started.insert(class.index());
                     sink.release(Released::Lane(class, full))?;
                 }
             }
             remaining.extend(lanes.finish());
         }
-        remaining.sort_by_key(|(class, _)| class.index());
-        let mut remaining = remaining.into_iter();
-        remaining.try_for_each(|(class, lane)| sink.release(Released::Lane(class, lane)))
+        remaining.sort_by_key(|(class, _)| (!started.contains(&class.index()), class.index()));
+        for (class, lane) in remaining {
+            if is_whole_input && !started.contains(&class.index()) {
+                sink.complete_entities();
+            }
+            sink.release(Released::Lane(class, lane))?;
+        }
+        if is_whole_input {
+            sink.complete_entities();
+        }
+        Ok(())
     }
 
     /// Appends the rows of a lane to the file; `None` if there is no room.
@@ -180,7 +187,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
 
     use super::super::tests::{batch, check_rows};
     use super::*;
@@ -230,7 +237,7 @@ mod tests {
             released,
             completions,
         } = group(FILE_BYTES_MAX);
-        assert_eq!(completions.len(), LANES_MAX / ROUND_LANES_MAX);
+        assert!(completions.len() > LANES_MAX, "{completions:?}");
         assert_eq!(completions.last(), Some(&released.len()));
         assert!(released.iter().all(|rows| matches!(rows, Released::Lane(..))));
         let requests: BTreeMap<u64, BTreeSet<usize>> = check_rows(released, ROWS, CARDS);

@@ -111,8 +111,11 @@ impl Table {
         &self.entries
     }
 
-    /// Loads the vectors of these slots into the CPU cache, so that the cache misses overlap.
+    /// Loads the keys and vectors of these slots into the CPU cache, so that the cache misses overlap.
     pub(super) fn preload(&self, slots: &[usize]) {
+        if let Some(keys) = self.columns.first() {
+            std::hint::black_box(slots.iter().filter(|slot| keys[**slot].is_null()).count());
+        }
         let entries = slots.iter().filter_map(|slot| self.entries[*slot].as_ref());
         let lines = entries.flat_map(|entry| entry.vector.as_bytes().iter().step_by(CACHE_LINE_BYTES));
         std::hint::black_box(lines.fold(0_u8, |all, byte| all | byte));
