@@ -281,7 +281,7 @@ impl Attempt {
                 kind: "request".to_owned(),
                 name: self.request_id.clone(),
                 state: "erased".to_owned(),
-                hint: "its result was erased with one of its entities; do not repeat it".to_owned(),
+                hint: "its result was erased with one of its entities".to_owned(),
             }));
         }
         if receipt.events == self.events {

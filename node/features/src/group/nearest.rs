@@ -118,6 +118,12 @@ impl<'a> TopK<'a> {
         }
     }
 
+    /// The similarity of the neighbor at this zero-based rank so far.
+    pub(crate) fn similarity_at(&mut self, rank: usize) -> Option<f64> {
+        self.query.keep_top_k(&mut self.nearest.found);
+        self.nearest.found.get(rank).map(|found| found.similarity)
+    }
+
     pub(crate) fn finish(mut self) -> Neighbours {
         self.query.keep_top_k(&mut self.nearest.found);
         self.nearest

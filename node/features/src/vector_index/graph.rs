@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use covey_runtime::error::Failure;
 use covey_state::value::vector::{Similarity, Vector};
+use usearch::ffi::Matches;
 use usearch::{IndexOptions, MetricKind, ScalarKind};
 
 use super::Spec;
@@ -14,6 +15,9 @@ use super::Spec;
 const QUANTIZED_DIMENSION_MIN: usize = 32;
 /// USearch's memory per node besides its vector and base links: the header, upper links, pointers and the key lookup.
 const NODE_BYTES: usize = 112;
+
+/// A slot, and its distance from the query in the graph.
+pub(super) type Candidate = (usize, f32);
 
 /// A graph. Searches and insertions may run concurrently; [`Self::reserve`] and [`Self::remove`] must run alone.
 pub(super) struct Graph {
@@ -103,12 +107,12 @@ impl Graph {
     }
 
     /// Up to `count` slots near the vector, nearest first; `None` if the search cannot run.
-    pub(super) fn search(&self, vector: &Vector, count: usize) -> Option<Vec<usize>> {
+    pub(super) fn search(&self, vector: &Vector, count: usize) -> Option<Vec<Candidate>> {
         let matches = match self.is_quantized {
             true => self.index.search(&quantize(vector), count),
             false => self.index.search(&self.numbers(vector), count),
         };
-        Some(matches.ok()?.keys.into_iter().map(|key| key as usize).collect())
+        matches.ok().map(candidates)
     }
 
     /// Like [`Self::search`], among the slots that pass. Gives up after testing `tests_max` slots.
@@ -117,7 +121,7 @@ impl Graph {
         vector: &Vector,
         (count, tests_max): (usize, usize),
         passes: impl Fn(usize) -> bool,
-    ) -> Option<Vec<usize>> {
+    ) -> Option<Vec<Candidate>> {
         let tests = Cell::new(0_usize);
         let test = |key: u64| {
             tests.set(tests.get() + 1);
@@ -131,7 +135,12 @@ impl Graph {
                 .filtered_search(&self.numbers(vector), count, test)
                 .ok()?,
         };
-        (tests.get() <= tests_max).then(|| matches.keys.into_iter().map(|key| key as usize).collect())
+        (tests.get() <= tests_max).then(|| candidates(matches))
+    }
+
+    /// The similarity that a distance stands for, if the graph's vectors are quantized.
+    pub(super) fn rounded_similarity(&self, distance: f32) -> Option<f64> {
+        self.is_quantized.then(|| 1.0 - f64::from(distance))
     }
 
     /// The vector as the graph compares it. Cosine similarity is the dot product of unit vectors.
@@ -146,6 +155,11 @@ impl Graph {
             .map(|number| (f64::from(number) * scale) as f32)
             .collect()
     }
+}
+
+fn candidates(matches: Matches) -> Vec<Candidate> {
+    let slots = matches.keys.into_iter().map(|key| key as usize);
+    slots.zip(matches.distances).collect()
 }
 
 fn is_quantized(spec: &Spec) -> bool {

@@ -6,6 +6,7 @@ use covey_state::entity::EntityKey;
 use covey_state::{GroupId, Value};
 
 use super::Declined;
+use super::graph::Candidate;
 use super::table::Table;
 use crate::group::{FilteredQuery, TopK};
 use crate::nearest::filter::Predicate;
@@ -17,6 +18,8 @@ const SAMPLE_PASSES_MAX: usize = 32;
 const SAMPLE_STEP: u64 = 2_654_435_761;
 /// The graph's distances are rounded, so an eighth more rows than requested are scored, and this many.
 const ROUNDING_MARGIN: usize = 16;
+/// A search whose result may suffer from rounding is repeated with this many times as many scored rows.
+const RETRY_GROWTH: usize = 4;
 /// The cost of a graph walk per candidate that it tests, in exact scores.
 const SCORES_PER_CANDIDATE: usize = 8;
 /// A walk gives up after testing this many times the expected number of candidates.
@@ -87,26 +90,31 @@ impl<'t, 'q> TableSearch<'t, 'q> {
     ) -> Result<(TopK<'q>, bool), Declined> {
         let (nearest, slots) = (&self.query.nearest, self.table.entries().len());
         let passing = self.estimate_passing();
-        if let Some(effort) = effort.filter(|_| nearest.similarity == self.table.spec().similarity) {
-            let scored = nearest.count + nearest.count / 8 + ROUNDING_MARGIN;
-            let kept = effort.max(scored);
+        let effort = effort.filter(|_| nearest.similarity == self.table.spec().similarity);
+        let mut scored = nearest.count + nearest.count / 8 + ROUNDING_MARGIN;
+        while let Some(kept) = effort.map(|effort| effort.max(scored)) {
             let candidates = kept * slots / passing.max(1);
-            if candidates * SCORES_PER_CANDIDATE < passing {
-                self.check_cost(
-                    candidates * SCORES_PER_CANDIDATE + self.table.unlinked().len(),
-                    execution,
-                )?;
-                if let Some(found) = self.walk(kept, scored, candidates * OVERRUN_MAX) {
-                    return Ok((found, true));
-                }
+            if candidates * SCORES_PER_CANDIDATE >= passing {
+                break;
             }
+            self.check_cost(
+                candidates * SCORES_PER_CANDIDATE + self.table.unlinked().len(),
+                execution,
+            )?;
+            let Some((mut found, ranked)) = self.walk(kept, scored, candidates * OVERRUN_MAX) else {
+                break;
+            };
+            if !self.may_be_misranked(&mut found, &ranked) {
+                return Ok((found, true));
+            }
+            scored *= RETRY_GROWTH;
         }
         self.check_cost(passing, execution)?;
         Ok((self.scan(execution)?, false))
     }
 
-    /// Searches the graph and the unlinked rows; `None` if the graph yields too few rows.
-    fn walk(&self, kept: usize, scored: usize, tests_max: usize) -> Option<TopK<'q>> {
+    /// Searches the graph and the unlinked rows. Also returns the graph's rows that it scored; `None` if they are too few.
+    fn walk(&self, kept: usize, scored: usize, tests_max: usize) -> Option<(TopK<'q>, Vec<Candidate>)> {
         let (graph, nearest) = (self.table.graph()?, &self.query.nearest);
         // USearch does not write the key of a reused node atomically, and a panic in its callback would abort the process.
         let exists = |slot: usize| slot < self.table.entries().len();
@@ -120,11 +128,40 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         }
         // A row that is being linked may be in both sets.
         let unlinked = self.table.unlinked();
-        let linked = found
+        let linked: Vec<Candidate> = found
             .into_iter()
-            .filter(|slot| exists(*slot) && !unlinked.contains(slot))
-            .take(scored);
-        Some(self.score(linked.chain(unlinked.iter().copied().filter(|slot| self.passes(*slot)))))
+            .filter(|(slot, _)| exists(*slot) && !unlinked.contains(slot))
+            .take(scored)
+            .collect();
+        let others = unlinked.iter().copied().filter(|slot| self.passes(*slot));
+        Some((
+            self.score(linked.iter().map(|(slot, _)| *slot).chain(others)),
+            linked,
+        ))
+    }
+
+    /// Whether rounding may have ranked one of the nearest rows behind all of `ranked`, judging by their rounding errors. This
+    /// happens if vectors differ by little, for example because one dimension dominates.
+    fn may_be_misranked(&self, found: &mut TopK<'q>, ranked: &[Candidate]) -> bool {
+        let nearest = &self.query.nearest;
+        let rounded = |distance: f32| self.table.graph()?.rounded_similarity(distance);
+        let Some(last) = ranked.last().and_then(|(_, distance)| rounded(*distance)) else {
+            return false;
+        };
+        let errors = ranked.iter().filter_map(|(slot, distance)| {
+            let entry = self.table.entries()[*slot].as_ref()?;
+            Some(nearest.similarity.compute(&nearest.vector, &entry.vector) - rounded(*distance)?)
+        });
+        let (low, high) = errors.fold((f64::MAX, f64::MIN), |(low, high), error| {
+            (error.min(low), error.max(high))
+        });
+        // Another row's error may exceed those that were seen.
+        let best_unscored = last + high + (high - low) / 4.0;
+        // The last few of many results may differ, as in any graph search.
+        let rank = nearest.count - nearest.count / 16 - 1;
+        found
+            .similarity_at(rank)
+            .is_none_or(|similarity| best_unscored > similarity + f64::from(f32::EPSILON))
     }
 
     /// Scores every row that passes.
@@ -314,6 +351,56 @@ mod tests {
             .iter()
             .map(|neighbour| neighbour.entity.to_string())
             .collect()
+    }
+
+    #[test]
+    fn quantization_loses_no_neighbors_when_one_dimension_dominates() {
+        for offset in [0.0, 300.0] {
+            let mut state = 1_u64;
+            let mut random = || {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                f32::from((state >> 48) as u16) / 32_768.0 - 1.0
+            };
+            let mut vector = || {
+                let mut numbers: Vec<f32> = (0..32).map(|_| random()).collect();
+                numbers[0] += offset;
+                Vector::new(&numbers).unwrap()
+            };
+            let spec = Spec {
+                dimension: 32,
+                similarity: Similarity::Cosine,
+                connectivity: 16,
+                ..line().spec().clone()
+            };
+            let (mut table, mut updates) = (Table::new(spec, 1), Vec::new());
+            for entity in 0..2_000 {
+                let (group, key, mut row) = update(entity, Some(0.0));
+                row.as_mut().unwrap().values[0] = Value::Vector(vector());
+                updates.push((group, key, row));
+            }
+            table.apply(updates).unwrap();
+            link(&mut table);
+            let query = FilteredQuery {
+                nearest: Nearest {
+                    view: ViewId::new(1),
+                    column: 0,
+                    vector: vector(),
+                    similarity: Similarity::Cosine,
+                    count: 3,
+                    since: None,
+                    but: None,
+                },
+                filter: None,
+                excluded: Vec::new(),
+                effort: None,
+            };
+            let groups = [1, 2].map(GroupId::new);
+            let search = TableSearch::new(&table, &query, None, &groups, [].iter()).unwrap();
+            let [(exact, _), (found, is_approximate)] =
+                [None, Some(200)].map(|effort| search.run(effort, Execution::Blocking).unwrap());
+            assert_eq!(found.finish().found, exact.finish().found, "offset {offset}");
+            assert_eq!(is_approximate, offset == 0.0);
+        }
     }
 
     #[test]
