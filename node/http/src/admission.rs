@@ -200,11 +200,7 @@ pub async fn admit(
         }
     };
     let mut response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
-    if let Ok(mut id) = HeaderValue::from_str(id) {
-        // Keeps a value that never repeats out of the HPACK table, where it would evict those that do.
-        id.set_sensitive(true);
-        response.headers_mut().insert(REQUEST_ID, id);
-    }
+    annotate(&mut response, id);
     let code = code_of(&response);
     let seconds = started.elapsed().as_secs_f64();
     let metrics = &admission.context.metrics;
@@ -214,6 +210,15 @@ pub async fn admit(
     }
     tracing::debug!(parent: &span, %code, seconds, "request completed");
     response
+}
+
+/// Adds the request ID to a response.
+fn annotate(response: &mut Response, id: &str) {
+    if let Ok(mut id) = HeaderValue::from_str(id) {
+        // Keeps a value that never repeats out of the HPACK table, where it would evict those that do.
+        id.set_sensitive(true);
+        response.headers_mut().insert(REQUEST_ID, id);
+    }
 }
 
 /// The span of a request in the log. That of an online read has the debug level, because formatting its fields is a significant
