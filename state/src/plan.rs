@@ -172,10 +172,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Scale(name, change) => deployment::scale(draft, name, change),
         Command::PutMonitor(monitor) => drift::put_monitor(draft, monitor),
         Command::PutPipeline(pipeline) => pipeline::put(draft, pipeline),
-        Command::Remove(Removable::Service, name) => catalog::remove_service(draft, name),
-        Command::Remove(Removable::Deployment, name) => deployment::remove(draft, name),
-        Command::Remove(Removable::Monitor, name) => drift::remove_monitor(draft, name),
-        Command::Remove(Removable::Pipeline, name) => pipeline::remove(draft, name),
+        Command::Remove(kind, name) => remove(draft, *kind, name),
         Command::InstallSchema(schema) => catalog::install_schema(draft, schema),
         Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted } => {
             rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted, omitted })
@@ -207,5 +204,15 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::StartPipeline { pipeline, trigger, as_of } => pipeline::start(draft, pipeline, trigger, *as_of),
         Command::AdvancePipeline { name, number, from, stage } => pipeline::advance(draft, (name, *number), *from, stage),
         Command::FinishGate(command) => pipeline::finish_gate(draft, command),
+    }
+}
+
+/// Dispatches a removal to the handler for its kind of definition.
+fn remove(draft: &mut Draft<'_>, kind: Removable, name: &str) -> PlanResult {
+    match kind {
+        Removable::Service => catalog::remove_service(draft, name),
+        Removable::Deployment => deployment::remove(draft, name),
+        Removable::Monitor => drift::remove_monitor(draft, name),
+        Removable::Pipeline => pipeline::remove(draft, name),
     }
 }

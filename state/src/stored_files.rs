@@ -10,76 +10,30 @@ use crate::registry::Artifact;
 use crate::tracking::{RunChange, TrackingCommand};
 
 impl Record {
-    /// The files that the record references.
+    /// The files that the record references. Formatted manually as a table.
+    #[rustfmt::skip]
     pub fn files(&self) -> Vec<&Artifact> {
         match self {
             Self::ModelVersion(version) => version.spec.artifacts.iter().collect(),
             Self::Dataset(manifest) => dataset_files(manifest),
             Self::Job(job) => job_files(job),
             Self::RunFile(file) => vec![&file.content],
-            Self::Marker
-            | Self::Number(_)
-            | Self::Time(_)
-            | Self::Request(_)
-            | Self::Cluster(_)
-            | Self::Node(_)
-            | Self::Placement(_)
-            | Self::Entity(_)
-            | Self::View(_)
-            | Self::Service(_)
-            | Self::Deployment(_)
-            | Self::Monitor(_)
-            | Self::Pipeline(_)
-            | Self::Namespace(_)
-            | Self::Shard(_)
-            | Self::SlotTable(_)
-            | Self::DeadLetter(_)
-            | Self::LetterCounts(_)
-            | Self::Receipt(_)
-            | Self::Model(_)
-            | Self::AliasMove(_)
-            | Self::DriftWindow(_)
-            | Self::DriftReport(_)
-            | Self::Alert(_)
-            | Self::Prediction(_)
-            | Self::Outcome(_)
-            | Self::PipelineRun(_)
-            | Self::Row(_)
-            | Self::Tile(_)
-            | Self::DriftBook(_)
-            | Self::DriftFlush(_)
-            | Self::Plain(_)
-            | Self::Clock(_)
-            | Self::Answered(_)
-            | Self::Producer(_)
-            | Self::Event(_)
-            | Self::Replacement(_)
-            | Self::Served(_)
-            | Self::EarlyLabel(_)
-            | Self::LogChanges(_)
-            | Self::Role(_)
-            | Self::RoleBinding(_)
-            | Self::Token(_)
-            | Self::AccessSettings(_)
-            | Self::Audit(_)
-            | Self::AuditBook(_)
-            | Self::AuditCount(_)
-            | Self::Text(_)
-            | Self::Step(_)
-            | Self::Experiment(_)
-            | Self::Run(_)
-            | Self::Point(_)
-            | Self::DatasetInput(_)
-            | Self::AlertRule(_)
-            | Self::Source(_)
-            | Self::SourceMark(_)
-            | Self::Revision(_)
-            | Self::Backfill(_)
-            | Self::Block(_)
-            | Self::Omissions(_)
-            | Self::PairSet(_)
-            | Self::ScorePair(_)
-            | Self::Notes(_) => Vec::new(),
+            Self::Marker | Self::Number(_) | Self::Time(_) | Self::Request(_)
+            | Self::Cluster(_) | Self::Node(_) | Self::Placement(_) | Self::Entity(_)
+            | Self::View(_) | Self::Service(_) | Self::Deployment(_) | Self::Monitor(_)
+            | Self::Pipeline(_) | Self::Namespace(_) | Self::Shard(_) | Self::SlotTable(_)
+            | Self::DeadLetter(_) | Self::LetterCounts(_) | Self::Receipt(_) | Self::Model(_)
+            | Self::AliasMove(_) | Self::DriftWindow(_) | Self::DriftReport(_) | Self::Alert(_)
+            | Self::Prediction(_) | Self::Outcome(_) | Self::PipelineRun(_) | Self::Row(_)
+            | Self::Tile(_) | Self::DriftBook(_) | Self::DriftFlush(_) | Self::Plain(_)
+            | Self::Clock(_) | Self::Answered(_) | Self::Producer(_) | Self::Event(_)
+            | Self::Replacement(_) | Self::Served(_) | Self::EarlyLabel(_) | Self::LogChanges(_)
+            | Self::Role(_) | Self::RoleBinding(_) | Self::Token(_) | Self::AccessSettings(_)
+            | Self::Audit(_) | Self::AuditBook(_) | Self::AuditCount(_) | Self::Text(_)
+            | Self::Step(_) | Self::Experiment(_) | Self::Run(_) | Self::Point(_)
+            | Self::DatasetInput(_) | Self::AlertRule(_) | Self::Source(_) | Self::SourceMark(_)
+            | Self::Revision(_) | Self::Backfill(_) | Self::Block(_) | Self::Omissions(_)
+            | Self::PairSet(_) | Self::ScorePair(_) | Self::Notes(_) => Vec::new(),
         }
     }
 }

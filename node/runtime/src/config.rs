@@ -125,7 +125,7 @@ pub struct Config {
     pub allowed_exports: Vec<Address>,
     /// The locations that scheduled backups may write to.
     pub allowed_backups: Vec<Address>,
-    /// The file with the key of scheduled backups.
+    /// The file with the keys of scheduled backups and of a restore.
     pub backup_key_file: Option<PathBuf>,
     /// The credentials of ingestion sources.
     pub connections: Connections,

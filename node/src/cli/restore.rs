@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use covey_backup::RestorePoint;
-use covey_backup::encryption::KeyFile;
+use covey_backup::encryption::Keys;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_files::{format_timestamp, parse_timestamp};
@@ -28,18 +28,18 @@ pub(super) struct Restore {
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     as_of: Option<Timestamp>,
     #[command(flatten)]
-    key: KeyFile,
-    #[command(flatten)]
     options: Options,
 }
 
 impl Restore {
     pub(super) async fn run(self, output: Output) -> Result<(), CliError> {
-        let point = match self.as_of {
-            Some(at) => RestorePoint::between(&self.backup, at, self.key.read()?)?,
-            None => RestorePoint::from_backup(&self.backup, self.key.read()?)?,
-        };
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
+        let key_file = config.backup_key_file.as_deref();
+        let keys = key_file.map(Keys::read).transpose()?.unwrap_or_default();
+        let point = match self.as_of {
+            Some(at) => RestorePoint::between(&self.backup, at, keys)?,
+            None => RestorePoint::from_backup(&self.backup, keys)?,
+        };
         let data_dir = config.data_dir.display().to_string();
         let identity = run::restore(&config, &point).await.map_err(|error| {
             CliError::rejected(
