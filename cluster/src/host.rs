@@ -74,8 +74,8 @@ impl Host {
         let inner = Arc::new(Inner::new(config, identity, stores, machine)?);
         // The heartbeats start first, so that groups that are opened early do not wait for the others.
         heartbeat::start(&inner);
-        split::recover(&inner).await?;
-        groups::reopen(&inner).await?;
+        let unprepared = split::recover(&inner).await?;
+        groups::reopen(&inner, &unprepared).await?;
         retention::start(&inner);
         log_check::start(&inner);
         split::start(&inner);

@@ -1,7 +1,7 @@
 //! Opens and closes replicas.
 //!
 //! Invariant: the log of a group is erased before its state, so a state without a log is left over from an interrupted erasure,
-//! and the next start removes it.
+//! and the next start removes it. The exception is the child of a split, whose state comes first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -51,9 +51,9 @@ pub(super) enum RebuildCause {
     Diverged,
 }
 
-/// Opens every group that has anything on disk.
-pub(super) async fn reopen(inner: &Arc<Inner>) -> Result<(), Error> {
-    let with_log = inner
+/// Opens every group that has anything on disk, except the `unprepared` children of splits, which it leaves untouched.
+pub(super) async fn reopen(inner: &Arc<Inner>, unprepared: &BTreeSet<GroupId>) -> Result<(), Error> {
+    let mut with_log = inner
         .stores
         .raftdb
         .groups()
@@ -74,11 +74,12 @@ pub(super) async fn reopen(inner: &Arc<Inner>) -> Result<(), Error> {
     })??;
     for group in with_state
         .into_iter()
-        .filter(|group| with_log.binary_search(group).is_err())
+        .filter(|group| with_log.binary_search(group).is_err() && !unprepared.contains(group))
     {
         tracing::warn!(%group, "removing leftover state of an erased group");
         erase_state(inner, group).await?;
     }
+    with_log.retain(|group| !unprepared.contains(group));
     futures::stream::iter(with_log)
         .map(|group| async move { (group, Replica::open(inner, group).await) })
         .buffer_unordered(inner.config.open_parallel)

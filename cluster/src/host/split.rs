@@ -3,6 +3,7 @@
 //!
 //! Invariant: a child runs only after its state, its log and the parent's settled index are durable, in this order.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -59,14 +60,67 @@ impl Host {
 }
 
 /// Gives the children of cuts that were applied just before a crash their logs, so that they are opened like all other groups.
-pub(super) async fn recover(inner: &Inner) -> Result<(), Error> {
-    let parents = inner.stores.raftdb.groups();
+/// Returns the children that this failed for. They must be neither opened nor erased until their parent has tried again.
+pub(super) async fn recover(inner: &Inner) -> Result<BTreeSet<GroupId>, Error> {
+    let (parents, mut failed) = (inner.stores.raftdb.groups(), BTreeSet::new());
     for parent in parents.map_err(Error::storage("list the logs", GroupId::CONTROL))? {
         if let Err(error) = settle(inner, parent).await {
             tracing::warn!(group = %parent, reason = chain(&error), "failed to recover the splits of this group");
+            failed.insert(parent);
         }
     }
-    Ok(())
+    if failed.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    unprepared_children(inner, &failed).await
+}
+
+/// The children of these parents that have their state from the cut, but no complete log. The parents may be unreadable, so this
+/// relies on the children's own records.
+async fn unprepared_children(inner: &Inner, parents: &BTreeSet<GroupId>) -> Result<BTreeSet<GroupId>, Error> {
+    let statedb = inner.stores.statedb.clone();
+    let with_state = blocking(move || statedb.groups()).await;
+    let with_state = with_state
+        .map_err(|panic| stopped(GroupId::CONTROL, &panic))?
+        .map_err(Error::storage("list the states", GroupId::CONTROL))?;
+    let mut children = BTreeSet::new();
+    for group in with_state {
+        // Opening the group reports an unreadable log.
+        if has_log(inner, group).unwrap_or(true) {
+            continue;
+        }
+        match unchanged_since(inner, group).await {
+            Ok(cut) => children.extend(
+                cut.filter(|cut| parents.contains(&cut.parent))
+                    .map(|cut| cut.child),
+            ),
+            Err(Error::Storage { source, .. })
+                if is_replica_corruption(&source)
+                    || matches!(source, StorageError::InstallUnfinished { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(children)
+}
+
+/// The cut that created a group, if the local state has applied nothing after it.
+async fn unchanged_since(inner: &Inner, group: GroupId) -> Result<Option<Cut>, Error> {
+    let read = on_state(inner, group, |state| Ok((state.shard_state()?, state.applied()?)));
+    let (shard, applied) = read.await?;
+    let (last, _) = codec::load_applied(applied.as_ref())?;
+    let mut lineage = shard.into_iter().flat_map(|shard| shard.lineage);
+    let applied = last.map(|last| last.index);
+    Ok(lineage.find(|cut| cut.child == group && Some(cut.index) == applied))
+}
+
+/// Whether a group's log has been completely prepared or has been in use.
+fn has_log(inner: &Inner, group: GroupId) -> Result<bool, Error> {
+    let log = inner.stores.raftdb.group(group);
+    let vote = log.vote().map_err(Error::storage("read the vote", group))?;
+    let probation = log
+        .probation()
+        .map_err(Error::storage("read the probation", group))?;
+    Ok(vote.is_some() || probation.is_some())
 }
 
 /// Starts both tasks, which end when the host shuts down.
@@ -202,13 +256,13 @@ async fn settle(inner: &Inner, parent: GroupId) -> Result<Vec<GroupId>, Error> {
 /// state. Returns whether the child has a log.
 async fn prepare_log(inner: &Inner, cut: Cut) -> Result<bool, Error> {
     let (child, log) = (cut.child, inner.stores.raftdb.group(cut.child));
-    let vote = log.vote().map_err(Error::storage("read the vote", child))?;
-    let probation = log
-        .probation()
-        .map_err(Error::storage("read the probation", child))?;
-    if vote.is_some() || probation.is_some() {
+    if has_log(inner, child)? {
         return Ok(true);
     }
+    // The name includes the cluster, because the tests of several clusters share a process.
+    fail::fail_point!(&format!("split::prepare_log/{}", inner.identity.cluster), |_| {
+        Err(stopped(child, &"injected failure"))
+    });
     let applied = on_state(inner, child, |state| state.applied()).await?;
     let (last, _) = codec::load_applied(applied.as_ref())?;
     // Any other state is left over from an interrupted erasure.

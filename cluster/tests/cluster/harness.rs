@@ -78,7 +78,7 @@ struct RunningNode {
 /// A node, running or not.
 pub(crate) struct TestNode {
     pub(crate) peer: Peer,
-    cluster: Uuid,
+    pub(crate) cluster: Uuid,
     config: HostConfig,
     dir: PathBuf,
     incarnation: u64,

@@ -212,6 +212,24 @@ async fn replayed_cut_starts_the_child_after_a_power_loss_but_not_after_a_lost_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn child_keeps_its_state_if_its_log_cannot_be_prepared_at_a_start() {
+    let mut cluster = Cluster::voting(1, config()).await;
+    let node = &mut cluster.nodes[0];
+    let point = format!("split::prepare_log/{}", node.cluster);
+    fail::cfg(point.as_str(), "return").unwrap();
+    write_and_split(node).await;
+    let at_cut = eventually("the child has its state", || node.state(CHILD).applied().unwrap()).await;
+    node.stop().await;
+    node.start().await;
+    assert_eq!(node.read("before").await, Some(1));
+    assert_eq!(node.state(CHILD).applied().unwrap(), Some(at_cut));
+    assert!(node.host().group(CHILD).is_none());
+
+    fail::remove(point);
+    assert_eq!(read_child(node, "before").await, Some(Record::Number(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn parent_that_is_erased_right_after_its_cut_starts_the_child() {
     let cluster = Cluster::voting(1, config()).await;
     let node = &cluster.nodes[0];
