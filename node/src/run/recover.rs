@@ -15,6 +15,7 @@ use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
 use covey_state::clock::GroupClock;
+use covey_state::split::SlotTable;
 use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::Encryption;
 
@@ -97,12 +98,16 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
         missing: Vec::new(),
         files_missing: 0,
     };
+    let slots = control.get(&Key::SlotTable)?.map(SlotTable::try_from);
+    let slots = slots.transpose()?.unwrap_or_default();
     let mut remaining: BTreeSet<GroupId> = (0..cluster.next_group).map(GroupId::new).collect();
     // The control group may not have placed these yet.
     let mut children = BTreeSet::new();
     while let Some(group) = remaining.pop_first() {
         let is_required = match control.get(&Key::Placement(group))? {
-            Some(Record::Placement(placement)) => placement.is_created(),
+            Some(Record::Placement(placement)) => {
+                placement.is_created() && !is_in_ancestor(&slots, group, &children, &report.missing)
+            }
             _ if children.contains(&group) => true,
             _ => continue,
         };
@@ -123,6 +128,19 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
     Ok(report)
 }
 
+/// Whether a published child's entities are still in the local replica of an ancestor, because that has not applied the cut. The
+/// recovery then creates the child from the ancestor's log, or drops the cut if the log lacks it. `split_off` has the children of
+/// the local states, and `missing` must include any missing ancestor.
+fn is_in_ancestor(
+    slots: &SlotTable,
+    group: GroupId,
+    split_off: &BTreeSet<GroupId>,
+    missing: &[GroupId],
+) -> bool {
+    let origin = slots.origin(group);
+    !split_off.contains(&group) && origin.is_some_and(|cut| !missing.contains(&cut.parent))
+}
+
 /// The time of a group's last entry, and the number of its files that are incomplete locally.
 fn inspect_group(stores: &NodeStores, group: GroupId) -> anyhow::Result<(Timestamp, usize)> {
     let view = stores.statedb.group(group).read();
@@ -138,4 +156,34 @@ fn inspect_group(stores: &NodeStores, group: GroupId) -> anyhow::Result<(Timesta
         std::ops::ControlFlow::Continue(())
     })?;
     Ok((clock.map_or(Timestamp::MIN, |clock| clock.now), missing.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::split::{Cut, Shard};
+
+    use super::*;
+
+    #[test]
+    fn published_child_is_required_only_if_no_local_ancestor_has_its_entities() {
+        let [root, child, grandchild] = [1, 2, 3].map(GroupId::new);
+        let mut slots = SlotTable::default();
+        for (parent, child) in [(root, child), (child, grandchild)] {
+            let cut = Cut {
+                parent,
+                child,
+                shard: Shard::ALL,
+                index: child.get(),
+            };
+            slots.cuts.insert(parent, vec![cut]);
+        }
+        let covered = |split_off: &[GroupId], missing: &[GroupId]| {
+            let split_off: BTreeSet<GroupId> = split_off.iter().copied().collect();
+            [root, child, grandchild].map(|group| is_in_ancestor(&slots, group, &split_off, missing))
+        };
+        assert_eq!(covered(&[], &[]), [false, true, true]);
+        assert_eq!(covered(&[child], &[]), [false, false, true]);
+        assert_eq!(covered(&[child], &[child]), [false; 3]);
+        assert_eq!(covered(&[], &[root, child]), [false; 3]);
+    }
 }
