@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
@@ -131,6 +132,34 @@ def test_backups_mirrors_and_recovery_follow_splits(shell: Shell) -> None:
     check_restored(shell, 5, 4, 4)
     shell.run("covey recover --data-dir n1 --accept-loss")
     check_restored(shell, 1, 4, 4)
+
+
+@pytest.mark.long
+def test_a_group_above_the_size_threshold_is_split_and_keeps_every_row(shell: Shell) -> None:
+    start_cluster(shell, 1)
+    # About 4 MB that cannot be compressed.
+    generator = random.Random(1)
+    notes = pd.DataFrame({"id": range(4_000), "event_time": START})
+    notes["text"] = [generator.randbytes(1_000).hex() for _ in range(len(notes))]
+    with connect(shell, 1) as client:
+        client.apply(
+            covey.FeatureView(name="notes", entity="card", columns=[covey.Column("text", "string")]),
+            covey.FeatureService(name="texts", views=[covey.Selection("notes")]),
+        )
+        client.push("notes", notes)
+    # Only flushed data counts toward the size, and opening the database flushes it.
+    shell.kill(-1)
+    start(shell, 1)
+    assert shell.json("covey status")["groups"] == 1
+    shell.run("covey namespace auto-split default --size-mib 1 --max-groups 2")
+    shell.wait_for("covey group show g2 2>&1 || true", "1 mod 2")
+    assert shell.json("covey group show g1")["slots"] == "0 mod 2"
+    with connect(shell, 1) as client:
+        features = client.features("texts", notes[["id"]])
+        (column,) = (name for name in features.columns if "text" in name)
+        assert features[column].to_pylist() == notes["text"].tolist()
+        pay(client, 2)
+        assert totals(client) == {2}
 
 
 def test_documented_commands_run_and_invalid_ones_are_rejected(shell: Shell) -> None:

@@ -142,6 +142,24 @@ async fn a_build_has_the_same_bytes_in_memory_and_spilled_and_in_runs_of_any_len
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_join_that_fills_the_disk_is_repeated_and_gives_the_same_bytes() {
+    let content = async |faults: &'static str| {
+        let cluster = start(1, faults).await;
+        let built = build(&cluster, 0, |request| request.part_rows = 200).await;
+        let manifest = built.unwrap().manifest.unwrap();
+        assert_eq!((manifest.version, manifest.rows), (1, 800));
+        let was_repeated = cluster.log(0).contains("reassigning a failed partition");
+        (manifest.artifact.unwrap().sha256, was_repeated)
+    };
+    // Planning and the run create four temporary files each. The seventh is for the run's join keys.
+    let ((expected, _), repeated) = tokio::join!(
+        content("build::spill=off"),
+        content("build::spill=return;build::disk_full=6*off->1*return"),
+    );
+    assert_eq!(repeated, (expected, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_build_shows_its_progress_and_registers_nothing_if_it_is_cancelled() {
     let cluster = start(1, "build::part=sleep(500)").await;
     let invalid = build(&cluster, 0, |request| {

@@ -101,6 +101,12 @@ impl Cluster {
         format!("127.0.0.1:{}", self.nodes[node].api)
     }
 
+    /// Everything that a node has logged.
+    #[allow(dead_code, reason = "used by the build tests")]
+    pub(crate) fn log(&self, node: usize) -> String {
+        std::fs::read_to_string(self.dir.path().join(format!("node-{}.log", node + 1))).unwrap()
+    }
+
     pub(crate) fn serving(&self, node: usize) -> ServingClient<Channel> {
         ServingClient::new(self.channel(node))
     }

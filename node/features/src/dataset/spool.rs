@@ -96,6 +96,7 @@ impl Spool {
         let (file, offset) = match &*state {
             Some((file, length)) => (Arc::clone(file), *length),
             None => {
+                fail::fail_point!("build::disk_full", |_| Err(io::ErrorKind::StorageFull.into()));
                 let path = self.ctx.config.store_path(&format!("join-{}", Uuid::new_v4()));
                 let file = self.ctx.groups.statedb().encryption().create(&path)?;
                 fs::remove_file(&path)?;
