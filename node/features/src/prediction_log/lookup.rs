@@ -14,7 +14,8 @@ use futures::future::try_join_all;
 /// The number of ids that are looked up in a group at once.
 const LOOKUP_BATCH_SIZE: usize = 1_000;
 
-/// The groups of a deployment's prediction log.
+/// The groups of a deployment's prediction log. Below cluster version 3 only the home group has records, but readers include the
+/// others, because the local catalog may not know of the finalization yet.
 pub fn layout(ctx: &Context, deployment: &str) -> LogLayout {
     let groups = ctx.groups.data_groups().count() as u64;
     LogLayout::new(deployment, groups, &ctx.control.current().slots)
