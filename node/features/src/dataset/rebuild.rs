@@ -1,5 +1,6 @@
 //! Recomputes a training set at the log indexes in its manifest: to verify it, or with another revision's features.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_runtime::artifacts::{Output, Upload, assemble};
@@ -11,7 +12,7 @@ use covey_state::dataset::{DatasetManifest, DatasetSpec, PinnedInputs, Spine};
 use covey_state::output_files::OutputFiles;
 use covey_state::registry::VersionSpec;
 use covey_state::revision::ServiceRef;
-use covey_state::{Digest, Rejection};
+use covey_state::{Digest, GroupId, Rejection};
 
 use super::assembly::{BuildSummary, Run, build_part, examples_vanished};
 use super::destination::HashingSink;
@@ -58,13 +59,12 @@ pub async fn for_model(
     );
     inputs.plan.check_available(&model.signature)?;
     let groups = inputs.plan.views.iter().flat_map(|read| read.view.span.roots());
-    let others = groups
-        .filter(|group| !dataset.log_indexes.contains_key(group))
-        .collect();
+    let others = groups_to_pin(&dataset.spec.spine, &dataset.log_indexes, groups);
     let others = snapshot::pin(ctx, caller, others).await?;
     inputs.pinned.log_indexes.extend(others);
     let plan = parts::plan(ctx, caller, (&dataset.spec, &inputs)).await?;
     let (output, built) = store(ctx, caller, (&dataset.spec, &inputs), &plan).await?;
+    check_retained(dataset, built.rows)?;
     Ok(DatasetManifest {
         content: output.artifact.digest,
         artifact: output.artifact,
@@ -75,6 +75,19 @@ pub async fn for_model(
         service_revision: service.revision,
         ..dataset.clone()
     })
+}
+
+/// The groups among `needed` that a rebuild pins at their current indexes. A prediction log has its own features and needs none:
+/// any group may hold a part of it, so a new index could add later predictions to the examples.
+fn groups_to_pin(
+    spine: &Spine,
+    pinned: &BTreeMap<GroupId, u64>,
+    needed: impl Iterator<Item = GroupId>,
+) -> BTreeSet<GroupId> {
+    match spine {
+        Spine::Served { .. } => BTreeSet::new(),
+        _ => needed.filter(|group| !pinned.contains_key(group)).collect(),
+    }
 }
 
 async fn digest_with(
@@ -102,14 +115,20 @@ async fn digest_with(
     if built.columns != dataset.columns {
         return Err(service_changed(dataset));
     }
+    check_retained(dataset, built.rows)?;
+    Ok(digest)
+}
+
+/// Rejects a rebuild from a prediction log that no longer has all the examples.
+fn check_retained(dataset: &DatasetManifest, retained: u64) -> Result<(), Failure> {
     if let Spine::Served { deployment, .. } = &dataset.spec.spine
-        && built.rows != dataset.rows
+        && retained != dataset.rows
     {
-        let (rows, retained) = (dataset.rows, built.rows);
+        let rows = dataset.rows;
         let reason = format!("deployment `{deployment}` retains only {retained} of its {rows} predictions");
         return Err(Failure::invalid("spine.served", reason));
     }
-    Ok(digest)
+    Ok(())
 }
 
 /// Builds the parts sequentially and assembles them, as a job does.
@@ -192,4 +211,32 @@ fn service_changed(dataset: &DatasetManifest) -> Failure {
         ),
         hint: "restore its earlier definition to verify this version".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn rebuild_pins_groups_of_new_features_but_no_further_part_of_a_prediction_log() {
+        let [old, new] = [1, 2].map(GroupId::new);
+        let pinned = BTreeMap::from([(old, 7)]);
+        let added = |spine: &Spine| groups_to_pin(spine, &pinned, [old, new].into_iter());
+        let (from, until) = (Timestamp::MIN, Timestamp::MAX);
+        let served = Spine::Served {
+            deployment: "fraud".to_owned(),
+            from,
+            until,
+        };
+        assert_eq!(added(&served), BTreeSet::new());
+        let view = Spine::View {
+            view: "labels".to_owned(),
+            timestamp: None,
+            from,
+            until,
+        };
+        assert_eq!(added(&view), BTreeSet::from([new]));
+    }
 }
