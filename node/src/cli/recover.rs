@@ -66,6 +66,12 @@ fn show(survey: &RecoveryReport, output: Output) {
     for group in &survey.missing {
         print_line(&format!("{group}: not on this node"));
     }
+    for cut in &survey.missing_cuts {
+        print_line(&format!(
+            "{}: split from {} at entry {}, which is not on this node",
+            cut.child, cut.parent, cut.index
+        ));
+    }
     if survey.files_missing > 0 {
         print_line(&format!(
             "{} model, dataset and run files are incomplete on this node",
@@ -90,9 +96,11 @@ fn survey_json(survey: &RecoveryReport) -> Json {
         })
     });
     let missing: Vec<String> = survey.missing.iter().map(ToString::to_string).collect();
+    let missing_splits = survey.missing_cuts.iter().map(|cut| cut.child.to_string());
     json!({
         "groups": groups.collect::<Vec<_>>(),
         "missing": missing,
+        "missing_splits": missing_splits.collect::<Vec<_>>(),
         "files_missing": survey.files_missing,
     })
 }

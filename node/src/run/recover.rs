@@ -4,8 +4,10 @@
 //! 2. A marker flags the recovery as in progress; until it completes, `covey start` rejects the directory and the command can be
 //!    rerun.
 //! 3. All log entries are applied, then this node becomes the sole member of every group, in a cluster with a new id.
+//!
+//! Invariant: no group with local state is erased. If the recovered cluster could not include one, the recovery is rejected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
@@ -15,7 +17,7 @@ use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
 use covey_state::clock::GroupClock;
-use covey_state::split::SlotTable;
+use covey_state::split::{Cut, ShardState, SlotTable};
 use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::Encryption;
 
@@ -29,6 +31,8 @@ pub(crate) struct RecoveryReport {
     pub groups: Vec<(SurvivingReplica, Timestamp)>,
     /// Groups of the cluster that it has no replica of.
     pub missing: Vec<GroupId>,
+    /// Splits that local data descends from, but that the parent's local log does not reach. They prevent a recovery.
+    pub missing_cuts: Vec<Cut>,
     /// The number of incomplete model, dataset and run files.
     pub files_missing: usize,
 }
@@ -50,6 +54,15 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
                 "this node has no replica of group {group}: recover from a node that has all groups, or restore a backup"
             );
         }
+        if let Some(cut) = report.missing_cuts.first() {
+            bail!(
+                "group {} was split from {} at entry {}, which this node lacks, so a recovery would discard its data: recover \
+                 from a node that has that entry, or restore a backup",
+                cut.child,
+                cut.parent,
+                cut.index
+            );
+        }
         data.begin_recovery()?;
         let mut remaining: BTreeSet<GroupId> = report.groups.iter().map(|(found, _)| found.group).collect();
         let mut groups = BTreeSet::new();
@@ -58,6 +71,9 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
             remaining.extend(restore_splits::children(&stores, group)?);
             groups.insert(group);
         }
+        // Only the applied logs show whether their last entries include a cut or a placement.
+        let listed = restore_splits::update_catalog(&stores)?;
+        check_all_kept(&stores.statedb.groups()?, &listed)?;
         let groups = &groups & &restore_splits::reconcile(&stores)?;
         let identity =
             restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled(), None)?;
@@ -65,6 +81,17 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
         Ok(identity)
     });
     recovering.await?
+}
+
+/// Rejects a recovery whose catalog does not list every group with local state.
+fn check_all_kept(stored: &[GroupId], listed: &BTreeSet<GroupId>) -> anyhow::Result<()> {
+    if let Some(group) = stored.iter().find(|group| !listed.contains(*group)) {
+        bail!(
+            "this node lacks the entry that created group {group}, so a recovery would discard its data: recover from another \
+             node, or restore a backup"
+        );
+    }
+    Ok(())
 }
 
 async fn open(config: &Config) -> anyhow::Result<(DataDir, NodeStores, Encryption)> {
@@ -96,6 +123,7 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
     let mut report = RecoveryReport {
         groups: Vec::new(),
         missing: Vec::new(),
+        missing_cuts: Vec::new(),
         files_missing: 0,
     };
     let slots = control.get(&Key::SlotTable)?.map(SlotTable::try_from);
@@ -125,12 +153,26 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
             None => {}
         }
     }
+    let ends = report.groups.iter().map(|(found, _)| (found.group, found.last));
+    let ends: BTreeMap<GroupId, u64> = ends.collect();
+    report.missing_cuts = missing_cuts(&restore_splits::shard_states(stores)?, &ends);
     Ok(report)
 }
 
+/// The cuts that led to a local state, and that lie beyond the last local entry of their parent, given in `ends`.
+fn missing_cuts(states: &BTreeMap<GroupId, ShardState>, ends: &BTreeMap<GroupId, u64>) -> Vec<Cut> {
+    let mut missing = BTreeMap::new();
+    for cut in states.values().flat_map(|state| &state.lineage) {
+        if ends.get(&cut.parent).is_some_and(|last| *last < cut.index) {
+            missing.insert(cut.child, *cut);
+        }
+    }
+    missing.into_values().collect()
+}
+
 /// Whether a published child's entities are still in the local replica of an ancestor, because that has not applied the cut. The
-/// recovery then creates the child from the ancestor's log, or drops the cut if the log lacks it. `split_off` has the children of
-/// the local states, and `missing` must include any missing ancestor.
+/// recovery then creates the child from the ancestor's log, or drops the cut if the node has neither. `split_off` has the
+/// children of the local states, and `missing` must include any missing ancestor.
 fn is_in_ancestor(
     slots: &SlotTable,
     group: GroupId,
@@ -160,9 +202,41 @@ fn inspect_group(stores: &NodeStores, group: GroupId) -> anyhow::Result<(Timesta
 
 #[cfg(test)]
 mod tests {
-    use covey_state::split::{Cut, Shard};
+    use covey_state::split::Shard;
 
     use super::*;
+
+    #[test]
+    fn cut_is_missing_if_a_local_descendant_is_ahead_of_the_parents_log() {
+        let [root, child, grandchild] = [1, 2, 3].map(GroupId::new);
+        let [first, second] =
+            [(root, child, 10), (child, grandchild, 20)].map(|(parent, child, index)| Cut {
+                parent,
+                child,
+                shard: Shard::ALL,
+                index,
+            });
+        let state = |lineage: &[Cut]| ShardState {
+            shard: Shard::ALL,
+            pending: None,
+            children: Vec::new(),
+            lineage: lineage.to_vec(),
+        };
+        let states = BTreeMap::from([(child, state(&[first])), (grandchild, state(&[first, second]))]);
+        let ends = |of_root: u64, of_child: u64| BTreeMap::from([(root, of_root), (child, of_child)]);
+        assert_eq!(missing_cuts(&states, &ends(9, 25)), [first]);
+        assert_eq!(missing_cuts(&states, &ends(10, 19)), [second]);
+        assert!(missing_cuts(&states, &ends(10, 20)).is_empty());
+        assert!(missing_cuts(&BTreeMap::new(), &ends(9, 0)).is_empty());
+    }
+
+    #[test]
+    fn recovery_that_would_erase_a_local_group_is_rejected() {
+        let [root, child] = [1, 2].map(GroupId::new);
+        check_all_kept(&[root], &BTreeSet::from([root, child])).unwrap();
+        let error = check_all_kept(&[root, child], &BTreeSet::from([root])).unwrap_err();
+        assert!(error.to_string().contains(&format!("group {child}")), "{error}");
+    }
 
     #[test]
     fn published_child_is_required_only_if_no_local_ancestor_has_its_entities() {

@@ -13,6 +13,20 @@ use super::node::NodeStores;
 /// Makes the catalog list exactly the splits that the parents have, and erases the groups that it does not list afterwards.
 /// Returns the listed groups. The call may be repeated.
 pub(super) fn reconcile(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>> {
+    let listed = update_catalog(stores)?;
+    let stored = stores
+        .statedb
+        .groups()?
+        .into_iter()
+        .chain(stores.raftdb.groups()?);
+    for group in stored.collect::<BTreeSet<_>>().difference(&listed) {
+        covey_cluster::restore::erase((&stores.raftdb, &stores.statedb), *group)?;
+    }
+    Ok(listed)
+}
+
+/// The first step of [`reconcile`], which erases nothing. Returns the listed groups.
+pub(super) fn update_catalog(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>> {
     let control = stores.statedb.group(GroupId::CONTROL);
     let changes = reconcile_splits(&control.read(), &shard_states(stores)?)?;
     if !changes.is_empty() {
@@ -26,16 +40,7 @@ pub(super) fn reconcile(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>
     }
     let catalog = ControlState::read(&control.read(), 0)?;
     anyhow::ensure!(catalog.cluster.is_some(), "the data contains no cluster");
-    let listed: BTreeSet<GroupId> = catalog.placements.into_keys().collect();
-    let stored = stores
-        .statedb
-        .groups()?
-        .into_iter()
-        .chain(stores.raftdb.groups()?);
-    for group in stored.collect::<BTreeSet<_>>().difference(&listed) {
-        covey_cluster::restore::erase((&stores.raftdb, &stores.statedb), *group)?;
-    }
-    Ok(listed)
+    Ok(catalog.placements.into_keys().collect())
 }
 
 /// The groups that a group's local state has split off.
@@ -45,7 +50,8 @@ pub(super) fn children(stores: &NodeStores, group: GroupId) -> anyhow::Result<Ve
     Ok(cuts.map(|cut| cut.child).collect())
 }
 
-fn shard_states(stores: &NodeStores) -> anyhow::Result<BTreeMap<GroupId, ShardState>> {
+/// The shard record of each local state that has one.
+pub(super) fn shard_states(stores: &NodeStores) -> anyhow::Result<BTreeMap<GroupId, ShardState>> {
     let mut states = BTreeMap::new();
     for group in stores.statedb.groups()? {
         let state = stores.statedb.group(group).shard_state()?;
