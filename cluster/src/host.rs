@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
+use crate::activity::ActivityCursor;
 use crate::config::HostConfig;
 use crate::error::Error;
 use crate::forward::call_leader;
@@ -166,7 +167,29 @@ impl Host {
 
     /// Every replica on this node, ordered by group.
     pub fn groups(&self) -> Vec<GroupStatus> {
-        groups::statuses(&self.inner)
+        groups::select(&self.inner, |group, slot| Some(slot.status(group)))
+    }
+
+    /// The groups of [`Self::groups`], without the cost of their status.
+    pub fn group_ids(&self) -> Vec<GroupId> {
+        groups::select(&self.inner, |group, _| Some(group))
+    }
+
+    /// The groups that this node leads.
+    pub fn led_groups(&self) -> Vec<GroupId> {
+        groups::select(&self.inner, |group, slot| slot.leads().then_some(group))
+    }
+
+    /// The replicas whose store is corrupt.
+    pub(crate) fn corrupt_groups(&self) -> Vec<GroupStatus> {
+        groups::select(&self.inner, |group, slot| {
+            slot.is_corrupt().then(|| slot.status(group))
+        })
+    }
+
+    /// The groups whose state on this node has changed since `cursor`, which moves to the present.
+    pub fn changed_since(&self, cursor: &mut ActivityCursor) -> Vec<GroupId> {
+        self.inner.activity.since(cursor)
     }
 
     /// The replica of a group.

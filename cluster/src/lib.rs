@@ -31,6 +31,7 @@ pub mod status;
 pub mod steps;
 pub mod verify;
 
+mod activity;
 mod admission;
 mod apply_queue;
 mod backoff;
@@ -63,6 +64,7 @@ mod transport;
 #[cfg(test)]
 mod storage_suite;
 
+pub use activity::ActivityCursor;
 pub use carrier::{Carrier, Reply};
 pub use config::HostConfig;
 pub use error::Error;

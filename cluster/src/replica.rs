@@ -174,6 +174,16 @@ impl Replica {
         status
     }
 
+    /// Whether it is running as the leader.
+    pub(crate) fn leads(&self) -> bool {
+        let metrics = self.metrics.borrow_watched();
+        metrics.running_state.is_ok() && metrics.state.is_leader()
+    }
+
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.corruption.reason().is_some()
+    }
+
     /// Records that its store is corrupt.
     pub(crate) fn mark_corrupt(&self, reason: &str) {
         if self.corruption.record_reason(reason) {

@@ -16,6 +16,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::activity::Activity;
 use crate::apply_queue::ApplyQueue;
 use crate::blocking::blocking;
 use crate::codec;
@@ -45,6 +46,7 @@ pub(crate) struct StateStore {
     snapshots: Arc<SnapshotStore>,
     flush: StateFlush,
     applies: ApplyQueue,
+    activity: Activity,
     position: Position,
     /// The index of the last entry applied; also 0 before the first one, which only holds the first membership.
     applied: watch::Sender<u64>,
@@ -73,6 +75,7 @@ pub(crate) struct StateParts {
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) flush: StateFlush,
     pub(crate) applies: ApplyQueue,
+    pub(crate) activity: Activity,
     pub(crate) pinned: Arc<PinnedViews>,
     pub(crate) corruption: CorruptionTracker,
     pub(crate) config: Arc<HostConfig>,
@@ -99,6 +102,7 @@ impl StateStore {
             snapshots: parts.snapshots,
             flush: parts.flush,
             applies: parts.applies,
+            activity: parts.activity,
             position,
             applied,
             pinned: parts.pinned,
@@ -128,6 +132,7 @@ impl StateStore {
         self.position = position;
         self.member_at.send_replace(self.position.member_at(self.node));
         self.applied.send_replace(self.position.index());
+        self.activity.record(self.group);
     }
 
     /// Takes entries from the stream, up to the limits of a batch. A mark ends the batch, so that the state after it is the state

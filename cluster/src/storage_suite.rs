@@ -55,6 +55,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
             machine: Arc::new(NoopMachine),
             snapshots: Arc::new(snapshots),
             flush: flush.clone(),
+            activity: crate::activity::Activity::default(),
             applies: crate::apply_queue::ApplyQueue::default(),
             pinned: Arc::default(),
             corruption: CorruptionTracker::default(),

@@ -292,10 +292,13 @@ async fn erase_state(inner: &Arc<Inner>, group: GroupId) -> Result<(), Error> {
     })?
 }
 
-/// See [`super::Host::groups`].
-pub(super) fn statuses(inner: &Inner) -> Vec<GroupStatus> {
+/// Filters and maps the replicas, in group order.
+pub(super) fn select<T>(inner: &Inner, pick: impl Fn(GroupId, &Slot) -> Option<T>) -> Vec<T> {
     let slots = inner.slots.read().unwrap_or_else(PoisonError::into_inner);
-    slots.iter().map(|(group, slot)| slot.status(*group)).collect()
+    slots
+        .iter()
+        .filter_map(|(group, slot)| pick(*group, slot))
+        .collect()
 }
 
 /// See [`super::Host::group`].
@@ -320,7 +323,19 @@ pub(super) async fn shutdown(inner: &Arc<Inner>) {
 }
 
 impl Slot {
-    fn status(&self, group: GroupId) -> GroupStatus {
+    pub(super) fn leads(&self) -> bool {
+        matches!(self, Self::Running(replica) if replica.leads())
+    }
+
+    pub(super) fn is_corrupt(&self) -> bool {
+        match self {
+            Self::Running(replica) => replica.is_corrupt(),
+            Self::Failed(_) => false,
+            Self::Corrupt(_) => true,
+        }
+    }
+
+    pub(super) fn status(&self, group: GroupId) -> GroupStatus {
         match self {
             Self::Running(replica) => replica.status(),
             Self::Failed(reason) => stopped(group, reason),

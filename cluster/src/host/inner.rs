@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::Stores;
 use super::groups::{RebuildCause, Slot};
+use crate::activity::Activity;
 use crate::admission::Admission;
 use crate::apply_queue::ApplyQueue;
 use crate::config::HostConfig;
@@ -39,6 +40,7 @@ pub(crate) struct Inner {
     pub(crate) metrics: HostMetrics,
     pub(crate) admission: Admission,
     pub(crate) applies: ApplyQueue,
+    pub(crate) activity: Activity,
     /// Flushes of the state, shared by all groups.
     pub(crate) flush: StateFlush,
     /// When local replicas may start voting: one lease after startup, or immediately if the node had no groups.
@@ -90,6 +92,7 @@ impl Inner {
             transport: Arc::new(transport),
             metrics,
             applies: ApplyQueue::default(),
+            activity: Activity::default(),
             admission: Admission::new(&config),
             flush,
             votes_from: if is_restart && !is_planted(Bug::LeaseAfterRestart) {

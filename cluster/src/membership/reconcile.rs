@@ -20,7 +20,8 @@ impl<C: PeerCalls> Membership<C> {
     /// Starts the next steps for each locally led group whose members differ from its placement, while slots are free. The steps
     /// continue in the background.
     pub fn reconcile(&self) {
-        let groups = self.host.groups();
+        let led = self.host.led_groups().into_iter();
+        let groups: Vec<GroupStatus> = led.filter_map(|group| self.host.group(group)).collect();
         let pending = groups.iter().map(|status| (status, self.steps(status)));
         let pending = pending.filter(|(_, steps)| !steps.is_empty());
         // A handover of leadership moves no data, but may wait for a node that is down. So it has slots of its own, and does not

@@ -11,7 +11,7 @@ impl<C: PeerCalls> Membership<C> {
     /// Erases local replicas of groups in which this node is neither a current nor a planned member. The control group's replica
     /// is kept, because a node cannot run without it.
     pub async fn release(&self) {
-        let groups = self.host.groups().into_iter().map(|status| status.group);
+        let groups = self.host.group_ids().into_iter();
         for group in groups.filter(|group| *group != GroupId::CONTROL) {
             if let Err(error) = self.release_one(group).await {
                 tracing::warn!(%group, reason = chain(&error), "failed to erase an unneeded replica");

@@ -24,9 +24,9 @@ const RETAIN: bool = false;
 impl<C: PeerCalls> Membership<C> {
     /// Rebuilds this node's corrupt replicas, if their groups can currently spare them.
     pub async fn repair(&self) {
-        let statuses = self.host.groups();
-        let corrupt = statuses.iter().filter(|status| status.corruption.is_some());
-        let corrupt: BTreeMap<GroupId, &GroupStatus> = corrupt.map(|status| (status.group, status)).collect();
+        let statuses = self.host.corrupt_groups();
+        let corrupt: BTreeMap<GroupId, &GroupStatus> =
+            statuses.iter().map(|status| (status.group, status)).collect();
         lock(&self.shared.unrepaired).retain(|group, _| corrupt.contains_key(group));
         for (group, status) in corrupt {
             let Err(error) = self.rebuild(status).await else {

@@ -56,7 +56,7 @@ pub(super) async fn open_state(
     let (flush, applies) = (inner.flush.clone(), inner.applies.clone());
     let (pinned, corruption) = (Arc::clone(&inner.pinned), corruption.clone());
     let encryption = inner.stores.statedb.encryption().clone();
-    let node = inner.identity.node;
+    let (node, activity) = (inner.identity.node, inner.activity.clone());
     let shard_changes = Arc::clone(&inner.shard_changes);
     let opening = blocking(move || {
         let splits = SplitWatch::open(state.clone(), log.clone(), shard_changes)
@@ -76,6 +76,7 @@ pub(super) async fn open_state(
             snapshots: Arc::clone(&snapshots),
             flush,
             applies,
+            activity,
             pinned,
             corruption,
             config,

@@ -95,9 +95,7 @@ pub async fn run_periodic(context: Context, stop: CancellationToken) {
     let mut ticks = interval(POLL_INTERVAL.min(period));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        let statuses = context.groups.host().groups();
-        let led = statuses.iter().filter(|status| status.role == Role::Leader);
-        let led: BTreeSet<GroupId> = led.map(|status| status.group).collect();
+        let led = BTreeSet::from_iter(context.groups.host().led_groups());
         due.retain(|group, _| led.contains(group));
         for group in led {
             let now = Instant::now();

@@ -1,8 +1,9 @@
 //! The groups that this node leads and that have new log entries. Actors use this to continue the jobs and pipeline runs of a
 //! group.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
+use covey_cluster::ActivityCursor;
 use covey_state::GroupId;
 
 use super::GroupClient;
@@ -11,11 +12,13 @@ use super::GroupClient;
 /// interrupted.
 const POLLS_PER_FULL_PASS: u64 = 25;
 
-/// Tracks, for one actor, changes in the groups that this node leads. An unchanged group costs one comparison.
+/// Tracks, for one actor, changes in the groups that this node leads, without visiting the unchanged ones.
 pub struct LedGroups {
     groups: GroupClient,
     polls: u64,
-    last_applied: BTreeMap<GroupId, u64>,
+    cursor: ActivityCursor,
+    /// Changed groups that this node did not lead at the last poll. A new leader may apply an entry before it reports its role.
+    followed: Vec<GroupId>,
 }
 
 impl LedGroups {
@@ -24,29 +27,23 @@ impl LedGroups {
         Self {
             groups,
             polls: 0,
-            last_applied: BTreeMap::new(),
+            cursor: ActivityCursor::default(),
+            followed: Vec::new(),
         }
     }
 
-    /// The data groups that this node leads and that have applied entries since the last call.
+    /// The data groups that this node leads and that have applied entries since the last call. A new leader always applies one.
     pub fn poll_changed(&mut self) -> Vec<GroupId> {
         self.polls += 1;
+        let groups = &self.groups;
+        let changed = groups.host().changed_since(&mut self.cursor).into_iter();
+        let (mut led, followed): (Vec<_>, Vec<_>) = changed.partition(|group| groups.leads(*group));
+        let previous = std::mem::replace(&mut self.followed, followed);
+        led.extend(previous.into_iter().filter(|group| groups.leads(*group)));
         if self.polls.is_multiple_of(POLLS_PER_FULL_PASS) {
-            self.last_applied.clear();
+            led = groups.host().led_groups();
         }
-        let mut changed = Vec::new();
-        for group in self.groups.data_groups() {
-            if !self.groups.leads(group) {
-                self.last_applied.remove(&group);
-                continue;
-            }
-            let Some(applied) = self.groups.applied(group).map(|applied| *applied.borrow()) else {
-                continue;
-            };
-            if self.last_applied.insert(group, applied) != Some(applied) {
-                changed.push(group);
-            }
-        }
-        changed
+        let led = BTreeSet::from_iter(led);
+        groups.data_groups().filter(|group| led.contains(group)).collect()
     }
 }
