@@ -26,10 +26,8 @@ use crate::round_scheduler::{ActiveGroup, BatchSlot, RoundScheduler};
 
 /// How long a round may delay the next one: if the group is the only active one on the node.
 const SOLO_DELAY_MAX: Duration = Duration::from_millis(5);
-/// The same if others are active too: per active group, since each makes a batch take longer, and within these bounds.
-const DELAY_PER_GROUP: Duration = Duration::from_millis(3);
+/// The same if others are active too: as long as a batch may, but at least this.
 const SHARED_DELAY_MIN: Duration = Duration::from_millis(25);
-const SHARED_DELAY_MAX: Duration = Duration::from_millis(75);
 
 /// The proposals of one group.
 pub(crate) struct Proposals {
@@ -89,7 +87,7 @@ impl Proposals {
             let task = ProposalTask::new(self);
             // Before the task starts, so that all groups of a request are announced before the first of them appends.
             let slot = task.member.try_first();
-            if slot.is_some() {
+            if slot.as_ref().is_some_and(|slot| slot.paused_until().is_none()) {
                 self.log.announce_append();
             }
             // In a separate task, because the caller may give up while others still wait.
@@ -185,18 +183,20 @@ impl ProposalTask {
     fn delay_max(&self) -> Duration {
         match self.member.is_alone() {
             true => SOLO_DELAY_MAX,
-            false => {
-                (DELAY_PER_GROUP * self.proposals.rounds.active()).clamp(SHARED_DELAY_MIN, SHARED_DELAY_MAX)
-            }
+            false => self.proposals.rounds.timeout().max(SHARED_DELAY_MIN),
         }
     }
 
     async fn run(self, mut first: Option<BatchSlot>) {
         while self.proposals.has_pending() {
-            let _slot = match first.take() {
+            let slot = match first.take() {
                 Some(slot) => slot,
                 None => self.member.next().await,
             };
+            if let Some(start) = slot.paused_until() {
+                // sleep: the round collects more proposals in the meantime.
+                tokio::time::sleep_until(start).await;
+            }
             let round = self.proposals.next_round();
             if round.is_empty() {
                 return;

@@ -1,8 +1,11 @@
 //! Starts the replication rounds of a node's groups in batches, so that they share frames, syncs and wake-ups.
 //!
-//! Invariants: a round starts immediately if no batch is in progress. Otherwise it starts when that batch finishes, or
-//! [`BATCH_TIMEOUT`] after that batch started. A batch that starts on an idle node also admits groups for [`OPEN_DURATION`], so
-//! that a request that writes to several groups takes one batch instead of two.
+//! Invariants: a round starts immediately if no batch is in progress. Otherwise it starts when that batch finishes or times out.
+//! A batch that starts on an idle node also admits groups for [`OPEN_DURATION`], so that a request that writes to several groups
+//! takes one batch instead of two.
+//!
+//! A round costs about as much CPU time as several entries. A batch of many groups is therefore followed by a pause of its own
+//! duration, in which the next rounds collect more entries. The busier the node, the longer the pause.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,8 +14,17 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a slow round, for instance one with a distant quorum, may delay those of other groups.
-const BATCH_TIMEOUT: Duration = Duration::from_millis(10);
+/// How long slow rounds, for instance those with a distant quorum, may delay those of other groups: per active group, since each
+/// makes a batch take longer, and within these bounds.
+const TIMEOUT_PER_GROUP: Duration = Duration::from_millis(3);
+const TIMEOUT_MIN: Duration = Duration::from_millis(10);
+const TIMEOUT_MAX: Duration = Duration::from_millis(75);
+
+/// A batch with this many rounds is followed by a pause. It also counts as finished without one in this many of its rounds.
+const LARGE_BATCH: usize = 8;
+
+/// The longest pause.
+const PAUSE_MAX: Duration = Duration::from_millis(40);
 
 /// How long a batch that starts on an idle node admits further groups.
 const OPEN_DURATION: Duration = Duration::from_micros(500);
@@ -29,11 +41,15 @@ pub(crate) struct RoundScheduler {
 struct State {
     /// Counts the batches.
     number: u64,
+    /// When its rounds start; `None` before the first.
+    start: Option<Instant>,
+    /// Rounds in this batch.
+    size: usize,
     /// Unfinished rounds in this batch.
     in_flight: usize,
     /// Deadline for starting the next batch; `None` before the first.
     until: Option<Instant>,
-    /// Until when this batch admits further groups; `None` if it began with queued rounds.
+    /// Until when this batch admits further groups; `None` if it began with queued rounds and without a pause.
     open_until: Option<Instant>,
     /// Rounds queued for the next batch.
     waiting: Vec<oneshot::Sender<BatchSlot>>,
@@ -48,6 +64,8 @@ pub(crate) struct ActiveGroup(Arc<RoundScheduler>);
 pub(crate) struct BatchSlot {
     scheduler: Arc<RoundScheduler>,
     number: u64,
+    /// The end of the pause before the batch, if there is one.
+    paused_until: Option<Instant>,
 }
 
 impl RoundScheduler {
@@ -62,63 +80,102 @@ impl RoundScheduler {
         u32::try_from(self.active.load(Ordering::Relaxed)).unwrap_or(u32::MAX)
     }
 
+    /// How long a batch may delay the next one.
+    pub(crate) fn timeout(&self) -> Duration {
+        (TIMEOUT_PER_GROUP * self.active()).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
+    }
+
     /// Starts a batch if there is none, or enters one that is still open.
     fn try_join(self: &Arc<Self>) -> Option<BatchSlot> {
         let now = Instant::now();
         let mut state = self.lock();
-        if state.in_flight == 0 && state.waiting.is_empty() {
-            state.number += 1;
-            state.until = Some(now + BATCH_TIMEOUT);
+        if state.is_finished() && state.waiting.is_empty() {
+            state.begin(now, self.timeout(), 0);
             state.open_until = Some(now + OPEN_DURATION);
-        } else if state.in_flight == 0 || state.open_until.is_none_or(|until| now >= until) {
+        } else if state.is_finished() || state.open_until.is_none_or(|until| now >= until) {
             return None;
         }
-        state.in_flight += 1;
-        Some(BatchSlot {
-            scheduler: Arc::clone(self),
-            number: state.number,
-        })
+        Some(self.add_round(&mut state, now))
     }
 
-    /// Waits for the next batch.
+    fn add_round(self: &Arc<Self>, state: &mut State, now: Instant) -> BatchSlot {
+        state.size += 1;
+        state.in_flight += 1;
+        BatchSlot {
+            scheduler: Arc::clone(self),
+            number: state.number,
+            paused_until: state.start.filter(|start| *start > now),
+        }
+    }
+
+    /// Waits for the next batch that has not started.
     async fn join(self: &Arc<Self>) -> BatchSlot {
         let (sender, mut slot) = oneshot::channel();
         let (number, until) = {
-            let mut state = self.lock();
+            let (mut state, now) = (self.lock(), Instant::now());
+            if state.start.is_some_and(|start| start > now) {
+                return self.add_round(&mut state, now);
+            }
             state.waiting.push(sender);
-            (state.number, state.until.filter(|_| state.in_flight > 0))
+            (state.number, state.until.filter(|_| !state.is_finished()))
         };
         if let Some(until) = until
             && let Ok(Ok(slot)) = timeout_at(until, &mut slot).await
         {
             return slot;
         }
-        self.begin_after(number);
+        self.begin_after(number, Duration::ZERO);
         slot.await.expect("starting a batch gives every waiter a slot")
     }
 
     /// Begins the batch after `number` with all waiting rounds, unless it has begun already.
-    fn begin_after(self: &Arc<Self>, number: u64) {
+    fn begin_after(self: &Arc<Self>, number: u64, pause: Duration) {
         let mut state = self.lock();
         if state.number != number {
             return;
         }
-        state.number += 1;
-        state.until = Some(Instant::now() + BATCH_TIMEOUT);
-        state.open_until = None;
-        let number = state.number;
-        let waiting = std::mem::take(&mut state.waiting);
-        state.in_flight = waiting.len();
+        let (waiting, start) = (std::mem::take(&mut state.waiting), Instant::now() + pause);
+        state.begin(start, self.timeout(), waiting.len());
+        let paused_until = (!pause.is_zero()).then_some(start);
+        state.open_until = paused_until;
         drop(state);
         for sender in waiting {
-            let scheduler = Arc::clone(self);
             // A canceled round's slot is dropped immediately.
-            let _ = sender.send(BatchSlot { scheduler, number });
+            let _ = sender.send(BatchSlot {
+                scheduler: Arc::clone(self),
+                number: number + 1,
+                paused_until,
+            });
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn begin(&mut self, start: Instant, timeout: Duration, rounds: usize) {
+        self.number += 1;
+        (self.start, self.until) = (Some(start), Some(start + timeout));
+        (self.size, self.in_flight) = (rounds, rounds);
+    }
+
+    const fn is_finished(&self) -> bool {
+        self.in_flight <= self.size / LARGE_BATCH
+    }
+
+    /// The pause after this batch, which has just finished.
+    fn pause(&self) -> Duration {
+        let start = self.start.filter(|_| self.size >= LARGE_BATCH);
+        start.map_or(Duration::ZERO, |start| start.elapsed().min(PAUSE_MAX))
+    }
+}
+
+impl BatchSlot {
+    /// When the round may start, if not immediately.
+    pub(crate) const fn paused_until(&self) -> Option<Instant> {
+        self.paused_until
     }
 }
 
@@ -128,7 +185,7 @@ impl ActiveGroup {
         self.0.active.load(Ordering::Relaxed) <= 1
     }
 
-    /// A slot for the group's first round, if that can start immediately.
+    /// A slot for the group's first round, if that need not wait for a running batch.
     pub(crate) fn try_first(&self) -> Option<BatchSlot> {
         self.0.try_join()
     }
@@ -147,16 +204,16 @@ impl Drop for ActiveGroup {
 
 impl Drop for BatchSlot {
     fn drop(&mut self) {
-        let all_done = {
+        let pause = {
             let mut state = self.scheduler.lock();
             if state.number != self.number {
                 return;
             }
             state.in_flight -= 1;
-            state.in_flight == 0 && !state.waiting.is_empty()
+            (state.is_finished() && !state.waiting.is_empty()).then(|| state.pause())
         };
-        if all_done {
-            self.scheduler.begin_after(self.number);
+        if let Some(pause) = pause {
+            self.scheduler.begin_after(self.number, pause);
         }
     }
 }
@@ -210,10 +267,7 @@ mod tests {
         let slow = slow.next().await;
         let _second = second.next().await;
         let waited = start.elapsed();
-        assert!(
-            waited >= BATCH_TIMEOUT && waited < 2 * BATCH_TIMEOUT,
-            "{waited:?}"
-        );
+        assert!(waited >= TIMEOUT_MIN && waited < 2 * TIMEOUT_MIN, "{waited:?}");
         drop(slow);
         let mut third = Box::pin(third.next());
         assert!(poll!(&mut third).is_pending(), "the second round is in progress");
@@ -246,6 +300,34 @@ mod tests {
         drop(slots);
         let _slot = queued.now_or_never().unwrap();
         assert!(later.try_first().is_none(), "a batch of queued rounds is closed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_batch_ignores_its_slowest_round_and_is_followed_by_an_open_pause() {
+        let busy: [_; LARGE_BATCH] = members();
+        let [queued, late, later] = std::array::from_fn(|_| busy[0].0.enter());
+        let mut slots: Vec<_> = busy.iter().map(|group| group.try_first().unwrap()).collect();
+        let duration = Duration::from_millis(4);
+        tokio::time::advance(duration).await;
+        let mut queued = Box::pin(queued.next());
+        slots.truncate(2);
+        assert!(poll!(&mut queued).is_pending());
+        slots.truncate(1);
+        let queued = queued.now_or_never().unwrap();
+        assert_eq!(queued.paused_until(), Some(Instant::now() + duration));
+        let joined = [late.try_first().unwrap(), busy[1].next().now_or_never().unwrap()];
+        for slot in &joined {
+            assert_eq!(
+                (slot.number, slot.paused_until()),
+                (queued.number, queued.paused_until())
+            );
+        }
+        tokio::time::advance(duration).await;
+        assert!(later.try_first().is_none(), "the batch has started");
+        let mut later = Box::pin(later.next());
+        assert!(poll!(&mut later).is_pending());
+        drop((queued, joined));
+        assert_eq!(later.now_or_never().unwrap().paused_until(), None);
     }
 
     #[tokio::test]
