@@ -79,7 +79,8 @@ def test_a_sample_is_chosen_by_id_and_readers_report_it(
     ids = predict(node, "sampled", range(1000))
     predict(node, "twin", range(1000))
     rows = logged(node, "sampled")
-    assert 190 < len(rows) < 310 and {row[SAMPLE] for row in rows} == {0.25}
+    assert 190 < len(rows) < 310
+    assert {row[SAMPLE] for row in rows} == {0.25}
     assert [row["id"] for row in logged(node, "twin")] == [row["id"] for row in rows]
 
     # Lowering the share does not affect the labels of predictions that are logged already.

@@ -1,4 +1,4 @@
-"""Requests that began before a shard split, or run during one, give the results that they would without it."""
+"""Requests that began before a shard split, or run during one, give the same results as without it."""
 
 from __future__ import annotations
 

@@ -138,7 +138,7 @@ def test_backups_mirrors_and_recovery_follow_splits(shell: Shell) -> None:
 def test_a_group_above_the_size_threshold_is_split_and_keeps_every_row(shell: Shell) -> None:
     start_cluster(shell, 1)
     # About 4 MB that cannot be compressed.
-    generator = random.Random(1)
+    generator = random.Random(1)  # noqa: S311 (test data)
     notes = pd.DataFrame({"id": range(4_000), "event_time": START})
     notes["text"] = [generator.randbytes(1_000).hex() for _ in range(len(notes))]
     with connect(shell, 1) as client:
