@@ -43,11 +43,29 @@ def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:
 
 
 @pytest.mark.long
+def test_schedule_continues_a_manual_backup_and_replaces_a_deleted_one(shell: Shell) -> None:
+    root = shell.directory / "vault"
+    start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
+    manual = shell.json(f"covey backup create {root}")["backup"]
+    between = shell.run("date -u +%Y-%m-%dT%H:%M:%S.%6NZ").strip()
+    shell.run(f"covey backup schedule set nightly {root} {RARELY} --plaintext --keep 1")
+    first = finished(shell)["newest"]
+    shell.run(f"covey restore {root} --as-of {between} --data-dir restored")
+
+    shell.run(f"covey backup remove {root}/{first}")
+    shell.wait_for(f"{STATUS} --output json | grep -q {first} || echo replaced", "replaced")
+    second = finished(shell)["newest"]
+    assert list_backups(shell, str(root)) == [manual, second]
+
+
+@pytest.mark.long
 def test_invalid_declarations_are_rejected_and_failures_reported(shell: Shell) -> None:
     root = shell.directory / "vault"
     start(shell, 0, f"--init cards --init-groups 1 --allow-backup {root}")
     for arguments, expected in [
         (f"{root}-other {RARELY} --plaintext", "--allow-backup"),
+        (f"{root}-other {RARELY} --plaintext", "use a location that the nodes allow"),
+        (f"vault {RARELY} --plaintext", "`vault` must be an absolute path or s3://bucket/path,"),
         (f"{root}/../other {RARELY} --plaintext", "destination"),
         (f"{root} {RARELY}", "--backup-key-file"),
         (f"{root} --cron '0 25 * * *' --plaintext", "`25`"),

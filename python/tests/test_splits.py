@@ -173,6 +173,7 @@ def test_documented_commands_run_and_invalid_ones_are_rejected(shell: Shell) -> 
         "namespace split default --groups 8": "never merge",
         "namespace split missing --groups 2": "missing",
         "namespace auto-split default --load 0": "both 0",
+        "namespace auto-split default": "--size-mib, --load or both, or --off",
     }.items():
         assert reason in shell.run(f"! covey {command} 2>&1")
     assert shell.json("covey status")["groups"] == 16

@@ -154,10 +154,7 @@ impl From<Status> for CliError {
                 what,
                 "log in with `covey login`, or pass a token with --token or COVEY_TOKEN",
             ),
-            Code::PermissionDenied if status.message().contains("these would: `") => {
-                Self::rejected(what, "ask an admin for one of these roles")
-            }
-            Code::PermissionDenied => Self::rejected(what, "ask an admin for this permission"),
+            Code::PermissionDenied => Self::rejected(what, denial_hint(status.message())),
             Code::NotFound => Self::rejected(
                 what,
                 "check the name; commands such as `covey model list` and `covey deploy list` show what exists",
@@ -181,6 +178,17 @@ impl From<Status> for CliError {
             ),
             _ => Self::rejected(what, "see the node's log for details"),
         }
+    }
+}
+
+/// The next step after a denial with this message.
+fn denial_hint(message: &str) -> &'static str {
+    if message.contains("these would: `") {
+        "ask an admin for one of these roles"
+    } else if message.contains("start every node with --allow-") {
+        "use a location that the nodes allow, or restart them with this option"
+    } else {
+        "ask an admin for this permission"
     }
 }
 

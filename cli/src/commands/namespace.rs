@@ -35,7 +35,7 @@ pub struct Policy {
 #[derive(Debug, clap::Args)]
 pub struct Thresholds {
     /// Split a group whose size on disk exceeds this many MiB
-    #[arg(long, value_name = "NUMBER", required_unless_present_any = ["load", "off"])]
+    #[arg(long, value_name = "NUMBER")]
     size_mib: Option<u32>,
     /// Split a group that handles more than this many log entries and reads per second
     #[arg(long, value_name = "NUMBER")]
@@ -224,6 +224,12 @@ async fn split(client: &Client, name: &str, groups: u64, wait: TimeSpan) -> Resu
 }
 
 async fn set_auto_split(client: &Client, name: &str, thresholds: Thresholds) -> Result<(), CliError> {
+    if thresholds.size_mib.is_none() && thresholds.load.is_none() && !thresholds.off {
+        return Err(CliError::usage(
+            format!("no threshold was given for namespace `{name}`"),
+            "pass --size-mib, --load or both, or --off",
+        ));
+    }
     let auto = v1::AutoSplit {
         bytes: u64::from(thresholds.size_mib.unwrap_or(0)) << 20,
         load: thresholds.load.unwrap_or(0),

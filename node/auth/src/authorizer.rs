@@ -10,7 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::{
-    AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, ObjectKind, Principal,
+    AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, ObjectKind, Principal, Rules, Verdict,
 };
 use covey_state::{Command, Digest, GroupId, RequestId, stream};
 use covey_tls::{Holder, Subject};
@@ -229,8 +229,12 @@ impl Authorizer {
             .as_ref()
             .map(|secret| self.token(&control, secret))
             .transpose()?;
-        for (action, object) in expand_streams(&control, permissions).iter() {
-            let verdict = control.access.rules.decide(&requester.principal, *action, object);
+        let (rules, permissions) = (&control.access.rules, expand_streams(&control, permissions));
+        for (action, object) in permissions.iter() {
+            let mut verdict = rules.decide(&requester.principal, *action, object);
+            if let Verdict::Denied { sufficient_roles, .. } = &mut verdict {
+                sufficient_roles.retain(|role| allows_all(rules, role, &permissions));
+            }
             if !verdict.is_allowed() {
                 let name = &requester.principal.name;
                 self.0.audit_buffer.record_denial(
@@ -346,6 +350,14 @@ impl Authorizer {
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// Whether a role by itself grants all these permissions.
+fn allows_all(rules: &Rules, role: &str, permissions: &[(Action, Object)]) -> bool {
+    let holder = principal(role, Method::Token, Some(&role.to_owned()));
+    permissions
+        .iter()
+        .all(|(action, object)| rules.decide(&holder, *action, object).is_allowed())
 }
 
 /// Replaces each permission to write to or alter a stream with that on all its views.

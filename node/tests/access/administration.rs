@@ -39,7 +39,7 @@ async fn allowed_calls(client: &Client) -> Vec<&'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn operators_split_groups_and_only_admins_start_backups() {
+async fn operators_split_groups_and_only_admins_manage_backups() {
     let (nodes, admin) = start_secured(1).await;
     let calls = [
         "list",
@@ -52,10 +52,14 @@ async fn operators_split_groups_and_only_admins_start_backups() {
     ];
     assert_eq!(allowed_calls(&admin).await, calls);
     // A backup copies all data, which an operator may not read.
-    for (role, count) in [("operator", 5), ("engineer", 1)] {
+    for (role, count) in [("operator", 4), ("engineer", 1)] {
         let token = valid_token(&admin, role, role).await;
         let caller = client(&nodes, 0, &token);
         assert_eq!(allowed_calls(&caller).await, calls[..count], "{role}");
+        // Other roles have the first missing permission, but not all of them.
+        let request = v1::PutBackupScheduleRequest { schedule: None };
+        let denial = caller.cluster().put_backup_schedule(request).await.unwrap_err();
+        assert!(denial.message().ends_with("these would: `admin`"), "{denial}");
     }
     assert!(allowed_calls(&client(&nodes, 0, "")).await.is_empty());
 }

@@ -125,7 +125,8 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/PutBackupSchedule", COPY_GROUP),
     row("covey.v1.Cluster/ListBackupSchedules", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/RunBackupSchedule", COPY_GROUP),
-    row("covey.v1.Cluster/RemoveBackupSchedule", &[all(Alter, Cluster)]),
+    // Only someone who could declare a schedule again may remove it.
+    row("covey.v1.Cluster/RemoveBackupSchedule", COPY_GROUP),
     row("covey.v1.Cluster/SetFence", &[all(Alter, Cluster)]),
 
     // Its errors can reveal any definition.

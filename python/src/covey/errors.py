@@ -115,4 +115,6 @@ def warn(text: str | Warning) -> None:
 def from_status(status: grpc.StatusCode, details: str, code: str) -> Error:
     """The exception for a gRPC status."""
     error_type, next_step = _ERRORS_BY_STATUS.get(status, (Error, "see the node's log for details"))
+    if status == grpc.StatusCode.PERMISSION_DENIED and "start every node with --allow-" in (details or ""):
+        next_step = "use a location that the nodes allow, or restart them with this option"
     return error_type(details or status.name.lower().replace("_", " "), next_step, code)

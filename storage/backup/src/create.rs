@@ -217,22 +217,19 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
     })
 }
 
-/// The backup that the logs continue from. A schedule continues only its own, because two schedules that depended on each other's
-/// backups could never delete any.
+/// The backup that the logs continue from. A schedule continues its own or, if it has none, a manual one, which never expires. It
+/// ignores other schedules, because two that depended on each other's backups could never delete any.
 fn predecessor(request: &Request<'_>, store: &Store, cluster_id: &str) -> Option<Backup> {
-    let is_predecessor = |earlier: &Backup| {
-        let manifest = &earlier.manifest;
-        let is_related = match &request.scheduled {
-            Some((_, due)) => manifest.due_micros(cluster_id, &due.schedule).is_some(),
-            None => manifest.cluster.0 == cluster_id,
-        };
-        is_related && manifest.cut_micros.is_some()
-    };
     // An earlier backup that cannot be read must not prevent this one.
-    Backup::all_in(store, request.root)
-        .into_iter()
-        .flatten()
-        .rfind(is_predecessor)
+    let mut earlier = Backup::all_in(store, request.root).unwrap_or_default();
+    earlier.retain(|backup| backup.manifest.cluster.0 == cluster_id && backup.manifest.cut_micros.is_some());
+    let Some((_, due)) = &request.scheduled else {
+        return earlier.pop();
+    };
+    let is_own = |backup: &&Backup| backup.manifest.due_micros(cluster_id, &due.schedule).is_some();
+    let is_manual = |backup: &&Backup| backup.manifest.scheduled.is_none();
+    let own = earlier.iter().rfind(is_own);
+    own.or_else(|| earlier.iter().rfind(is_manual)).cloned()
 }
 
 fn verify(source: &impl Source, backup: &Backup) -> Result<(), CreateError> {

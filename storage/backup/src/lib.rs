@@ -219,6 +219,11 @@ impl Backup {
         Ok(backups)
     }
 
+    /// Whether the backup with this name is in `root`.
+    pub fn is_in(root: &Path, name: &str) -> Result<bool, BackupError> {
+        Self::exists_at(&Store::for_path(root)?, &root.join(name))
+    }
+
     /// Whether a directory holds a complete backup.
     pub fn exists_at(store: &Store, directory: &Path) -> Result<bool, BackupError> {
         store.exists(&directory.join(MANIFEST))

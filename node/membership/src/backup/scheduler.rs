@@ -16,7 +16,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published};
 use covey_state::{GroupId, Timestamp};
 use tokio::runtime::Handle;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -26,6 +26,8 @@ use crate::admin::fresh_catalog;
 
 /// How often due times and leadership are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often each schedule's newest backup is looked up at its destination.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of characters stored of a problem.
 const PROBLEM_CHARS_MAX: usize = 500;
 
@@ -33,8 +35,13 @@ const PROBLEM_CHARS_MAX: usize = 500;
 pub async fn run(context: Context) {
     let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut looked_up_at = Instant::now();
     loop {
         ticks.tick().await;
+        if looked_up_at.elapsed() >= LOOKUP_INTERVAL {
+            replace_deleted(&context).await;
+            looked_up_at = Instant::now();
+        }
         let Some((name, attempt)) = next_attempt(&context) else {
             continue;
         };
@@ -49,6 +56,46 @@ pub async fn run(context: Context) {
         // Lets the cached catalog catch up with the result.
         ticks.reset();
     }
+}
+
+/// Requests a backup from each idle schedule whose newest one was deleted.
+async fn replace_deleted(context: &Context) {
+    let (catalog, now) = (context.control.current(), context.clock.now());
+    if catalog.is_fenced || !context.groups.leads(GroupId::CONTROL) {
+        return;
+    }
+    let idle: Vec<(BackupSchedule, String)> = all(&catalog)
+        .filter(|state| state.running.is_none() && pending(state, now).is_none())
+        .filter_map(|state| Some((state.spec.clone(), state.newest.as_ref()?.1.name.clone())))
+        .collect();
+    for (spec, newest) in idle {
+        let name = spec.name.clone();
+        if let Err(failure) = replace_if_deleted(context, spec, newest).await {
+            let reason = chain(&failure);
+            tracing::warn!(
+                schedule = name,
+                reason,
+                "failed to check the newest scheduled backup"
+            );
+        }
+    }
+}
+
+async fn replace_if_deleted(context: &Context, spec: BackupSchedule, newest: String) -> Result<(), Failure> {
+    const ACTION: &str = "looking up a backup";
+    let (node, name) = (context.clone(), spec.name.clone());
+    let lookup = tokio::task::spawn_blocking(move || -> Result<bool, Failure> {
+        let (root, _) = resolve(&node, &spec)?;
+        Backup::is_in(&root, &newest).map_err(|error| Failure::internal(ACTION, error))
+    });
+    if lookup.await.map_err(|error| Failure::internal(ACTION, error))?? {
+        return Ok(());
+    }
+    tracing::warn!(
+        schedule = name,
+        "the newest scheduled backup was deleted; taking another"
+    );
+    propose(context, &caller(), BackupCommand::Request(name)).await
 }
 
 /// The schedule that has waited longest since its last backup, so that a slow one does not starve the others.

@@ -71,12 +71,18 @@ pub fn overdue(state: &ScheduleState, now: Timestamp) -> Option<Timestamp> {
 /// The destination and keys of a schedule on this node. It reads local files.
 pub(super) fn resolve(context: &Context, spec: &BackupSchedule) -> Result<(PathBuf, Keys), Failure> {
     let node = context.groups.node();
-    let address = spec.destination.parse::<Address>();
-    let address = address.map_err(|reason| Failure::invalid("destination", reason))?;
-    if !matches!(address, Address::Directory(_)) {
-        let reason = format!("`{address}` must be /path or s3://bucket/path");
-        return Err(Failure::invalid("destination", reason));
-    }
+    let text = &spec.destination;
+    let address = match text.parse::<Address>() {
+        Ok(address @ Address::Directory(_)) => address,
+        // Do not echo a URL that may contain a password.
+        Err(reason) if reason.contains("must not contain credentials") => {
+            return Err(Failure::invalid("destination", reason));
+        }
+        _ => {
+            let reason = format!("`{text}` must be an absolute path or s3://bucket/path, without `..`");
+            return Err(Failure::invalid("destination", reason));
+        }
+    };
     if !context
         .config
         .allowed_backups
