@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -12,6 +13,7 @@ from test_changes import cli
 from test_decisions import deploy
 
 import covey
+from covey.node import find_binary
 
 SAMPLE = "covey__log_sample"
 
@@ -89,6 +91,55 @@ def test_a_sample_is_chosen_by_id_and_readers_report_it(
     assert (result.joined, result.unsampled, result.unmatched) == (len(rows), 1000 - len(rows), 0)
     assert node.performance("sampled").to_pylist()[0]["predictions"] == len(rows)
     assert "`log_sample` 0.25" in caplog.text
+
+
+@pytest.mark.parametrize("shares", [(0.5, 0.05), (1.0, 0.05), (0.5, 0.2, 0.05)])
+def test_lowering_the_share_keeps_labels_of_unflushed_predictions(
+    node: covey.Client, shares: tuple[float, ...]
+) -> None:
+    name = f"lowered-{len(shares)}-{int(shares[0] * 100)}"
+    node.apply(replace(logging_deployment(name), log_sample=shares[0]))
+    ids = predict(node, name, range(200))
+    for share in shares[1:]:
+        node.apply(replace(logging_deployment(name), log_sample=share))
+    result = node.label(name, ids, 1)
+    rows = logged(node, name)
+    assert len(rows) > 70
+    assert [row["label"] for row in rows] == [1] * len(rows)
+    assert (result.joined + result.waiting, result.unsampled) == (len(rows), 200 - len(rows))
+
+
+def test_a_repeated_id_keeps_the_share_of_its_first_row(node: covey.Client) -> None:
+    node.apply(replace(logging_deployment("raised"), log_sample=0.5))
+    predict(node, "raised", range(200))
+    first = {row["id"] for row in logged(node, "raised")}
+    assert 70 < len(first) < 130
+    node.apply(replace(logging_deployment("raised"), log_sample=1.0))
+    ids = predict(node, "raised", range(400))
+    shares = [(row["id"], row[SAMPLE]) for row in logged(node, "raised")]
+    assert sorted(shares) == [(it, 0.5 if it in first else None) for it in sorted(ids)]
+
+
+@pytest.mark.parametrize(
+    ("option", "value", "field", "expected"),
+    [
+        ("--log-sample", "0.05", "log_sample", 0.05),
+        ("--log-retention", "2h", "log_retention", "2h"),
+    ],
+)
+def test_log_options_need_the_flag_only_without_logging(
+    node: covey.Client, option: str, value: str, field: str, expected: object
+) -> None:
+    assert node.node
+    name = option.removeprefix("--")
+    node.apply(replace(logging_deployment(name), log_predictions=False))
+    command = [find_binary(), "deploy", name, option, value, "--endpoint", node.node.endpoint]
+    rejected = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert rejected.returncode == 2
+    assert option in rejected.stderr
+    assert "--log-predictions" in rejected.stderr
+    cli(node, "deploy", name, "--log-predictions")
+    assert cli(node, "deploy", name, option, value)[field] == expected
 
 
 @pytest.mark.parametrize("share", [0, -0.5, 1.5, float("nan")])

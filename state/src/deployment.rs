@@ -170,6 +170,10 @@ pub struct DeploymentRecord {
     #[n(7)]
     #[serde(skip)]
     pub service_revision: Option<u64>,
+    /// If `log_sample` was lowered: the largest earlier share, and until when nodes may hold unflushed predictions of it.
+    #[n(8)]
+    #[serde(skip)]
+    pub earlier_log_sample: Option<(f64, Timestamp)>,
 }
 
 impl DeploymentRecord {

@@ -73,10 +73,10 @@ pub struct Deploy {
     #[arg(long)]
     log_predictions: bool,
     /// Retention period for logged predictions [default: 400d]
-    #[arg(long, value_name = "LENGTH", requires = "log_predictions")]
+    #[arg(long, value_name = "LENGTH")]
     log_retention: Option<TimeSpan>,
     /// Share of predictions to log, chosen by ID: above 0 and at most 1 [default: 1]
-    #[arg(long, value_name = "SHARE", requires = "log_predictions")]
+    #[arg(long, value_name = "SHARE")]
     log_sample: Option<f64>,
     /// Use the fallback, or fail, if the features may be staler than this [default: no limit]
     #[arg(long, value_name = "LENGTH")]
@@ -181,18 +181,16 @@ impl Deploy {
                 "add --model, and --alias or --version, to create it",
             ));
         }
-        let base = base.unwrap_or_else(|| v1::DeploymentSpec {
-            replicas: 1,
-            queue_limit: QUEUE_LIMIT,
-            ..Default::default()
-        });
+        let base = base.unwrap_or_else(default_spec);
+        let log_predictions = self.log_predictions || base.log_predictions;
+        check_logging(log_predictions, self.log_retention, self.log_sample)?;
         let spec = v1::DeploymentSpec {
             name,
             model: self.model.unwrap_or(base.model),
             target: target.or(base.target),
             replicas: self.replicas.unwrap_or(base.replicas),
             queue_limit: self.queue_limit.unwrap_or(base.queue_limit),
-            log_predictions: self.log_predictions || base.log_predictions,
+            log_predictions,
             log_retention_micros: self
                 .log_retention
                 .map(TimeSpan::micros)
@@ -224,6 +222,28 @@ impl Deploy {
         show(&ready.await?, access.output);
         Ok(())
     }
+}
+
+/// The settings of a new deployment.
+fn default_spec() -> v1::DeploymentSpec {
+    v1::DeploymentSpec {
+        replicas: 1,
+        queue_limit: QUEUE_LIMIT,
+        ..Default::default()
+    }
+}
+
+/// Rejects options of the prediction log for a deployment that will not have one.
+fn check_logging(is_logged: bool, retention: Option<TimeSpan>, sample: Option<f64>) -> Result<(), CliError> {
+    let option = match (is_logged, retention, sample) {
+        (true, _, _) | (false, None, None) => return Ok(()),
+        (false, Some(_), _) => "--log-retention",
+        (false, None, Some(_)) => "--log-sample",
+    };
+    Err(CliError::usage(
+        format!("{option} is given, but the deployment does not log predictions"),
+        "add --log-predictions",
+    ))
 }
 
 /// The declaration of a deployment, if it exists and the caller may describe it.

@@ -162,7 +162,7 @@ async fn submit_to_home(
 }
 
 /// Removes the labels of predictions that `log_sample` leaves out, which would only wait in vain, and returns their number. A
-/// prediction that was logged under an earlier setting still gets its label.
+/// prediction that was logged under an earlier setting still gets its label, even if a node has not flushed it yet.
 async fn remove_unsampled(
     context: &Context,
     caller: &Caller,
@@ -170,7 +170,8 @@ async fn remove_unsampled(
 ) -> Result<u64, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(&batch.deployment);
-    let Some(sample) = record.and_then(|record| LogSample::of(&record.spec)) else {
+    let now = context.clock.now();
+    let Some(sample) = record.and_then(|record| LogSample::of_unflushed(record, now)) else {
         return Ok(0);
     };
     let mut ids: Vec<String> = batch.labels.iter().map(|label| label.id.clone()).collect();

@@ -131,6 +131,7 @@ mod tests {
             scaled: None,
             last_switch: None,
             service_revision: None,
+            earlier_log_sample: None,
         }
     }
 

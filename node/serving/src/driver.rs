@@ -259,6 +259,7 @@ mod tests {
                 scaled: None,
                 last_switch: None,
                 service_revision: None,
+                earlier_log_sample: None,
             },
         )
     }

@@ -19,7 +19,7 @@ use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::drift::check_retention;
 use crate::plan::field::{check_finite, check_limit, check_name, check_text, conflict, ensure, wrong_state};
 use crate::plan::topology;
-use crate::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
+use crate::prediction_log::{LogSample, PREDICTION_LOG_RETENTION_MICROS};
 use crate::receipt::{RESULT_BYTES_MAX, Receipt};
 use crate::record::Record;
 use crate::rejection::Rejection;
@@ -53,10 +53,12 @@ pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         scaled: None,
         last_switch: None,
         service_revision: pin_service(draft, existing.as_ref(), spec)?,
+        earlier_log_sample: None,
     };
     if let Some(existing) = existing {
         record.revision += existing.revision;
         record.progress = rollout::carry_over(&existing, spec);
+        record.earlier_log_sample = LogSample::earlier_share(&existing, spec, draft.now);
         if draft.version >= ClusterVersion::V3 && existing.spec.model == spec.model {
             rollout::keep_rollback(&existing, &mut record);
         }

@@ -5,13 +5,17 @@
 
 use super::{ServedColumn, ServedRows};
 use crate::dataset::ExampleHash;
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, DeploymentRecord};
+use crate::id::Timestamp;
 use crate::value::{DataType, Value};
+use crate::window::DAY;
 
 /// The logged column with the share at which each prediction was sampled. Predictions that were not sampled lack it.
 pub const SAMPLE_COLUMN: &str = "covey__log_sample";
 /// Makes the choice independent of the negative sampling of training sets, which hashes the same ids.
 const SALT: u64 = 0x6c6f_675f_7361_6d70;
+/// How long an earlier, larger share still applies to labels, in microseconds. Nodes flush within seconds, unless they are cut off.
+const EARLIER_SHARE_MICROS: i64 = DAY;
 
 /// A sample of a deployment's predictions.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -29,6 +33,33 @@ impl LogSample {
             share,
             is_by_request: spec.retrieval.is_some(),
         })
+    }
+
+    /// The sample that contains all predictions that a node may not have flushed yet; `None` if they can have any id.
+    pub fn of_unflushed(record: &DeploymentRecord, now: Timestamp) -> Option<Self> {
+        let mut sample = Self::of(&record.spec)?;
+        if let Some((share, _)) = record.earlier_log_sample.filter(|(_, until)| now < *until) {
+            sample.share = sample.share.max(share);
+        }
+        (sample.share < 1.0).then_some(sample)
+    }
+
+    /// The value of [`DeploymentRecord::earlier_log_sample`] once `next` has replaced the declaration of `record`.
+    pub(crate) fn earlier_share(
+        record: &DeploymentRecord,
+        next: &Deployment,
+        now: Timestamp,
+    ) -> Option<(f64, Timestamp)> {
+        let next = Self::of(next)?;
+        let kept = record.earlier_log_sample.filter(|(_, until)| now < *until);
+        // Samples by request and by row are unrelated, so only a share of 1 contains both.
+        let previous = Self::of(&record.spec).filter(|it| it.is_by_request == next.is_by_request);
+        let share = previous.map_or(1.0, |it| it.share);
+        if share <= next.share {
+            return kept;
+        }
+        let largest = kept.map_or(share, |(earlier, _)| earlier.max(share));
+        Some((largest, now.plus_micros(EARLIER_SHARE_MICROS)))
     }
 
     /// Whether the prediction or recommendation request with this id is logged.

@@ -20,6 +20,7 @@ fn record(ensemble: Option<Ensemble>, revision: u64) -> DeploymentRecord {
         scaled: None,
         last_switch: None,
         service_revision: None,
+        earlier_log_sample: None,
     }
 }
 
