@@ -64,6 +64,9 @@ serviceMonitor:
   # With authentication: the Secret whose key `token` is a token of the `viewer` role.
   tokenSecret: ""
 
+# The Secret whose key `receivers.yaml` defines the alert receivers.
+alertReceiversSecret: ""
+
 # For `covey backup schedule`.
 backup:
   # The permitted destinations: s3://BUCKET/PREFIX, or the mount path of a volume that all pods share.

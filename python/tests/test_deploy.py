@@ -60,6 +60,19 @@ def test_the_schema_rejects_misspelled_and_invalid_values(shell: Shell) -> None:
 
 
 @needs_helm
+def test_the_chart_rejects_conflicting_values_and_malformed_quantities(shell: Shell) -> None:
+    chart = f"{CHART} --set image.repository=covey,insecure=true,init=fraud"
+    for value, message in [
+        (r"podLabels.app\.kubernetes\.io/name=x", "podLabels must not set app.kubernetes.io/name"),
+        ("resources.limits.memory=lots", "memory"),
+        ("serving.resources.requests.cpu=-1", "cpu"),
+        ("replicationFactor=5", "replicationFactor=5 exceeds nodes=3"),
+    ]:
+        assert message in shell.run(f"{chart} --set '{value}'", code=1)
+    assert "500m" in shell.run(f"{chart},replicationFactor=5,nodes=5,resources.requests.cpu=500m")
+
+
+@needs_helm
 def test_optional_values_reach_both_pools(shell: Shell) -> None:
     values = {
         "image": {"repository": "covey"},
@@ -72,6 +85,7 @@ def test_optional_values_reach_both_pools(shell: Shell) -> None:
         "podAnnotations": {"team": "risk"},
         "podLabels": {"tier": "ml"},
         "backup": {"allow": ["/backups", "s3://lake/b"], "keySecret": "key"},
+        "alertReceiversSecret": "alerts",
         "extraVolumes": [{"name": "shared", "emptyDir": {}}],
         "extraVolumeMounts": [{"name": "shared", "mountPath": "/backups"}],
     }
@@ -84,6 +98,7 @@ def test_optional_values_reach_both_pools(shell: Shell) -> None:
         variables = {each["name"]: each.get("value") for each in container["env"]}
         assert variables[f"COVEY_{variable}"] == value
         assert variables["COVEY_ALLOW_BACKUP"] == "/backups s3://lake/b"
+        assert variables["COVEY_ALERT_RECEIVERS"] == "/etc/covey/alerts/receivers.yaml"
         assert variables["JOIN"].startswith("covey-0.covey-nodes.")
         volumes = {"data", *(each["name"] for each in pod["spec"]["volumes"])}
         assert {each["name"] for each in container["volumeMounts"]} == volumes >= {"shared", "backup-key"}

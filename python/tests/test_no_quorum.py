@@ -70,6 +70,9 @@ def check_cli(shell: Shell, lost: list[int]) -> None:
     status = shell.run("covey status --timeout 1s 2>&1", code=3)
     assert "local state" in status
     assert "groups without leader" in status
+    local = json.loads(shell.run("covey status --timeout 1s --output json 2>/dev/null || true"))
+    assert local["groups_moving"] == 0
+    assert all(node["replicas"] > 0 for node in local["nodes"] if node["node"] == f"n{lost[0]}")
     assert [model["model"] for model in shell.json("covey model list")] == ["double"]
     assert "local state" in shell.run("covey predict double --row x=4 2>&1")
     shell.write("entity.yaml", ENTITY)

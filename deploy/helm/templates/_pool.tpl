@@ -89,6 +89,9 @@ spec:
             {{- if .Values.backup.keySecret }}
             - {name: COVEY_BACKUP_KEY_FILE, value: /etc/covey/backup/backup.key}
             {{- end }}
+            {{- if .Values.alertReceiversSecret }}
+            - {name: COVEY_ALERT_RECEIVERS, value: /etc/covey/alerts/receivers.yaml}
+            {{- end }}
             {{- if .Values.insecure }}
             - {name: COVEY_INSECURE, value: "true"}
             {{- else }}
@@ -130,6 +133,9 @@ spec:
             {{- if .Values.backup.keySecret }}
             - {name: backup-key, mountPath: /etc/covey/backup, readOnly: true}
             {{- end }}
+            {{- if .Values.alertReceiversSecret }}
+            - {name: alert-receivers, mountPath: /etc/covey/alerts, readOnly: true}
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -140,6 +146,9 @@ spec:
         {{- end }}
         {{- with .Values.backup.keySecret }}
         - {name: backup-key, secret: {secretName: {{ . | quote }}, defaultMode: 0440}}
+        {{- end }}
+        {{- with .Values.alertReceiversSecret }}
+        - {name: alert-receivers, secret: {secretName: {{ . | quote }}, defaultMode: 0440}}
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}

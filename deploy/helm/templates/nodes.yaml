@@ -1,6 +1,16 @@
 {{- if eq (not .Values.tlsSecret) (not .Values.insecure) }}
 {{- fail "set either tlsSecret, or insecure=true to run without TLS" }}
 {{- end }}
+{{- if and .Values.init (gt (int .Values.replicationFactor) (int .Values.nodes)) }}
+{{- fail (printf "replicationFactor=%v exceeds nodes=%v: lower it, or add nodes" .Values.replicationFactor .Values.nodes) }}
+{{- end }}
+{{- range $key, $_ := include "covey.labels" . | fromYaml }}
+{{- range $field, $labels := dict "podLabels" $.Values.podLabels "serviceMonitor.labels" $.Values.serviceMonitor.labels }}
+{{- if hasKey ($labels | default dict) $key }}
+{{- fail (printf "%s must not set %s, which the chart sets" $field $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{ include "covey.pool" (dict "Release" .Release "Chart" .Chart "Values" .Values "suffix" "" "pool" .Values) }}
 {{- if .Values.serving.nodes }}
 ---

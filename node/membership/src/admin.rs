@@ -38,14 +38,16 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
         .filter(|group| !leaders.contains_key(*group))
         .count();
     let (members_wanted, members_in_place) = reports.progress(&catalog.placements);
-    let settled = catalog
+    let informed = reports.best_informed();
+    let moving = catalog
         .placements
         .iter()
-        .filter(|(group, placement)| **group != GroupId::CONTROL || has_all_nodes(&catalog, placement))
         .filter(|(group, placement)| {
-            leaders
-                .get(*group)
-                .is_some_and(|leader| is_settled(leader, placement))
+            let is_outdated = **group == GroupId::CONTROL && !has_all_nodes(&catalog, placement);
+            is_outdated
+                || informed
+                    .get(*group)
+                    .is_some_and(|replica| !is_settled(replica, placement))
         })
         .count();
     Ok(v1::ClusterStatus {
@@ -61,7 +63,7 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
             .values()
             .map(|node| reports.describe(node))
             .collect(),
-        groups_moving: (catalog.placements.len() - settled) as u64,
+        groups_moving: moving as u64,
         groups_without_leader: leaderless as u64,
         members_wanted,
         members_in_place,

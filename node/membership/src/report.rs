@@ -133,13 +133,28 @@ impl Reports {
         leaders
     }
 
+    /// The replica that best knows each group's members: its leader, or else the one that has applied the most entries.
+    pub fn best_informed(&self) -> BTreeMap<GroupId, &Replica> {
+        let mut best: BTreeMap<GroupId, &Replica> = BTreeMap::new();
+        let replicas = self.replicas().map(|(_, replica)| replica);
+        for replica in replicas.filter(|replica| !replica.voters.is_empty()) {
+            let current = best.entry(GroupId::new(replica.group)).or_insert(replica);
+            if current.applied_index < replica.applied_index {
+                *current = replica;
+            }
+        }
+        best.extend(self.leaders());
+        best
+    }
+
     /// Describes a node, with the facts from the reports.
     pub fn describe(&self, node: &Node) -> v1::Node {
         let leaders = self.leaders();
         let id = node.id.to_string();
-        let votes = leaders
+        let votes = self
+            .best_informed()
             .values()
-            .filter(|leader| leader.voters.contains(&id))
+            .filter(|replica| replica.voters.contains(&id))
             .count();
         let leads = leaders.values().filter(|leader| leader.node == id).count();
         let observed = self.observed.as_ref();

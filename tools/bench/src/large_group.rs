@@ -126,7 +126,8 @@ async fn move_replica(cluster: &DemoCluster) -> Result<()> {
     let started = Instant::now();
     loop {
         let holders = self::holders(&cluster.fleet).await?;
-        let moving = DemoCluster::status(&cluster.fleet).await?.groups_moving;
+        let status = DemoCluster::status(&cluster.fleet).await?;
+        let moving = status.groups_moving + status.groups_without_leader;
         if moving == 0 && holders.contains(&to) && !holders.contains(&from) {
             return Ok(());
         }

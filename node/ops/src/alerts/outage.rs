@@ -1,6 +1,7 @@
 //! Alerts about the loss of the control group's quorum, which no leader can raise through the log.
 //!
-//! Invariant: the node that raises such an alert also resolves it, even if it restarts in between.
+//! Invariants: the node that raises such an alert also resolves it, even if it restarts in between. An outage that has ended never
+//! resumes, because receivers may have seen its resolution.
 
 mod record;
 
@@ -31,12 +32,12 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn run_outage_alerts(context: Context) {
     let mut ticks = interval(EVALUATION_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut outage = Outage::load(&context.config.data_dir).await;
+    let mut outages = Outage::load(&context.config.data_dir).await;
     let mut alerts = AlertLoop::new(context);
     loop {
         tokio::select! {
             _ = ticks.tick() => {
-                if let Err(failure) = evaluate(&mut alerts, &mut outage).await {
+                if let Err(failure) = evaluate(&mut alerts, &mut outages).await {
                     tracing::warn!(reason = chain(&failure), "failed to check for a quorum; retrying");
                 }
             }
@@ -47,41 +48,35 @@ pub async fn run_outage_alerts(context: Context) {
     }
 }
 
-/// Updates the outage once and sends its due notifications.
-async fn evaluate(alerts: &mut AlertLoop, outage: &mut Option<Outage>) -> Result<(), Failure> {
+/// Updates the outages once and sends their due notifications.
+async fn evaluate(alerts: &mut AlertLoop, outages: &mut Vec<Outage>) -> Result<(), Failure> {
     let context = alerts.context.clone();
     let mut rules = local_rules(&context).await?;
     rules.retain(|it| matches!(it.rule.watch, AlertSignal::Node | AlertSignal::Replicas));
     let has_receivers = context.config.receivers.names().next().is_some();
-    if outage.is_none() && (rules.is_empty() || !has_receivers) {
+    if outages.is_empty() && (rules.is_empty() || !has_receivers) {
         return Ok(());
     }
-    let (before, checked_at) = (outage.clone(), context.clock.now());
+    let (before, checked_at) = (outages.clone(), context.clock.now());
     match has_quorum(&context).await {
         Some(true) => {
-            if let Some(outage) = outage.as_mut() {
+            for outage in outages.iter_mut() {
                 outage.ended.get_or_insert(context.clock.now());
             }
         }
         Some(false) => {
-            let outage = outage.get_or_insert_with(|| Outage::new(checked_at));
-            // An outage whose resolution is not delivered yet resumes under the same id.
-            outage.ended = None;
             let survivors = Survivors::find(&context).await;
-            survivors.raise(outage, &rules, context.clock.now());
+            survivors.raise(Outage::ongoing(outages, checked_at), &rules, context.clock.now());
         }
         None => {}
     }
-    let raised = outage.as_ref().map(|it| it.alerts(&rules)).unwrap_or_default();
     let is_known = |name: &str| context.config.receivers.get(name).is_some();
     let is_settled = |it: &AlertRuleState| !alerts.notifier.settled(it, is_known, checked_at).is_empty();
-    if outage.as_ref().is_some_and(|it| it.ended.is_some()) && raised.iter().all(is_settled) {
-        *outage = None;
+    outages.retain(|it| it.ended.is_none() || !it.alerts(&rules).iter().all(is_settled));
+    if *outages != before {
+        Outage::store(outages, &context.config.data_dir).await;
     }
-    if *outage != before {
-        Outage::store(outage.as_ref(), &context.config.data_dir).await;
-    }
-    let raised = if outage.is_some() { raised } else { Vec::new() };
+    let raised: Vec<AlertRuleState> = outages.iter().flat_map(|it| it.alerts(&rules)).collect();
     alerts.notifier.prune(&raised);
     alerts.send(&raised);
     Ok(())

@@ -10,9 +10,11 @@ use tokio::fs;
 
 /// The subject of these alerts. No replicated alert has it.
 pub(super) const SUBJECT: &str = "quorum";
-/// The file in the data directory. It is not encrypted, so it has no rule names. Its lines are the start time in microseconds, the
-/// description and the alert ids.
+/// The file in the data directory. It is not encrypted, so it has no rule names. It has a paragraph per outage, whose lines are the
+/// start and any end in microseconds, the description and the alert ids.
 const FILE: &str = "outage-alerts";
+/// The most outages that are kept. Beyond it, the oldest undelivered resolution is dropped.
+const OUTAGES_MAX: usize = 16;
 
 /// A loss of quorum, until its resolution has been delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +34,18 @@ impl Outage {
             ended: None,
             ids: BTreeSet::new(),
         }
+    }
+
+    /// The outage that has not ended. If there is none, one starts `now`.
+    pub(super) fn ongoing(outages: &mut Vec<Self>, now: Timestamp) -> &mut Self {
+        if outages.last().is_none_or(|it| it.ended.is_some()) {
+            if outages.len() >= OUTAGES_MAX {
+                outages.remove(0);
+            }
+            outages.push(Self::new(now));
+        }
+        let last = outages.len() - 1;
+        &mut outages[last]
     }
 
     /// Raises a rule's alert, and returns whether it is new.
@@ -54,24 +68,18 @@ impl Outage {
             .collect()
     }
 
-    /// The outage that an earlier process of this node has not resolved.
-    pub(super) async fn load(data_dir: &Path) -> Option<Self> {
-        let text = fs::read_to_string(data_dir.join(FILE)).await.ok()?;
-        let mut lines = text.lines();
-        Some(Self {
-            since: Timestamp::from_micros(lines.next()?.parse().ok()?),
-            what: lines.next()?.to_owned(),
-            ended: None,
-            ids: lines.map(str::to_owned).collect(),
-        })
+    /// The outages whose resolution an earlier process of this node has not delivered.
+    pub(super) async fn load(data_dir: &Path) -> Vec<Self> {
+        Self::decode(&fs::read_to_string(data_dir.join(FILE)).await.unwrap_or_default())
     }
 
     /// Writes the file, or removes it if there are no alerts. A failure is only logged, so that a full disk suppresses no alert.
-    pub(super) async fn store(outage: Option<&Self>, data_dir: &Path) {
+    pub(super) async fn store(outages: &[Self], data_dir: &Path) {
         let path = data_dir.join(FILE);
-        let result = match outage.filter(|it| !it.ids.is_empty()) {
-            Some(outage) => outage.write(&path).await,
-            None => fs::remove_file(&path).await,
+        let text = Self::encode(outages);
+        let result = match text.is_empty() {
+            true => fs::remove_file(&path).await,
+            false => Self::write(&path, text).await,
         };
         if let Err(error) = result
             && error.kind() != ErrorKind::NotFound
@@ -80,9 +88,32 @@ impl Outage {
         }
     }
 
-    async fn write(&self, path: &Path) -> std::io::Result<()> {
-        let ids: Vec<&str> = self.ids.iter().map(String::as_str).collect();
-        let text = format!("{}\n{}\n{}\n", self.since.micros(), self.what, ids.join("\n"));
+    fn encode(outages: &[Self]) -> String {
+        let paragraph = |it: &Self| {
+            let ids: Vec<&str> = it.ids.iter().map(String::as_str).collect();
+            let ended = it.ended.map(|at| format!(" {}", at.micros())).unwrap_or_default();
+            format!("{}{ended}\n{}\n{}\n", it.since.micros(), it.what, ids.join("\n"))
+        };
+        let raised = outages.iter().filter(|it| !it.ids.is_empty());
+        raised.map(paragraph).collect::<Vec<_>>().join("\n")
+    }
+
+    fn decode(text: &str) -> Vec<Self> {
+        let outage = |paragraph: &str| {
+            let mut lines = paragraph.lines();
+            let times = lines.next()?.split(' ');
+            let mut times = times.map(|it| it.parse().ok().map(Timestamp::from_micros));
+            Some(Self {
+                since: times.next().flatten()?,
+                what: lines.next()?.to_owned(),
+                ended: times.next().flatten(),
+                ids: lines.map(str::to_owned).collect(),
+            })
+        };
+        text.split("\n\n").filter_map(outage).collect()
+    }
+
+    async fn write(path: &Path, text: String) -> std::io::Result<()> {
         let pending = path.with_extension("new");
         fs::write(&pending, text).await?;
         fs::File::open(&pending).await?.sync_all().await?;
@@ -96,5 +127,31 @@ impl Outage {
             ended: self.ended,
             details: BTreeMap::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alerts::evaluator::tests::rule_with_alerts;
+
+    #[test]
+    fn an_outage_after_a_resolution_has_a_new_id_even_across_restarts() {
+        let (rule, at) = (rule_with_alerts(&[]), Timestamp::from_micros);
+        let raise_and_restart = |outages: &mut Vec<Outage>, now: i64| {
+            let outage = Outage::ongoing(outages, at(now));
+            outage.what = "no quorum".to_owned();
+            let is_new = outage.raise(&rule);
+            *outages = Outage::decode(&Outage::encode(outages));
+            is_new
+        };
+        let mut outages = Vec::new();
+        assert!(raise_and_restart(&mut outages, 1));
+        assert!(!raise_and_restart(&mut outages, 2));
+        outages[0].ended = Some(at(3));
+        assert!(raise_and_restart(&mut outages, 4));
+        let times: Vec<_> = outages.iter().map(|it| (it.since, it.ended)).collect();
+        assert_eq!(times, [(at(1), Some(at(3))), (at(4), None)]);
+        assert!(outages[0].ids.is_disjoint(&outages[1].ids));
     }
 }
