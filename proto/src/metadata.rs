@@ -10,6 +10,8 @@ pub const ALLOW_STALE: &str = "covey-allow-stale";
 pub const DEGRADED: &str = "covey-degraded";
 /// Set on a response that may be stale: an upper bound in milliseconds, or `unknown`.
 pub const STALENESS: &str = "covey-staleness-ms";
+/// Set to `true` on a response with predictions from a deployment's fallback.
+pub const FALLBACK: &str = "covey-fallback";
 /// Set on the rejection of a peer that belongs to another cluster, or runs on an old copy of a node's data.
 pub const DISOWNED: &str = "covey-disowned";
 /// A machine-readable error code, such as `not_found` or `busy`.

@@ -14,10 +14,12 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pyarrow as pa
 import pytest
 from lifecycle.checks import Invariant, eventually, require
 from lifecycle.cluster import Cluster, Node, Topology
-from test_changes import LIVE, deploy_first_version
+from pyarrow import flight
+from test_changes import CAPS, LIVE, SERVICE, deploy_first_version
 
 import covey
 from covey.node import find_binary
@@ -108,15 +110,46 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
+def check_flight(survivor: Node, token: str, expected: list[float]) -> None:
+    """Without a quorum, joins and scoring work and bulk reads are rejected."""
+    options = flight.FlightCallOptions(headers=[(b"authorization", f"Bearer {token}".encode())], timeout=20)
+    rows = pa.table({"id": [1], "amount": [500.0], "at": pa.array([1767225600], pa.timestamp("s", "UTC"))})
+    with flight.connect(f"grpc://{survivor.endpoint}") as node:
+
+        def plan(**command: str) -> Any:
+            return node.get_flight_info(flight.FlightDescriptor.for_command(json.dumps(command)), options)
+
+        def exchange(info: Any, table: pa.Table) -> pa.Table:
+            descriptor = flight.FlightDescriptor.for_command(info.endpoints[0].ticket.ticket)
+            writer, reader = node.do_exchange(descriptor, options)
+            with writer:
+                writer.begin(table.schema)
+                writer.write_table(table)
+                writer.done_writing()
+                return reader.read_all()
+
+        scores = exchange(plan(score="risk"), rows.drop_columns("at"))
+        assert scores["prediction"].to_pylist() == pytest.approx(expected)
+        joined = exchange(plan(join=SERVICE.name, as_of="at"), rows)
+        assert CAPS.cap[1] in joined.to_pylist()[0].values()
+        with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
+            plan(view="cards")
+        info = node.get_flight_info(flight.FlightDescriptor.for_path("cards"), options)
+        with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
+            node.do_get(info.endpoints[0].ticket, options).read_all()
+
+
 def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> None:
     survivor, client = cluster.nodes[0], cluster.client
     deploy_first_version(client)
     strict = replace(LIVE, name="strict", replicas=3, max_staleness="2s")
-    with pytest.raises(covey.InvalidError, match="max_staleness"):
+    with pytest.raises(covey.InvalidError, match=r"max_staleness is invalid: 1000 ms .*staleness none"):
         client.apply(replace(strict, max_staleness="1s"))
     client.apply(strict, replace(strict, name="safe", fallback=covey.Fallback(value=-1.0)))
     for name in "risk", "strict", "safe":
         cluster.cli("deploy", name, "--replicas=3")
+    cluster.cli("deploy", "risk", "--max-staleness=2s")
+    cluster.cli("deploy", "risk", "--max-staleness=none")
     token = json.loads(cluster.cli("token", "create", "admin", "--role=admin", "--output=json"))["token"]
     cluster.cli("auth", "enable", f"--token={token}")
     admin = {"authorization": f"Bearer {token}"}
@@ -136,11 +169,22 @@ def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> 
     assert reply.headers["covey-degraded"] == "no_quorum"
     assert int(reply.headers["covey-staleness-ms"]) >= outage_ms
     assert send(survivor, "/v1/models/risk:predict", INSTANCES).status == 401
-    assert send(survivor, f"{READY}?writes=true").status == 400
+    assert "covey-fallback" not in reply.headers
+    for value in "true", "True", "1":
+        probe = send(survivor, f"{READY}?writes={value}")
+        body = json.loads(probe.text)
+        assert (probe.status, body["live"], body["ready"]) == (400, True, False)
+    check_flight(survivor, token, json.loads(healthy.text)["predictions"])
 
     wait_for(survivor, "/v1/models/strict:predict", (503, "max_staleness"), INSTANCES, token)
     fallback = wait_for(survivor, "/v1/models/safe:predict", (200, "predictions"), INSTANCES, token)
     assert json.loads(fallback.text)["predictions"] == [-1.0]
+    assert fallback.headers["covey-fallback"] == "true"
+    predict = [survivor.binary, "predict", "safe", "--row", "id=1", "amount=5", "--output=json"]
+    predict += [f"--endpoint={survivor.endpoint}", f"--token={token}"]
+    printed = subprocess.run(predict, capture_output=True, text=True, check=True)
+    assert json.loads(printed.stdout)[0]["is_fallback"] is True
+    assert "fallback prediction from a constant" in printed.stderr
 
     assert send(survivor, LIST_MODELS, {}, {**admin, "connect-timeout-ms": "200"}).status == 504
     models = send(survivor, LIST_MODELS, {}, {**admin, "covey-allow-stale": "true"})

@@ -25,6 +25,24 @@ use crate::access::Access;
 use crate::definition::labels::{LabelOptions, policy_json};
 use ensemble::EnsembleOptions;
 
+/// The value of `--max-staleness` in microseconds; `None` removes the limit.
+#[derive(Debug, Clone, Copy)]
+struct StalenessLimit(Option<i64>);
+
+impl std::str::FromStr for StalenessLimit {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.eq_ignore_ascii_case("none") {
+            return Ok(Self(None));
+        }
+        match text.parse::<TimeSpan>() {
+            Ok(span) => Ok(Self(Some(span.micros()))),
+            Err(error) => Err(format!("{error}; use `none` to remove the limit")),
+        }
+    }
+}
+
 /// The queue limit of a new deployment.
 const QUEUE_LIMIT: u32 = 1_024;
 
@@ -78,9 +96,9 @@ pub struct Deploy {
     /// Share of predictions to log, chosen by ID: above 0 and at most 1 [default: 1]
     #[arg(long, value_name = "SHARE")]
     log_sample: Option<f64>,
-    /// Use the fallback, or fail, if the features may be staler than this [default: no limit]
+    /// Use the fallback, or fail, if the features may be staler than this: at least 2s, or `none` to remove the limit
     #[arg(long, value_name = "LENGTH")]
-    max_staleness: Option<TimeSpan>,
+    max_staleness: Option<StalenessLimit>,
     #[command(flatten)]
     labels: LabelOptions,
     /// How long to wait for all replicas to be ready. Use 0s to return immediately
@@ -168,7 +186,6 @@ impl Deploy {
         let (name, ensemble) = (self.name.unwrap_or_default(), self.ensemble.into_wire()?);
         let rollout = self.rollout.as_deref().map(rollout::steps).transpose()?;
         let scaling = self.scale.as_deref().map(scaling::parse).transpose()?;
-        let max_staleness = self.max_staleness.map(TimeSpan::micros);
         let client = access.connect().await?;
         let base = if self.replace {
             None
@@ -195,7 +212,9 @@ impl Deploy {
                 .log_retention
                 .map(TimeSpan::micros)
                 .or(base.log_retention_micros),
-            max_staleness_micros: max_staleness.or(base.max_staleness_micros),
+            max_staleness_micros: self
+                .max_staleness
+                .map_or(base.max_staleness_micros, |limit| limit.0),
             log_sample: self.log_sample.or(base.log_sample),
             labels: self.labels.apply_to(base.labels),
             outputs: base.outputs,

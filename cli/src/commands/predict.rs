@@ -221,6 +221,10 @@ impl Predict {
         }
         let mut columns = outputs(&reply);
         columns.extend(model_column(&reply));
+        if reply.fallback {
+            let marks = vec![Value::Bool(true); reply.predictions.len()];
+            columns.push((covey_state::outputs::IS_FALLBACK.to_owned(), marks));
+        }
         if let Some(computed) = reply.output_values {
             columns.extend(cell::columns_of(computed.table.unwrap_or_default())?);
             let versions = vec![Value::String(computed.version); reply.predictions.len()];
@@ -310,12 +314,13 @@ impl Predict {
 fn describe_models(reply: &v1::PredictReply) -> String {
     let models: Vec<String> = reply.answered_by.iter().map(version_text).collect();
     let models = match models.as_slice() {
+        [] if reply.model.is_empty() && reply.fallback => "a constant".to_owned(),
         [] if reply.model.is_empty() => "no model".to_owned(),
         [] => format!("model {} version {}", reply.model, reply.version),
         models => format!("models {}", models.join(", ")),
     };
     match reply.fallback {
-        true => format!("{models} as the fallback"),
+        true => format!("fallback prediction from {models}"),
         false => models,
     }
 }

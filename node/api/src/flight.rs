@@ -9,6 +9,7 @@ mod join;
 mod messages;
 mod method_filter;
 mod predictions;
+mod quorum;
 mod score;
 mod ticket;
 mod views;
@@ -59,6 +60,14 @@ struct Session {
     access: FileAccess,
 }
 
+impl Session {
+    /// The session of a join or scoring, which use stale state if there is no quorum.
+    fn allowing_stale(mut self) -> Self {
+        self.caller = self.caller.allowing_stale();
+        self
+    }
+}
+
 impl FlightApi {
     /// The gRPC service of a running node.
     pub fn server(ctx: Context) -> MethodFilter<FlightServiceServer<Self>> {
@@ -77,7 +86,7 @@ impl FlightApi {
     async fn info(&self, request: Request<FlightDescriptor>) -> Result<FlightInfo, Failure> {
         if request.get_ref().path.is_empty() && !request.get_ref().cmd.is_empty() {
             let (session, descriptor) = (self.session(&request)?, request.into_inner());
-            let plan = Command::parse(&descriptor.cmd)?.plan(&session).await?;
+            let plan = Command::parse(&descriptor.cmd)?.plan(session).await?;
             return Ok(plan.into_info(&self.ctx, descriptor));
         }
         let (view, history) = match request.get_ref().path.as_slice() {
@@ -97,7 +106,10 @@ impl FlightApi {
         let (source, ticket) = ticket::parse(&self.ctx, request.into_inner().ticket)?;
         Ok(match source {
             Source::View => views::read(&session, &ticket).await?,
-            Source::Dataset | Source::Job => files::read(session, &ticket).await?,
+            Source::Dataset | Source::Job => {
+                quorum::require(&session).await?;
+                files::read(session, &ticket).await?
+            }
             Source::Predictions => predictions::read(session, &ticket).await?,
             Source::Join | Source::Score => {
                 return Err(Failure::invalid("ticket", "it is for DoExchange, not DoGet").into());

@@ -29,6 +29,16 @@ pub async fn pin(
     caller: &Caller,
     roots: BTreeSet<GroupId>,
 ) -> Result<BTreeMap<GroupId, u64>, Failure> {
+    pin_with(ctx, caller, roots, Consistency::Linearizable).await
+}
+
+/// Like [`pin`], but the indexes are only as recent as `consistency` requires.
+pub async fn pin_with(
+    ctx: &Context,
+    caller: &Caller,
+    roots: BTreeSet<GroupId>,
+    consistency: Consistency,
+) -> Result<BTreeMap<GroupId, u64>, Failure> {
     loop {
         let (catalog, mut groups) = (ctx.control.current(), BTreeSet::new());
         for root in &roots {
@@ -36,7 +46,7 @@ pub async fn pin(
         }
         let mut queries = Vec::with_capacity(groups.len());
         for group in &groups {
-            let bounds = Bounds::fresh(Consistency::Linearizable).whole(&catalog.slots, *group);
+            let bounds = Bounds::fresh(consistency).whole(&catalog.slots, *group);
             queries.push((*group, bounds, Query::Point));
         }
         let replies = group::run_queries(ctx, caller, queries).await;

@@ -39,6 +39,7 @@ struct Progress {
     next_part: AtomicU32,
     staleness_micros: AtomicU64,
     has_fallen_back: AtomicBool,
+    has_fallback_prediction: AtomicBool,
 }
 
 /// The caller of one request. Clones share the counter of part numbers and the memory that the request has reserved.
@@ -77,6 +78,7 @@ impl Caller {
                 next_part: AtomicU32::new(FIRST_PART),
                 staleness_micros: AtomicU64::new(0),
                 has_fallen_back: AtomicBool::new(false),
+                has_fallback_prediction: AtomicBool::new(false),
             }),
             allows_stale: false,
             lease: Arc::default(),
@@ -228,6 +230,18 @@ impl Caller {
     /// Whether a linearizable read of this request has fallen back to stale state.
     pub fn has_fallen_back(&self) -> bool {
         self.progress.has_fallen_back.load(Ordering::Relaxed)
+    }
+
+    /// Records that a deployment's fallback made a prediction, for the response headers.
+    pub fn record_fallback_prediction(&self) {
+        self.progress
+            .has_fallback_prediction
+            .store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a deployment's fallback made a prediction for this request.
+    pub fn has_fallback_prediction(&self) -> bool {
+        self.progress.has_fallback_prediction.load(Ordering::Relaxed)
     }
 
     /// Records the staleness of data that this request has read, for the response headers.

@@ -195,8 +195,12 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     }
     if let Some(micros) = spec.max_staleness_micros {
         let least = crate::deployment::MAX_STALENESS_MICROS_MIN;
-        ensure(micros >= least, "max_staleness_micros", || {
-            format!("{micros} is less than {least} (2s); for a tighter bound, request bounded consistency")
+        ensure(micros >= least, "max_staleness", || {
+            format!(
+                "{} ms is less than 2s; for a tighter bound, request bounded consistency; for no limit, omit the \
+                 field or run `covey deploy` with `--max-staleness none`",
+                micros / 1_000
+            )
         })?;
     }
     outputs::check(spec)?;

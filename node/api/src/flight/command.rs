@@ -10,7 +10,7 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use super::ticket::Source;
-use super::{Session, files, join, predictions, score, views};
+use super::{Session, files, join, predictions, quorum, score, views};
 
 /// The default number of rows at which an endpoint of a file or a prediction log ends.
 const ENDPOINT_ROWS: u64 = 1_000_000;
@@ -71,15 +71,18 @@ impl Command {
     }
 
     /// Pins a snapshot and divides its rows into tickets.
-    pub(super) async fn plan(self, session: &Session) -> Result<Plan, Failure> {
+    pub(super) async fn plan(self, session: Session) -> Result<Plan, Failure> {
         check_version(session.ctx.control.current().version())?;
         let (source, ticket) = self.ticket()?;
         match source {
-            Source::View => views::plan(session, &self, ticket).await,
-            Source::Dataset | Source::Job => files::plan(session, &self, ticket).await,
-            Source::Predictions => predictions::plan(session, &self, ticket).await,
-            Source::Join => join::plan(session, ticket).await,
-            Source::Score => score::plan(session, &self, ticket).await,
+            Source::View => views::plan(&session, &self, ticket).await,
+            Source::Dataset | Source::Job => {
+                quorum::require(&session).await?;
+                files::plan(&session, &self, ticket).await
+            }
+            Source::Predictions => predictions::plan(&session, &self, ticket).await,
+            Source::Join => join::plan(&session.allowing_stale(), ticket).await,
+            Source::Score => score::plan(&session.allowing_stale(), &self, ticket).await,
         }
     }
 

@@ -19,7 +19,7 @@ use covey_state::{GroupId, Value};
 
 use super::command::{Metadata, Plan};
 use super::messages::{self, Columns};
-use super::{Session, exchange, ticket};
+use super::{Session, exchange, quorum, ticket};
 
 /// A join at a pinned snapshot.
 pub(super) struct Join {
@@ -42,7 +42,7 @@ pub(super) async fn plan(session: &Session, mut rows: TicketRows) -> Result<Plan
     }
     let (_, revision) = revisions::pin(ctx, caller, &rows.join).await?;
     let plan = covey_features::plan::resolve(ctx, caller, ServiceRef::pinned(&rows.join, revision)).await?;
-    let pinned = ticket::pin(session, groups(&plan)).await?;
+    let pinned = ticket::snapshot_at(session, quorum::pin_online(session, groups(&plan)).await?);
     rows.snapshot = Some(TicketSnapshot {
         version: revision.unwrap_or_default(),
         view_ids: plan.views.iter().map(|read| read.view.id.get()).collect(),

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::command::{Command, Metadata, Plan};
 use super::messages::{self, Columns};
-use super::{Session, exchange, join, ticket};
+use super::{Session, exchange, join, quorum, ticket};
 
 /// The columns of every response, named as in a batch prediction. Additional outputs follow the first.
 const FIXED_COLUMNS: [&str; 3] = ["prediction", "model_version", "reason"];
@@ -64,7 +64,7 @@ pub(super) async fn plan(
             ));
         }
     };
-    let pinned = ticket::pin(session, groups).await?;
+    let pinned = ticket::snapshot_at(session, quorum::pin_online(session, groups).await?);
     rows.snapshot = Some(TicketSnapshot {
         definition: definition_hash(&selection),
         version: selection.primary.number,

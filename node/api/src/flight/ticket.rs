@@ -68,15 +68,20 @@ pub(super) fn snapshot(ticket: &TicketRows) -> Result<&TicketSnapshot, Failure> 
 
 /// Takes a snapshot of these groups and their descendants that includes every acknowledged write.
 pub(super) async fn pin(session: &Session, groups: BTreeSet<GroupId>) -> Result<TicketSnapshot, Failure> {
+    let indexes = super::quorum::pin_bulk(session, groups).await?;
+    Ok(snapshot_at(session, indexes))
+}
+
+/// A snapshot at these log indexes and the current time.
+pub(super) fn snapshot_at(session: &Session, indexes: BTreeMap<GroupId, u64>) -> TicketSnapshot {
     let ctx = &session.ctx;
-    let indexes = covey_features::snapshot::pin(ctx, &session.caller, groups).await?;
-    Ok(TicketSnapshot {
+    TicketSnapshot {
         cluster: cluster_id(ctx),
         groups: indexes.keys().map(|group| group.get()).collect(),
         indexes: indexes.into_values().collect(),
         at_micros: ctx.clock.now().micros(),
         ..TicketSnapshot::default()
-    })
+    }
 }
 
 /// The pinned log index of each group.

@@ -15,7 +15,7 @@ use prost::Message as _;
 
 use super::command::{Command, Metadata, Plan};
 use super::messages::{self, Columns};
-use super::{HISTORY, Replies, Session, ticket};
+use super::{HISTORY, Replies, Session, quorum, ticket};
 
 const CREATED_TIME: &str = "created_time";
 
@@ -97,6 +97,11 @@ pub(super) async fn read(session: &Session, rows: &TicketRows) -> Result<Replies
     let selection = (rows.view.as_str(), scope, ticket::times(rows));
     let mut scan = Scan::begin(&session.ctx, &session.caller, selection, is_hidden).await?;
     scan.retain_columns(is_wanted);
+    // The scan would pin its log indexes only once the stream has started, and wait for the whole deadline.
+    if rows.snapshot.is_none() && session.ctx.groups.degraded().is_some() {
+        let roots = scan.view().span.roots().collect();
+        quorum::pin_bulk(session, roots).await?;
+    }
     if let Some(snapshot) = &rows.snapshot {
         ticket::check_view(scan.view(), snapshot.view_ids.first().copied())?;
         let pinned = ticket::indexes(snapshot).pop_first();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue};
-use covey_proto::metadata::{ALLOW_STALE, DEGRADED, STALENESS};
+use covey_proto::metadata::{ALLOW_STALE, DEGRADED, FALLBACK, STALENESS};
 use covey_runtime::caller::Caller;
 use covey_runtime::group_client::STALE_AFTER;
 
@@ -26,8 +26,11 @@ pub(super) fn opt_in(
     }
 }
 
-/// Adds the state of the node and an upper bound on staleness to a response that may be stale.
+/// Adds the state of the node and an upper bound on staleness to a response that may be stale, and marks a fallback prediction.
 pub(super) fn report(admission: &AdmissionControl, caller: &Caller, headers: &mut HeaderMap) {
+    if caller.has_fallback_prediction() {
+        headers.insert(FALLBACK, HeaderValue::from_static("true"));
+    }
     let mut staleness = caller.staleness();
     if let Some(degraded) = admission.context.groups.degraded() {
         headers.insert(DEGRADED, HeaderValue::from_static(degraded.label()));

@@ -61,6 +61,7 @@ pub(crate) async fn predict(
             Ok(reply) => {
                 let fallbacks = &context.metrics.serving.fallbacks;
                 fallbacks.with_label_values(&[&query.deployment]).inc();
+                caller.record_fallback_prediction();
                 return Ok(v1::PredictReply {
                     fallback: true,
                     ..reply

@@ -53,20 +53,42 @@ pub(super) async fn live() -> Response {
     reply(&json!({"live": true}))
 }
 
-/// The protocol calls the field `live`, KServe's client reads `ready`.
+/// Whether the query of a readiness probe asks for a node that accepts writes.
+fn needs_writes(query: &str) -> Result<bool, Failure> {
+    let mut is_needed = false;
+    for parameter in query.split('&') {
+        let (name, value) = parameter.split_once('=').unwrap_or((parameter, "true"));
+        if !name.eq_ignore_ascii_case("writes") {
+            continue;
+        }
+        match value.to_ascii_lowercase().as_str() {
+            "true" | "1" => is_needed = true,
+            "false" | "0" => {}
+            _ => {
+                return Err(Failure::invalid(
+                    "writes",
+                    format!("`{value}` is not true, false, 1 or 0"),
+                ));
+            }
+        }
+    }
+    Ok(is_needed)
+}
+
+/// `live` is whether the node serves, and `ready`, which KServe's client reads, whether it passes the probe.
 /// A fenced cluster and the survivors of an outage still serve reads, so they are ready unless the probe has the parameter `writes=true`.
-pub(super) async fn ready(State(api): State<InferenceApi>, uri: Uri) -> Response {
+pub(super) async fn ready(State(api): State<InferenceApi>, uri: Uri) -> Result<Response, InferenceHttpError> {
     let is_fenced = api.context.control.current().is_fenced;
-    let mut parameters = uri.query().unwrap_or_default().split('&');
-    let needs_writes = parameters.any(|parameter| parameter == "writes=true");
+    let needs_writes = needs_writes(uri.query().unwrap_or_default())?;
     let degraded = api.context.groups.degraded();
-    let ready = api.context.groups.is_ready() && !(needs_writes && (is_fenced || degraded.is_some()));
+    let live = api.context.groups.is_ready();
+    let ready = live && !(needs_writes && (is_fenced || degraded.is_some()));
     let code = if ready {
         StatusCode::OK
     } else {
         StatusCode::BAD_REQUEST
     };
-    let mut body = json!({"live": ready, "ready": ready});
+    let mut body = json!({"live": live, "ready": ready});
     if is_fenced {
         body["fenced"] = Json::Bool(true);
     }
@@ -74,7 +96,7 @@ pub(super) async fn ready(State(api): State<InferenceApi>, uri: Uri) -> Response
         body["degraded"] = json!(degraded.label());
         body["staleness_ms"] = json!(u64::try_from(degraded.staleness().as_millis()).ok());
     }
-    json_response(code, &body)
+    Ok(json_response(code, &body))
 }
 
 async fn trace() -> Response {
@@ -187,4 +209,22 @@ pub(super) async fn read_object(
     }
     let object = serde_json::from_slice(&body);
     object.map_err(|error| Failure::invalid("the body", error.to_string()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_writes_parameter_is_a_boolean_or_an_error() {
+        for query in ["writes=true", "writes=True", "a=b&writes=1", "writes"] {
+            assert!(needs_writes(query).unwrap(), "{query}");
+        }
+        for query in ["", "writes=False", "writes=0", "other=true"] {
+            assert!(!needs_writes(query).unwrap(), "{query}");
+        }
+        for query in ["writes=", "writes=maybe"] {
+            assert!(needs_writes(query).is_err(), "{query}");
+        }
+    }
 }
