@@ -111,8 +111,10 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def check_flight(survivor: Node, token: str, expected: list[float]) -> None:
-    """Without a quorum, joins and scoring work and bulk reads are rejected."""
-    options = flight.FlightCallOptions(headers=[(b"authorization", f"Bearer {token}".encode())], timeout=20)
+    """Without a quorum, joins and scoring work if they allow stale state, and other calls are rejected."""
+    headers = [(b"authorization", f"Bearer {token}".encode())]
+    strict = flight.FlightCallOptions(headers=headers, timeout=20)
+    options = flight.FlightCallOptions(headers=[*headers, (b"covey-allow-stale", b"true")], timeout=20)
     rows = pa.table({"id": [1], "amount": [500.0], "at": pa.array([1767225600], pa.timestamp("s", "UTC"))})
     with flight.connect(f"grpc://{survivor.endpoint}") as node:
 
@@ -134,6 +136,8 @@ def check_flight(survivor: Node, token: str, expected: list[float]) -> None:
         assert CAPS.cap[1] in joined.to_pylist()[0].values()
         with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
             plan(view="cards")
+        with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
+            node.get_flight_info(flight.FlightDescriptor.for_command('{"score": "risk"}'), strict)
         info = node.get_flight_info(flight.FlightDescriptor.for_path("cards"), options)
         with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
             node.do_get(info.endpoints[0].ticket, options).read_all()

@@ -43,7 +43,8 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def history(cluster: Cluster) -> list[tuple[int, float]]:
-    found = json.loads(cluster.cli("sql", "select id, amount from history.payments", "--output=json"))
+    query = "select id, amount from history.payments"
+    found = json.loads(cluster.cli("sql", query, "--limit=1000000", "--output=json"))
     return sorted((row["id"], row["amount"]) for row in found)
 
 

@@ -25,6 +25,7 @@ use covey_features::push::{self, PushSummary};
 use covey_features::{catalog, schema};
 use covey_http::admission::Guard;
 use covey_http::arrow_table::MessageDecoder;
+use covey_proto::metadata::ALLOW_STALE;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -58,13 +59,18 @@ struct Session {
     pii_policy: PiiPolicy,
     /// Checks the permissions that the authorization table cannot derive from the request.
     access: FileAccess,
+    /// Whether the request has the header that allows stale state.
+    accepts_stale: bool,
 }
 
 impl Session {
-    /// The session of a join or scoring, which use stale state if there is no quorum.
-    fn allowing_stale(mut self) -> Self {
-        self.caller = self.caller.allowing_stale();
-        self
+    /// The session of a join or scoring. Without a quorum, it uses stale state if the request allows that, and otherwise fails.
+    async fn for_exchange(mut self) -> Result<Self, Failure> {
+        match self.accepts_stale {
+            true => self.caller = self.caller.allowing_stale(),
+            false => quorum::require(&self).await?,
+        }
+        Ok(self)
     }
 }
 
@@ -80,6 +86,10 @@ impl FlightApi {
             caller: Caller::of(request),
             pii_policy: Guard::pii_policy(request.extensions()),
             access: Guard::files(request.extensions())?,
+            accepts_stale: request
+                .metadata()
+                .get(ALLOW_STALE)
+                .is_some_and(|value| value == "true"),
         })
     }
 

@@ -22,8 +22,6 @@ pub(super) async fn create(
     (root, keys): (&Path, &Keys),
     history: LogHistory,
 ) -> Result<Backup, CliError> {
-    // Without a quorum, this fails within --timeout, which does not apply to the transfers.
-    client.cluster().get_status(v1::GetStatusRequest {}).await?;
     let request = Request {
         root,
         keys,
@@ -44,6 +42,8 @@ struct ApiSource(Client);
 
 impl Source for ApiSource {
     async fn groups(&self) -> Result<BTreeSet<u64>, Status> {
+        // Without a quorum, this fails within --timeout, which does not apply to the transfers.
+        self.0.cluster().get_status(v1::GetStatusRequest {}).await?;
         let request = v1::ListGroupsRequest { all_nodes: true };
         let replicas = self.0.cluster().list_groups(request).await?.into_inner().replicas;
         Ok(replicas.iter().map(|replica| replica.group).collect())

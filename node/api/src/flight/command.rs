@@ -81,8 +81,8 @@ impl Command {
                 files::plan(&session, &self, ticket).await
             }
             Source::Predictions => predictions::plan(&session, &self, ticket).await,
-            Source::Join => join::plan(&session.allowing_stale(), ticket).await,
-            Source::Score => score::plan(&session.allowing_stale(), &self, ticket).await,
+            Source::Join => join::plan(&session.for_exchange().await?, ticket).await,
+            Source::Score => score::plan(&session.for_exchange().await?, &self, ticket).await,
         }
     }
 

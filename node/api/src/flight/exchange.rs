@@ -51,7 +51,7 @@ pub(super) async fn start(
     session: Session,
     request: Request<Streaming<FlightData>>,
 ) -> Result<Replies<FlightData>, Status> {
-    let session = session.allowing_stale();
+    let session = session.for_exchange().await?;
     let guard = request.extensions().get::<Arc<Guard>>().cloned();
     let mut rest = request.into_inner().map_err(broken_stream).boxed();
     let mut first = rest.try_next().await?.unwrap_or_default();

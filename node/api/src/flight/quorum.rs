@@ -1,4 +1,4 @@
-//! Flight calls without a quorum: joins and scoring use the replicas' current state, and bulk reads fail promptly.
+//! Flight calls without a quorum: joins and scoring may opt in to the replicas' current state, and the rest fails promptly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +18,9 @@ pub(super) async fn pin_online(
     session: &Session,
     roots: BTreeSet<GroupId>,
 ) -> Result<BTreeMap<GroupId, u64>, Failure> {
+    if !session.accepts_stale {
+        return pin_bulk(session, roots).await;
+    }
     let Session { ctx, caller, .. } = session;
     let (catalog, mut groups) = (ctx.control.current(), BTreeSet::<GroupId>::new());
     for root in &roots {
@@ -64,9 +67,9 @@ async fn promptly<T>(
     let timeout = QUORUM_TIMEOUT.min(session.caller.remaining() / 2);
     match tokio::time::timeout(timeout, read).await {
         Ok(Err(Failure::DeadlineExceeded { .. })) | Err(_) => Err(Failure::Unavailable {
-            what: "a bulk read, which needs a quorum,".to_owned(),
+            what: "this Flight call, which needs a quorum,".to_owned(),
             source: Some(
-                "this node reaches no quorum; joins, scoring and online reads do not need one".into(),
+                "this node reaches no quorum; joins and scoring can send `covey-allow-stale: true`".into(),
             ),
         }),
         Ok(result) => result,
