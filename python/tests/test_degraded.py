@@ -149,7 +149,7 @@ def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> 
     strict = replace(LIVE, name="strict", replicas=3, max_staleness="2s")
     with pytest.raises(covey.InvalidError, match=r"max_staleness is invalid: 1000 ms .*staleness none"):
         client.apply(replace(strict, max_staleness="1s"))
-    client.apply(strict, replace(strict, name="safe", fallback=covey.Fallback(value=-1.0)))
+    client.apply(strict, replace(strict, name="safe", fallback=covey.Fallback(value=0.125)))
     for name in "risk", "strict", "safe":
         cluster.cli("deploy", name, "--replicas=3")
     cluster.cli("deploy", "risk", "--max-staleness=2s")
@@ -182,7 +182,7 @@ def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> 
 
     wait_for(survivor, "/v1/models/strict:predict", (503, "max_staleness"), INSTANCES, token)
     fallback = wait_for(survivor, "/v1/models/safe:predict", (200, "predictions"), INSTANCES, token)
-    assert json.loads(fallback.text)["predictions"] == [-1.0]
+    assert json.loads(fallback.text)["predictions"] == [0.125]
     assert fallback.headers["covey-fallback"] == "true"
     predict = [survivor.binary, "predict", "safe", "--row", "id=1", "amount=5", "--output=json"]
     predict += [f"--endpoint={survivor.endpoint}", f"--token={token}"]

@@ -74,7 +74,7 @@ def check_cli(shell: Shell, lost: list[int]) -> None:
     assert local["groups_moving"] == 0
     assert all(node["replicas"] > 0 for node in local["nodes"] if node["node"] == f"n{lost[0]}")
     assert [model["model"] for model in shell.json("covey model list")] == ["double"]
-    assert "local state" in shell.run("covey predict double --row x=4 2>&1")
+    assert "local state" in shell.run("covey predict double --raw --row x=4 2>&1")
     shell.write("entity.yaml", ENTITY)
     for command in ("plan -f entity.yaml", "backup create copy"):
         assert "no quorum" in shell.run(f"covey {command} --timeout 2s", code=3)

@@ -17,7 +17,7 @@ from lifecycle.cluster import Cluster
 from pyarrow import flight
 from test_changes import cli, wait_until
 from test_dead_letters import write
-from test_vector_index import QUERIES, ROWS, VECTORS, expected, fill, search
+from test_vector_index import NOW, QUERIES, ROWS, VECTORS, expected, fill, search
 from test_vector_index import rows as vector_rows
 from test_vector_index import view as vector_view
 
@@ -122,7 +122,7 @@ def test_a_vector_index_follows_its_entities(cluster: Cluster) -> None:
                     reader.wait_for_index("items", timeout="60s")
                 found = search(reader, "items", QUERIES[0], exact=True, consistency="linearizable")
                 assert found == expected(QUERIES[0])
-    client.push("items", vector_rows(np.arange(ROWS, ROWS + 8), -VECTORS[:8]))
+    client.push("items", vector_rows(np.arange(ROWS, ROWS + 8), -VECTORS[:8]), event_time=NOW)
     for offset in range(8):
         assert search(client, "items", -VECTORS[offset], consistency="linearizable")[0] == ROWS + offset
 
@@ -132,13 +132,17 @@ def events(client: covey.Client, view: str) -> list[int]:
 
 
 @pytest.mark.long
-def test_a_source_feeds_the_views_of_a_stream_once_across_a_split(tmp_path: Path) -> None:
-    lake, keyless, names = tmp_path / "lake", (7, 90), ("plain", "keyed")
+@pytest.mark.parametrize("event_key", [[], ["event"]])
+def test_a_source_feeds_the_views_of_a_stream_once_across_a_split(
+    tmp_path: Path, event_key: list[str]
+) -> None:
+    lake, keyless, names = tmp_path / "lake", (7, 90), ("first", "second")
     lake.mkdir()
     lines = [{"id": None if key in keyless else key, "event": key, "event_time": DAY} for key in IDS]
-    plain = covey.FeatureView(name="plain", entity="card", stream="till", columns=[Column("event", "int64")])
+    columns = [Column("event", "int64")]
+    view = covey.FeatureView(name="first", entity="card", stream="till", columns=columns, event_key=event_key)
     with covey.start(tmp_path / "node", timeout=60, options=["--allow-source", str(lake)]) as client:
-        client.apply(CARD, plain, replace(plain, name="keyed", event_key=["event"]))
+        client.apply(CARD, view, replace(view, name="second"))
         client.apply(covey.Source(name="till", view="till", address=str(lake), every="1s"))
         write(lake / "a.jsonl", lines[:60])
         wait_until(lambda: all(len(events(client, name)) == 59 for name in names))
