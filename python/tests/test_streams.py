@@ -177,6 +177,21 @@ def test_topic_feeds_a_joining_view_from_its_current_position(node: covey.Client
     assert amounts(node, "topic") == [[3], [1, 1, 3, 200], [1, 1, 2, 3]]
 
 
+def test_views_in_one_group_each_keep_and_replay_a_rejected_event(node: covey.Client, broker: Broker) -> None:
+    def twins(limit: float) -> list[covey.FeatureView]:
+        return [replace(view("twin", "card", limit=limit), name=name) for name in ("twin_a", "twin_b")]
+
+    log = Partition()
+    log.add([Record(json.dumps(event("a", "x", 200)).encode())])
+    broker.topics["twins"] = Topic([log])
+    node.apply(*twins(100), covey.Source(name="twin", view="twin", address=f"kafka://{broker.address}/twins"))
+    wait_until(lambda: [len(node.dead_letters(it.name)) for it in twins(100)] == [1, 1])
+    for declared in twins(500):
+        node.apply(declared)
+        node.replay_dead_letters(declared.name)
+        assert cli(node, "sql", f"select amount from history.{declared.name}") == [{"amount": 200}]
+
+
 def test_erasure_removes_the_raw_event_from_other_views(node: covey.Client, broker: Broker) -> None:
     log = Partition()
     # The second event has the card's key only as the name of its device.

@@ -268,7 +268,7 @@ impl DeadLetter {
     /// Its identity across groups, given where it is stored.
     pub fn id(&self, view: ViewId, stored_at: (GroupId, LetterPosition)) -> Digest {
         match self.origin() {
-            Some(origin) => origin.unit.letter_id(origin.position, origin.raw.as_ref()),
+            Some(origin) => origin.unit.letter_id(view, origin.position, origin.raw.as_ref()),
             None => digest(&("pushed", view, stored_at)),
         }
     }
@@ -298,10 +298,11 @@ impl SourceUnit {
     }
 
     /// The id of the dead letter for this input. An unchanged line keeps its id when other lines of its file change.
-    pub fn letter_id(&self, position: u64, raw: Option<&Raw>) -> Digest {
+    /// Each view of a stream has its own dead letter for an event.
+    pub fn letter_id(&self, view: ViewId, position: u64, raw: Option<&Raw>) -> Digest {
         let version = self.file_version.as_ref().filter(|_| raw.is_none());
         let unit = (&self.source, self.source_id, &self.name, version);
-        digest(&("read", unit, position, raw))
+        digest(&("read", view, unit, position, raw))
     }
 }
 

@@ -78,7 +78,7 @@ fn read(rows: &[(u32, f64)], keyless: Vec<KeylessRow>) -> Command {
 /// Replays the dead letters with these offsets, which another group stores, as rows with these amounts.
 fn replay(rows: &[(u32, f64)], copies: Vec<u32>) -> Command {
     let replayed = |(offset, _): &(u32, f64)| ReplayedRow {
-        letter: unit().letter_id(u64::from(*offset), None),
+        letter: unit().letter_id(VIEW, u64::from(*offset), None),
         number: 0,
         stored_at: (GroupId::new(2), (1, *offset)),
         producer: None,
@@ -223,7 +223,7 @@ fn read_versions(batch: &[(u32, Fate)]) -> Command {
             Fate::Stored => rows.push((offset, f64::from(offset))),
             Fate::Rejected => rows.push((offset, TOO_MUCH)),
             Fate::Keyless => keyless.push(KeylessRow {
-                letter: unit().letter_id(u64::from(offset), None),
+                letter: unit().letter_id(VIEW, u64::from(offset), None),
                 ordinal: u32::try_from(rows.len()).unwrap(),
                 rank: offset,
             }),

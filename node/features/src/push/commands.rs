@@ -151,7 +151,12 @@ fn split(
     }
     if let Some(trace) = trace {
         // The parts for `keyless` get notes too, which only its descendants receive.
-        trace.attach(&mut parts, raw, (&keyless_rows, view.span.roots().collect()));
+        trace.attach(
+            view.id,
+            &mut parts,
+            raw,
+            (&keyless_rows, view.span.roots().collect()),
+        );
     }
     (metadata.faults, metadata.deleted) = (faults, deleted);
     Ok((parts, metadata))

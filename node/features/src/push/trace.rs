@@ -9,7 +9,7 @@ use covey_state::dead_letter::{
     KeylessRow, Provenance, RAW_BYTES_MAX, Raw, RawContent, ReplayedRow, SourcePositions, SourceUnit,
 };
 use covey_state::plan::{TEXT_BYTES_MAX, row_validator};
-use covey_state::{GroupId, Timestamp};
+use covey_state::{GroupId, Timestamp, ViewId};
 
 use super::mapping::MappedRows;
 use super::routing::Part;
@@ -71,6 +71,7 @@ impl Trace<'_> {
     /// Sets the provenance of each part. The `others` groups learn when each of the `keyless` rows arrived.
     pub(super) fn attach(
         self,
+        view: ViewId,
         parts: &mut Vec<Part>,
         mut raw: BTreeMap<usize, Raw>,
         (keyless, others): (&[usize], Vec<GroupId>),
@@ -87,7 +88,7 @@ impl Trace<'_> {
         };
         let mut notes: BTreeMap<usize, Vec<KeylessRow>> = BTreeMap::new();
         for (rank, row) in (0..).zip(keyless) {
-            let letter = trace.unit.letter_id(trace.positions[*row], raw.get(row));
+            let letter = trace.unit.letter_id(view, trace.positions[*row], raw.get(row));
             for group in &others {
                 let (part, ordinal) = next_row(parts, *group, *row);
                 let note = KeylessRow {

@@ -52,7 +52,7 @@ pub(super) fn put_read(
             position: read.positions[row.ordinal as usize],
             raw: read.raw.get(&row.ordinal).cloned(),
         };
-        let id = origin.unit.letter_id(origin.position, origin.raw.as_ref());
+        let id = origin.unit.letter_id(view, origin.position, origin.raw.as_ref());
         let stored = find_receipt(draft, id)?;
         let has_letter = stored.is_some_and(|receipt| receipt.has_letter);
         if receipts.contains_key(&id) || has_letter && !is_partition {

@@ -259,7 +259,7 @@ impl IngestSession {
         }
         let id = |message: &RawMessage| {
             let raw = Raw::new(RawContent::Message(message.clone()));
-            unit.letter_id(message.offset.unsigned_abs(), Some(&raw))
+            unit.letter_id(view.id, message.offset.unsigned_abs(), Some(&raw))
         };
         let ids: Vec<_> = messages.iter().map(id).collect();
         let receipts = dead_letters::receipts(context, &caller, view, &ids).await?;
