@@ -1,5 +1,6 @@
 //! The node lifecycle: `init` creates its identity; `start` starts its components bottom-up and stops them top-down.
 
+mod allocator;
 mod bootstrap;
 mod driver;
 mod encryption;

@@ -264,6 +264,7 @@ fn build_context(
 ) -> anyhow::Result<Context> {
     let (host, stores, control) = components;
     let pool_sizes = PoolSizes::from_total(config.memory);
+    super::allocator::fit_to_budget(pool_sizes.total);
     let memory = Memory::new(pool_sizes, stores.raftdb, stores.statedb.clone());
     let peers = Peers::new(host.clone());
     let disks = Disks::new(identity.node_id, &config.data_dir, config.disk_full_at);

@@ -1,0 +1,23 @@
+//! Adapts the allocator to the node's memory budget.
+
+use libc::{c_int, c_long};
+// Links the library that defines the function below.
+use mimalloc as _;
+
+/// mimalloc keeps freed pages for a second. That can be 100 MiB while a training set is built, which a smaller budget cannot spare.
+const RETAINING_BUDGET_MIN: u64 = 1 << 30;
+/// `mi_option_purge_delay` in `mimalloc.h`.
+const PURGE_DELAY: c_int = 15;
+
+#[allow(unsafe_code, reason = "the `mimalloc` crate does not expose this option")]
+// SAFETY: the signature is that of `mimalloc.h`, and the function only stores the value of a valid option.
+unsafe extern "C" {
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+}
+
+/// Makes a node with a budget of few `bytes` return freed pages at once, unless `MIMALLOC_PURGE_DELAY` is set.
+pub(super) fn fit_to_budget(bytes: u64) {
+    if bytes < RETAINING_BUDGET_MIN {
+        mi_option_set_default(PURGE_DELAY, 0);
+    }
+}
