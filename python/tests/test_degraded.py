@@ -134,13 +134,12 @@ def check_flight(survivor: Node, token: str, expected: list[float]) -> None:
         assert scores["prediction"].to_pylist() == pytest.approx(expected)
         joined = exchange(plan(join=SERVICE.name, as_of="at"), rows)
         assert CAPS.cap[1] in joined.to_pylist()[0].values()
-        with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
-            plan(view="cards")
-        with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
-            node.get_flight_info(flight.FlightDescriptor.for_command('{"score": "risk"}'), strict)
+        for command in '{"view": "cards"}', '{"score": "risk"}':
+            with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
+                node.get_flight_info(flight.FlightDescriptor.for_command(command), strict)
         info = node.get_flight_info(flight.FlightDescriptor.for_path("cards"), options)
         with pytest.raises(flight.FlightUnavailableError, match="needs a quorum"):
-            node.do_get(info.endpoints[0].ticket, options).read_all()
+            node.do_get(info.endpoints[0].ticket, strict).read_all()
 
 
 def test_a_survivor_restarts_and_serves_with_its_staleness(cluster: Cluster) -> None:
