@@ -209,6 +209,7 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
     match wipe {
         Wipe::Keep => Ok(()),
         Wipe::Erase => {
+            let was_running = matches!(slot, Some(Slot::Running(_)));
             let corruption = slot.and_then(|slot| slot.status(group).corruption);
             if corruption.is_some() {
                 // Corrupt bytes stay on disk until the rewrite. Request it first, so that nothing compacts the erased group's
@@ -219,8 +220,12 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
                     .and_then(|()| statedb.rewrite_at_next_start());
                 requested.map_err(Error::storage("request a rewrite", group))?;
             }
-            // Only this replica can show that the node may start its children. A corrupt one must be erased regardless.
+            // Only this replica can show that the node may start its children. A damaged one must be erased regardless.
             if let Err(error) = split::open_children(inner, group).await {
+                if was_running && corruption.is_none() {
+                    put(inner, group, Replica::open(inner, group).await);
+                    return Err(error);
+                }
                 tracing::warn!(%group, reason = chain(&error), "failed to start the children of this group");
             }
             erase_log(inner, group).await?;

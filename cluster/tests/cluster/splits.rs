@@ -239,6 +239,22 @@ async fn parent_that_is_erased_right_after_its_cut_starts_the_child() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn parent_is_not_erased_while_its_child_cannot_start() {
+    let cluster = Cluster::voting(1, config()).await;
+    let node = &cluster.nodes[0];
+    let point = format!("split::prepare_log/{}", node.cluster);
+    fail::cfg(point.as_str(), "return").unwrap();
+    write_and_split(node).await;
+    let error = node.host().close_group(GROUP, Wipe::Erase).await.unwrap_err();
+    assert!(error.to_string().contains("injected failure"), "{error}");
+    assert!(node.host().group(GROUP).is_some());
+
+    fail::remove(point);
+    node.host().close_group(GROUP, Wipe::Erase).await.unwrap();
+    assert_eq!(read_child(node, "before").await, Some(Record::Number(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn parent_keeps_its_members_until_the_child_is_placed() {
     let cluster = Cluster::voting(3, config()).await;
     write_and_split(&cluster.nodes[0]).await;
