@@ -71,7 +71,8 @@ def check_cli(shell: Shell, lost: list[int]) -> None:
     assert "local state" in status
     assert "groups without leader" in status
     local = json.loads(shell.run("covey status --timeout 1s --output json 2>/dev/null || true"))
-    assert local["groups_moving"] == 0
+    # Clients of 0.2 wait on `groups_moving` alone.
+    assert local["groups_moving"] == local["groups_without_leader"] > 0
     assert all(node["replicas"] > 0 for node in local["nodes"] if node["node"] == f"n{lost[0]}")
     assert [model["model"] for model in shell.json("covey model list")] == ["double"]
     assert "local state" in shell.run("covey predict double --raw --row x=4 2>&1")

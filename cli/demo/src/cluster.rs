@@ -195,7 +195,7 @@ impl DemoCluster {
                 .iter()
                 .find(|node| node.id == id)
                 .map_or(0, |node| node.replicas);
-            if replicas == 0 && status.groups_moving == 0 && status.groups_without_leader == 0 {
+            if replicas == 0 && status.groups_moving == 0 {
                 return Ok(id);
             }
             if Instant::now() > deadline {

@@ -310,9 +310,9 @@ async fn wait_settled(client: &Client, node: &str, wait: TimeSpan) -> Result<(),
     wait_for(&format!("waiting for node {node}"), wait.duration(), async || {
         let current = status(client).await?;
         let ready = find(&current, node)?;
-        Ok(match (ready.reachable, is_settled(&current)) {
-            (true, true) => PollOutcome::Reached(()),
-            (true, false) => move_progress(&current),
+        Ok(match (ready.reachable, current.groups_moving) {
+            (true, 0) => PollOutcome::Reached(()),
+            (true, _) => move_progress(&current),
             (false, _) => PollOutcome::Pending("it is not reachable yet".to_owned()),
         })
     })
@@ -321,17 +321,9 @@ async fn wait_settled(client: &Client, node: &str, wait: TimeSpan) -> Result<(),
     Ok(())
 }
 
-/// Whether every group has a leader and its desired members.
-pub(crate) const fn is_settled(status: &v1::ClusterStatus) -> bool {
-    status.groups_moving == 0 && status.groups_without_leader == 0
-}
-
 /// The progress of the groups whose replicas are moving.
 fn move_progress<T>(status: &v1::ClusterStatus) -> PollOutcome<T> {
     let mut text = format!("members in place, {} groups are moving", status.groups_moving);
-    if status.groups_without_leader > 0 {
-        text += &format!(", {} have no leader", status.groups_without_leader);
-    }
     if let copies @ 1.. = status.artifacts.unwrap_or_default().missing_copies {
         text += &format!(", {copies} artifact copies are missing");
     }
@@ -342,14 +334,14 @@ fn move_progress<T>(status: &v1::ClusterStatus) -> PollOutcome<T> {
     }
 }
 
-/// Waits until the cluster is settled.
+/// Waits until no group is moving.
 pub(crate) async fn wait_for_moves(client: &Client, label: &str, wait: TimeSpan) -> Result<(), CliError> {
     if wait.micros() == 0 {
         return Ok(());
     }
     wait_for(label, wait.duration(), async || {
         let current = status(client).await?;
-        Ok(if is_settled(&current) {
+        Ok(if current.groups_moving == 0 {
             PollOutcome::Reached(())
         } else {
             move_progress(&current)
@@ -363,16 +355,6 @@ pub(crate) async fn wait_for_moves(client: &Client, label: &str, wait: TimeSpan)
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_cluster_with_a_leaderless_group_is_not_settled() {
-        let leaderless = v1::ClusterStatus {
-            groups_without_leader: 1,
-            ..v1::ClusterStatus::default()
-        };
-        assert!(!is_settled(&leaderless));
-        assert!(is_settled(&v1::ClusterStatus::default()));
-    }
 
     #[test]
     fn the_start_command_avoids_the_ports_that_are_taken() {

@@ -55,7 +55,7 @@ impl Factor {
                     .into_inner();
                 // Also check the voter count, because no group is moving until the new placement is computed.
                 let voters: u64 = status.nodes.iter().map(|node| node.replicas).sum();
-                Ok(if voters == reply.voters && super::node::is_settled(&status) {
+                Ok(if voters == reply.voters && status.groups_moving == 0 {
                     PollOutcome::Reached(())
                 } else {
                     PollOutcome::Pending(format!("{voters} voters, target {}", reply.voters))

@@ -38,16 +38,16 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
         .filter(|group| !leaders.contains_key(*group))
         .count();
     let (members_wanted, members_in_place) = reports.progress(&catalog.placements);
-    let informed = reports.best_informed();
+    // Clients wait for this count to reach 0, so it includes groups whose members no leader confirms.
     let moving = catalog
         .placements
         .iter()
         .filter(|(group, placement)| {
             let is_outdated = **group == GroupId::CONTROL && !has_all_nodes(&catalog, placement);
             is_outdated
-                || informed
+                || leaders
                     .get(*group)
-                    .is_some_and(|replica| !is_settled(replica, placement))
+                    .is_none_or(|leader| !is_settled(leader, placement))
         })
         .count();
     Ok(v1::ClusterStatus {

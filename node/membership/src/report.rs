@@ -134,7 +134,7 @@ impl Reports {
     }
 
     /// The replica that best knows each group's members: its leader, or else the one that has applied the most entries.
-    pub fn best_informed(&self) -> BTreeMap<GroupId, &Replica> {
+    fn best_informed(&self) -> BTreeMap<GroupId, &Replica> {
         let mut best: BTreeMap<GroupId, &Replica> = BTreeMap::new();
         let replicas = self.replicas().map(|(_, replica)| replica);
         for replica in replicas.filter(|replica| !replica.voters.is_empty()) {

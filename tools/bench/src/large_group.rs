@@ -126,8 +126,7 @@ async fn move_replica(cluster: &DemoCluster) -> Result<()> {
     let started = Instant::now();
     loop {
         let holders = self::holders(&cluster.fleet).await?;
-        let status = DemoCluster::status(&cluster.fleet).await?;
-        let moving = status.groups_moving + status.groups_without_leader;
+        let moving = DemoCluster::status(&cluster.fleet).await?.groups_moving;
         if moving == 0 && holders.contains(&to) && !holders.contains(&from) {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use covey_proto::v1;
 use covey_state::TimeSpan;
 use tokio::time::Instant;
 
-use super::{find, is_settled, move_progress, status};
+use super::{find, move_progress, status};
 
 /// A leadership transfer to the node that began before the drain can still arrive within this time.
 const TRANSFER_GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -40,10 +40,10 @@ impl Evacuation {
     /// Describes the remaining work; `None` when it is done. While groups move, one of them may still need this node, even
     /// though the plan gives it no replica.
     fn remaining(self, node: &v1::Node, status: &v1::ClusterStatus) -> Option<String> {
-        match (self, node.leaders, node.replicas, is_settled(status)) {
-            (Self::Leadership, 0, ..) | (Self::Replicas, _, 0, true) => None,
+        match (self, node.leaders, node.replicas, status.groups_moving) {
+            (Self::Leadership, 0, ..) | (Self::Replicas, _, 0, 0) => None,
             (Self::Leadership, leaders, ..) => Some(format!("it still leads {leaders} groups")),
-            (Self::Replicas, _, 0, false) => Some(format!("{} groups are moving", status.groups_moving)),
+            (Self::Replicas, _, 0, moving) => Some(format!("{moving} groups are moving")),
             (Self::Replicas, _, replicas, _) => Some(format!("{replicas} replicas are left")),
         }
     }
