@@ -18,6 +18,16 @@ import covey
 from covey.node import _is_locked
 
 STOP_TIMEOUT = 30.0
+# Python handles a SIGINT that arrives just before a sleep only after that sleep, so the sleeps are short.
+# If the process hangs, its stacks appear in the test's output.
+PARENT = f"""
+import covey, faulthandler, sys, time
+covey.start(sys.argv[1])
+faulthandler.dump_traceback_later({STOP_TIMEOUT - 5})
+print("up", flush=True)
+while True:
+    time.sleep(0.1)
+"""
 
 
 def wait_stopped(directory: Path) -> None:
@@ -67,15 +77,15 @@ def test_nodes_that_start_at_the_same_time_get_their_own_ports(tmp_path: Path) -
 @pytest.mark.parametrize("stop_signal", [signal.SIGKILL, signal.SIGTERM, signal.SIGINT])
 def test_the_node_stops_when_its_parent_is_killed(tmp_path: Path, stop_signal: signal.Signals) -> None:
     directory = tmp_path / "node"
-    script = f"import covey, time; covey.start({str(directory)!r}); print('up', flush=True); time.sleep(600)"
-    process = subprocess.Popen(
-        [sys.executable, "-c", script], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-    )
-    assert process.stdout
-    assert process.stdout.readline() == b"up\n"
-    assert _is_locked(directory)
-    process.send_signal(stop_signal)
-    process.wait(STOP_TIMEOUT)
+    with subprocess.Popen([sys.executable, "-c", PARENT, directory], stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout
+            assert process.stdout.readline() == b"up\n"
+            assert _is_locked(directory)
+            process.send_signal(stop_signal)
+            process.wait(STOP_TIMEOUT)
+        finally:
+            process.kill()
     wait_stopped(directory)
 
 
