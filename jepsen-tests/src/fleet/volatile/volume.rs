@@ -181,11 +181,9 @@ impl Volume {
         match self.nodes.get_mut(&number).ok_or(Errno::NOENT)? {
             Node::File(bytes) => bytes.sync(),
             Node::Directory(names) => {
-                let moved: Vec<u64> = names.current.values().copied().collect();
+                let named: BTreeSet<u64> = names.current.values().copied().collect();
                 names.synced = names.current.clone();
-                for node in moved {
-                    self.forget_old_names(node);
-                }
+                self.forget_old_names(|node| named.contains(&node));
             }
         }
         self.sync_names_of(number);
@@ -202,19 +200,19 @@ impl Volume {
             }
         }
         for parent in parents {
-            self.forget_old_names(number);
+            self.forget_old_names(|node| node == number);
             self.sync_names_of(parent);
         }
     }
 
     /// Makes a rename atomic: once the new name is durable, the old one does not survive.
-    fn forget_old_names(&mut self, number: u64) {
+    fn forget_old_names(&mut self, is_synced: impl Fn(u64) -> bool) {
         for node in self.nodes.values_mut() {
             if let Node::Directory(names) = node {
                 let now = &names.current;
                 names
                     .synced
-                    .retain(|name, named| *named != number || now.get(name) == Some(&number));
+                    .retain(|name, named| !is_synced(*named) || now.get(name) == Some(named));
             }
         }
     }
