@@ -51,6 +51,7 @@ pub mod placement;
 pub mod plan;
 pub mod prediction_log;
 pub mod producer;
+pub mod project;
 pub mod quality;
 pub mod read;
 pub mod receipt;
