@@ -4,6 +4,10 @@
 pub const REQUEST_ID: &str = "covey-request-id";
 /// The user name, for the audit log.
 pub const USER: &str = "covey-user";
+/// The project in which the request's names are interpreted, or [`ALL_PROJECTS`].
+pub const PROJECT: &str = "covey-project";
+/// Selects the default project, and makes lists cover all projects.
+pub const ALL_PROJECTS: &str = "*";
 /// With the value `true`, a request for metadata may be served from stale state if there is no quorum.
 pub const ALLOW_STALE: &str = "covey-allow-stale";
 /// Set on the responses of a node with stale replicas: `no_quorum` or `isolated`.

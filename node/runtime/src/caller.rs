@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use covey_proto::metadata::{REQUEST_ID, USER};
-use covey_state::RequestId;
 use covey_state::access::{Action, Method, Object};
 use covey_state::audit::Origin;
+use covey_state::project::Scope;
+use covey_state::{Digest, RequestId};
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tracing::Span;
@@ -64,6 +65,12 @@ pub struct Caller {
     operation: Arc<OnceLock<(Action, Object)>>,
     /// The object of this part of the request, if it has several.
     object: Option<Object>,
+    /// The project of the request.
+    scope: Scope,
+    /// Whether lists cover all projects.
+    lists_all_projects: bool,
+    /// The tenant whose request IDs are kept apart from all others, if any.
+    tenant: Option<Arc<str>>,
 }
 
 impl Caller {
@@ -85,7 +92,48 @@ impl Caller {
             sender: None,
             operation: Arc::default(),
             object: None,
+            scope: Scope::default(),
+            lists_all_projects: false,
+            tenant: None,
         }
+    }
+
+    /// The project of the request. It is the default project for internal drivers and on peers, which use stored names.
+    pub const fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    /// Sets the project of the request.
+    pub fn set_scope(&mut self, scope: Scope) {
+        self.scope = scope;
+    }
+
+    /// Whether lists cover all projects instead of the request's own.
+    pub const fn lists_all_projects(&self) -> bool {
+        self.lists_all_projects
+    }
+
+    /// Makes lists cover all projects.
+    pub const fn list_all_projects(&mut self) {
+        self.lists_all_projects = true;
+    }
+
+    /// Replaces the request ID with one that no other tenant can choose. Requests are deduplicated by ID alone, so the cached
+    /// response for one tenant would otherwise apply to another.
+    pub fn isolate(&mut self, tenant: &str) {
+        self.tenant = Some(tenant.into());
+        self.request_id = self.isolated_id(self.request_id);
+    }
+
+    /// The ID under which a request ID from the caller's message is deduplicated.
+    pub fn isolated_id(&self, id: u128) -> u128 {
+        let Some(tenant) = &self.tenant else { return id };
+        let digest = Digest::of(&[&id.to_be_bytes()[..], tenant.as_bytes()].concat());
+        let (first, _) = digest
+            .as_bytes()
+            .split_first_chunk()
+            .expect("a digest has 32 bytes");
+        u128::from_be_bytes(*first)
     }
 
     /// Sets the caller's authenticated identity.
@@ -139,6 +187,9 @@ impl Caller {
             operation: Arc::clone(&self.operation),
             object: self.object.clone(),
             trace: self.trace.clone(),
+            scope: self.scope.clone(),
+            lists_all_projects: self.lists_all_projects,
+            tenant: self.tenant.clone(),
             ..Self::new(self.request_id, self.by.clone(), deadline)
         }
     }
@@ -327,6 +378,19 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn request_id_is_stable_within_a_tenant_and_differs_between_tenants() {
+        let id_of = |tenant: &str| {
+            let mut caller = Caller::new(7, "ada", Instant::now());
+            caller.isolate(tenant);
+            assert_eq!(caller.isolated_id(7), caller.request_id);
+            caller.request_id
+        };
+        assert_eq!(id_of("risk"), id_of("risk"));
+        assert!(id_of("risk") != id_of("ads") && id_of("risk") != 7);
+        assert_eq!(Caller::internal("ada").isolated_id(7), 7);
     }
 
     #[test]
