@@ -1,4 +1,4 @@
-//! Outbound HTTP requests to operator-configured URLs: JWKS endpoints and webhooks.
+//! Outbound HTTP requests to operator-configured URLs: identity providers and webhooks.
 //!
 //! Server certificates are verified, every request has a timeout, and redirects are not followed. Requests honor `HTTP_PROXY`,
 //! `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`, except that loopback hosts are never proxied.
@@ -13,7 +13,7 @@ use std::{fmt, iter};
 
 use http::header::ACCEPT;
 use http::uri::Authority;
-use http::{StatusCode, Uri};
+use http::{HeaderMap, Response, StatusCode, Uri};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, Url};
 use rustls::{ClientConfig, RootCertStore};
@@ -26,7 +26,7 @@ pub use webhook::{DeliveryError, Webhook};
 
 type BoxError = Box<dyn StdError + Send + Sync>;
 
-/// A JSON document at an HTTPS URL, such as a JWKS.
+/// A JSON document or endpoint at an HTTPS URL, such as a JWKS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpsResource {
     url: Uri,
@@ -49,6 +49,17 @@ impl HttpsResource {
         Ok(Self { url, ca })
     }
 
+    /// Like [`Self::new`], and also accepts plain HTTP to a loopback host.
+    ///
+    /// # Errors
+    /// If [`Self::new`] rejects any other URL.
+    pub fn allowing_loopback(url: &str, ca: Option<PathBuf>) -> Result<Self, Error> {
+        match parse_url(url, &["http"]) {
+            Ok(local) if local.host().is_some_and(is_loopback) => Ok(Self { url: local, ca }),
+            _ => Self::new(url, ca),
+        }
+    }
+
     /// Fetches the document. `timeout` covers the whole request, including the response body.
     ///
     /// # Errors
@@ -57,28 +68,71 @@ impl HttpsResource {
         with_timeout(&self.to_string(), timeout, self.get(bytes_max)).await
     }
 
+    /// Sends a POST request, and returns the response even if its status is an error.
+    ///
+    /// # Errors
+    /// If the request fails, times out or is redirected, or the response body exceeds `bytes_max`.
+    pub async fn post(
+        &self,
+        headers: HeaderMap,
+        body: Vec<u8>,
+        bytes_max: usize,
+        timeout: Duration,
+    ) -> Result<Response<Vec<u8>>, Error> {
+        with_timeout(
+            &self.to_string(),
+            timeout,
+            self.exchange(headers, body, bytes_max),
+        )
+        .await
+    }
+
     async fn get(&self, bytes_max: usize) -> Result<Vec<u8>, BoxError> {
         let url = Url::parse(&self.url.to_string())?;
         let client = build_client(Client::builder(), &url, self.ca.as_deref())?;
-        let mut response = client.get(url).header(ACCEPT, "application/json").send().await?;
-        match response.status() {
-            StatusCode::OK => {}
-            status if status.is_redirection() => {
-                return Err(
-                    format!("the server returned {status}, and redirections are not followed").into(),
-                );
-            }
-            status => return Err(format!("the server returned {status}").into()),
+        let response = client.get(url).header(ACCEPT, "application/json").send().await?;
+        let status = response.status();
+        reject_redirection(status)?;
+        if status != StatusCode::OK {
+            return Err(format!("the server returned {status}").into());
         }
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await? {
-            if chunk.len() > bytes_max - body.len() {
-                return Err("length limit exceeded".into());
-            }
-            body.extend_from_slice(&chunk);
-        }
-        Ok(body)
+        read_body(response, bytes_max).await
     }
+
+    async fn exchange(
+        &self,
+        headers: HeaderMap,
+        body: Vec<u8>,
+        bytes_max: usize,
+    ) -> Result<Response<Vec<u8>>, BoxError> {
+        let url = Url::parse(&self.url.to_string())?;
+        let client = build_client(Client::builder(), &url, self.ca.as_deref())?;
+        let received = client.post(url).headers(headers).body(body).send().await?;
+        let (status, headers) = (received.status(), received.headers().clone());
+        reject_redirection(status)?;
+        let mut response = Response::new(read_body(received, bytes_max).await?);
+        *response.status_mut() = status;
+        *response.headers_mut() = headers;
+        Ok(response)
+    }
+}
+
+fn reject_redirection(status: StatusCode) -> Result<(), BoxError> {
+    match status.is_redirection() {
+        true => Err(format!("the server returned {status}, and redirections are not followed").into()),
+        false => Ok(()),
+    }
+}
+
+async fn read_body(mut response: reqwest::Response, bytes_max: usize) -> Result<Vec<u8>, BoxError> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        if chunk.len() > bytes_max - body.len() {
+            return Err("length limit exceeded".into());
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
 }
 
 /// Validates with `Uri`, because `Url` repairs malformed input such as `https:///keys`.

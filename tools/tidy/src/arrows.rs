@@ -40,8 +40,8 @@ const CONFINED: [(&str, &[&str]); 9] = [
     (
         "tokio",
         &[
-            "storage", "sources", "tls", "cluster", "client", "cli/", "node/", "sim", "jepsen", "backup",
-            "bench", "testkit",
+            "storage", "sources", "tls", "oidc", "cluster", "client", "cli/", "node/", "sim", "jepsen",
+            "backup", "bench", "testkit",
         ],
     ),
 ];
