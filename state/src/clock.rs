@@ -39,6 +39,11 @@ pub struct GroupClock {
     #[cbor(skip_if = "crate::request::is_false")]
     #[serde(skip)]
     pub is_fenced: bool,
+    /// Whether the group's suppression list has ever had an entry. Until then, writes do not read it.
+    #[n(7)]
+    #[cbor(skip_if = "crate::request::is_false")]
+    #[serde(skip)]
+    pub has_suppressions: bool,
 }
 
 #[allow(
@@ -63,6 +68,7 @@ impl GroupClock {
             raised_at: Timestamp::MIN,
             erased: 0,
             is_fenced: false,
+            has_suppressions: false,
         }
     }
 }

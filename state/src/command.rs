@@ -369,4 +369,6 @@ pub enum Command {
     #[n(140)] Log(#[n(0)] prediction_log::LogCommand),
     /// Performs a step of a shard split.
     #[n(130)] Split(#[n(0)] crate::split::SplitCommand),
+    /// Changes the suppression list, or a data group's copy of it.
+    #[n(169)] Suppress(#[n(0)] crate::suppression::SuppressionCommand),
 }

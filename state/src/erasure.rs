@@ -85,6 +85,19 @@ pub enum Erasure {
         #[n(0)]
         receipts: BTreeSet<(Timestamp, u128)>,
     },
+    /// Like [`Self::Rows`], but keeps the rows after an event time. Needs cluster version 3.
+    #[n(20)]
+    RowsUntil {
+        /// The view.
+        #[n(0)]
+        view: ViewId,
+        /// The entity.
+        #[cbor(n(1), with = "crate::packed")]
+        entity: EntityKey,
+        /// The latest event time that is erased.
+        #[n(2)]
+        until: Timestamp,
+    },
 }
 
 /// The location of one day's predictions from one flush; see [`Key::Served`].

@@ -195,6 +195,10 @@ pub enum Key {
     Shard,
     /// Control: the splits of all namespaces.
     SlotTable,
+    /// The hash keys and the revision of the suppression list, or of a data group's copy.
+    SuppressionList,
+    /// An entry of the suppression list, by the keyed hash of its entity.
+    Suppression(Digest),
 }
 
 impl Key {
@@ -219,7 +223,7 @@ impl Key {
             | Self::Notes(..) | Self::AlertRule(_) | Self::Derived(..) | Self::Source(_) | Self::SourceMark(..)
             | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
             | Self::PairSet(_) | Self::ScorePair(..)
-            | Self::Shard | Self::SlotTable
+            | Self::Shard | Self::SlotTable | Self::SuppressionList | Self::Suppression(_)
             | Self::Omissions(_) | Self::LastNumber(_)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
@@ -287,6 +291,7 @@ impl Key {
             | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
             | Self::NextExperiment | Self::RunIndex(..) | Self::Shard | Self::SlotTable
             | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
+            | Self::SuppressionList | Self::Suppression(_)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => None,
         }
     }

@@ -72,6 +72,7 @@ pub mod split;
 pub mod state_reader;
 mod stored_files;
 pub mod stream;
+pub mod suppression;
 pub mod tile;
 pub mod time_span;
 pub mod topology;

@@ -31,6 +31,9 @@ pub enum RowWarning {
     /// It is a new event, although it differs from a stored one only by a null in an added column.
     #[n(1)]
     DiffersByNull,
+    /// It was dropped, because its entity was erased after its event time.
+    #[n(2)]
+    Suppressed,
 }
 
 /// The response to a successful command.

@@ -16,6 +16,7 @@ mod deployment;
 mod draft;
 mod drift;
 mod erase;
+mod erase_until;
 mod expire;
 mod export;
 mod fence;
@@ -35,6 +36,7 @@ mod sealing;
 mod source;
 mod split;
 mod stored_rows;
+mod suppression;
 mod tile_builder;
 mod topology;
 mod tracking;
@@ -159,6 +161,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Lifecycle(command) => lifecycle::decide(draft, command),
         Command::Observe(_) => Ok(CommandOutput::Done),
         Command::Erase(erasure) => erase::erase(draft, erasure),
+        Command::Suppress(command) => suppression::decide(draft, command),
         Command::Track(command) => tracking::decide(draft, command),
         Command::Note(change) => notes::update(draft, change),
         Command::PutEntity(entity) => catalog::put_entity(draft, entity),

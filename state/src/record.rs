@@ -35,6 +35,7 @@ use crate::revision::ServiceRevision;
 use crate::row::{IncomingRow, Row};
 use crate::source::{Mark, SourceRecord};
 use crate::split::{ShardState, SlotTable};
+use crate::suppression::{Suppression, SuppressionList};
 use crate::tile::Tile;
 use crate::topology::{Cluster, Node, Placement};
 use crate::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
@@ -269,6 +270,12 @@ pub enum Record {
     /// See [`crate::Key::SlotTable`].
     #[n(131)]
     SlotTable(#[n(0)] Box<SlotTable>),
+    /// See [`crate::Key::SuppressionList`].
+    #[n(169)]
+    SuppressionList(#[n(0)] Box<SuppressionList>),
+    /// See [`crate::Key::Suppression`].
+    #[n(170)]
+    Suppression(#[n(0)] Suppression),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -355,6 +362,7 @@ kinds! {
     Backfill(BackfillCursor);
     PairSet(PairSet);
     ScorePair(ScorePair);
+    Suppression(Suppression);
     Omissions(BTreeMap<usize, u64>);
 }
 
@@ -377,6 +385,7 @@ kinds! {
     Revision(ServiceRevision);
     Shard(ShardState);
     SlotTable(SlotTable);
+    SuppressionList(SuppressionList);
 }
 
 const _: () = assert!(size_of::<Record>() <= size_of::<Tile>() + size_of::<u64>());

@@ -135,6 +135,7 @@ impl Shard {
                 Key::Clock | Key::Request(_) | Key::RequestAge(..) | Key::Answer(..) | Key::ProducerFloor(_)
                     | Key::Schema(..) | Key::SchemaHead(_) | Key::Retired(_) | Key::Backfill(_)
                     | Key::Omissions(_) | Key::Columnar(_) | Key::Receipt(..)
+                    | Key::SuppressionList | Key::Suppression(_)
                     | Key::Due(_, Expiry::Answers(_) | Expiry::EarlyAnswers | Expiry::Producer(_) | Expiry::Receipts(_))
             ),
         }

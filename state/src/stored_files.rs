@@ -33,6 +33,7 @@ impl Record {
             | Self::Step(_) | Self::Experiment(_) | Self::Run(_) | Self::Point(_)
             | Self::DatasetInput(_) | Self::AlertRule(_) | Self::Source(_) | Self::SourceMark(_)
             | Self::Revision(_) | Self::Backfill(_) | Self::Block(_) | Self::Omissions(_)
+            | Self::SuppressionList(_) | Self::Suppression(_)
             | Self::PairSet(_) | Self::ScorePair(_) | Self::Notes(_) => Vec::new(),
         }
     }

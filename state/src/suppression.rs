@@ -14,6 +14,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::InstalledView;
+use crate::dead_letter::Provenance;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
 use crate::project::project_of;
@@ -101,6 +102,16 @@ pub enum SuppressionCommand {
         #[n(1)] BTreeMap<Digest, Suppression>,
         #[n(2)] Timestamp,
     ),
+}
+
+impl SuppressionLevel {
+    /// The lowest level that suppresses rows with this provenance.
+    pub const fn of(provenance: Option<&Provenance>) -> Self {
+        match provenance {
+            Some(_) => Self::Sources,
+            None => Self::Pushes,
+        }
+    }
 }
 
 impl Suppression {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{FeatureView, ViewSelection};
 use crate::command::Command;
 use crate::dataset::Spine;
+use crate::erasure::Erasure;
 use crate::rollout::RolloutChange;
 use crate::window::Aggregate;
 
@@ -158,10 +159,10 @@ fn needs_v3(command: &Command) -> bool {
         Command::SubmitJob { spec, .. } if spec.build.is_some() => true,
         Command::PutDataset(manifest) if matches!(manifest.spec.spine, Spine::Grid(_)) => true,
         Command::PutDataset(manifest) if manifest.part_rows.is_some() => true,
-        Command::SubmitLabels(_) | Command::Log(_) => true,
-        Command::KeepReceipt(_) | Command::Erase(crate::erasure::Erasure::Receipts { .. }) => true,
+        Command::SubmitLabels(_) | Command::Log(_) | Command::KeepReceipt(_) => true,
+        Command::Erase(Erasure::Receipts { .. } | Erasure::RowsUntil { .. }) => true,
         Command::PutDeployment(spec) if spec.log_sample.is_some() => true,
-        Command::Backup(_) | Command::Split(_) => true,
+        Command::Backup(_) | Command::Split(_) | Command::Suppress(_) => true,
         Command::PutDeployment(spec) if !spec.outputs.is_empty() => true,
         Command::PutService(service) if service.request.iter().any(|it| it.data_type.is_sequence()) => true,
         Command::PutDeployment(spec) if spec.labels.is_some() => true,

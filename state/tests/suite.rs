@@ -42,6 +42,7 @@ mod serving_nodes;
 mod sources;
 mod splits;
 mod stored_rows;
+mod suppression;
 mod tracking;
 mod windows;
 mod world;

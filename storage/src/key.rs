@@ -106,6 +106,8 @@ mod tag {
     pub(super) const COLUMNAR: u8 = 83;
     pub(super) const SHARD: u8 = 130;
     pub(super) const SLOT_TABLE: u8 = 131;
+    pub(super) const SUPPRESSION_LIST: u8 = 132;
+    pub(super) const SUPPRESSION: u8 = 133;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -222,6 +224,8 @@ mod tests {
             Key::Columnar(covey_state::ViewId::new(3)),
             Key::Shard,
             Key::SlotTable,
+            Key::SuppressionList,
+            Key::Suppression(covey_state::Digest::of(b"entity")),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -324,6 +324,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Lifecycle(LifecycleCommand::RecordExport(output, _)) => output.key(),
         Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),
         Command::Split(_) => Key::SlotTable,
+        Command::Suppress(_) => Key::SuppressionList,
         Command::InstallSchema(_)
         | Command::Lifecycle(_)
         | Command::PushRows { .. }
@@ -339,13 +340,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::KeepReceipt(_)
         | Command::Observe(_)
         | Command::Fence(_)
-        | Command::Erase(
-            Erasure::Rows { .. }
-            | Erasure::DeadLetters { .. }
-            | Erasure::Predictions { .. }
-            | Erasure::Outcomes { .. }
-            | Erasure::Receipts { .. },
-        ) => return None,
+        | Command::Erase(_) => return None,
     })
 }
 

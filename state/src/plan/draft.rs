@@ -55,6 +55,8 @@ pub(super) struct Draft<'a> {
     pub(super) is_from_client: bool,
     /// The group's new fencing state, if this decision sets it.
     pub(super) fence: Option<bool>,
+    /// See [`GroupClock::has_suppressions`].
+    pub(super) has_suppressions: bool,
     /// The clock update comes first, so that the storage layer learns the cluster version before it encodes the others.
     changes: Vec<Change>,
     /// The earliest deletion that this decision has scheduled.
@@ -74,6 +76,7 @@ impl<'a> Draft<'a> {
             by,
             is_from_client: false,
             fence: None,
+            has_suppressions: clock.has_suppressions,
             changes: vec![Change::Put(Key::Clock, clock.into())],
             next_due: Timestamp::MAX,
             erases: false,
@@ -243,6 +246,7 @@ impl<'a> Draft<'a> {
                 clock.erased
             },
             is_fenced: self.fence.unwrap_or(clock.is_fenced),
+            has_suppressions: self.has_suppressions,
             ..clock
         };
         self.changes[0] = Change::Put(Key::Clock, clock.into());

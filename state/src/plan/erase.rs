@@ -27,6 +27,7 @@ use crate::window::Hop;
 pub(super) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
     let erased = match erasure {
         Erasure::Rows { view, entity } => rows(draft, *view, entity)?,
+        Erasure::RowsUntil { view, entity, until } => super::erase_until::rows(draft, *view, entity, *until)?,
         Erasure::DeadLetters { view, letters } => dead_letters(draft, *view, letters)?,
         Erasure::Predictions { place: position, ids } => predictions(draft, position, ids)?,
         Erasure::Outcomes { deployment, outcomes } => self::outcomes(draft, deployment, outcomes)?,

@@ -12,6 +12,7 @@ mod events;
 mod identity;
 mod letters;
 mod replay;
+mod suppression;
 mod tiles;
 
 use std::cmp::Reverse;
@@ -141,7 +142,8 @@ fn store(
     load::check_open(draft, &schema)?;
     let head = newer_schema(draft, view, schema_version)?;
     let head = head.as_ref().unwrap_or(&schema);
-    let (mut batch, mut rejected) = partition_rows(draft, &schema, head, incoming);
+    let suppressed = suppression::find(draft, &schema, incoming.rows, provenance)?;
+    let (mut batch, mut rejected) = partition_rows(draft, &schema, head, incoming, &suppressed);
     let mut receipts = BTreeMap::new();
     let has_new_letters = match provenance {
         None => letters::put_pushed(draft, view, incoming, &rejected)?,
@@ -188,6 +190,7 @@ fn store(
     }
     let accepted = valid - event_changes.duplicates;
     skipped.report(&mut event_changes, &mut rejected);
+    suppression::report(&suppressed, &mut event_changes.warnings);
     let output = CommandOutput::Rows {
         accepted,
         refused: rejected,
@@ -245,12 +248,13 @@ fn put_history(
     Ok(())
 }
 
-/// Splits the command into valid and rejected rows.
+/// Splits the command into valid and rejected rows, leaving out the `suppressed` ones.
 fn partition_rows(
     draft: &Draft<'_>,
     schema: &InstalledView,
     head: &InstalledView,
     incoming: &PushInput<'_>,
+    suppressed: &BTreeSet<u32>,
 ) -> (Batch, Vec<RefusedRow>) {
     let checker = check::Checker::new(schema, head.stored(), (draft.now, draft.version));
     let producer = ProducerId::of(incoming.request).filter(|_| draft.version >= ClusterVersion::V3);
@@ -261,6 +265,9 @@ fn partition_rows(
     let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
     let mut rejected = Vec::new();
     for (ordinal, row) in (0u32..).zip(incoming.rows) {
+        if suppressed.contains(&ordinal) {
+            continue;
+        }
         let is_deletion = incoming.deleted.contains(&ordinal);
         // The rows of a bulk push are sorted by entity, so most need no key check and no lookup.
         let has_same_key = |valid: &&ValidRow| incoming.rows[valid.row.ordinal as usize].has_same_key(row);

@@ -92,7 +92,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
         tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
-        tag @ (tag::COLUMNAR | tag::SHARD | tag::SLOT_TABLE) => layout(tag, reader)?,
+        tag @ (tag::COLUMNAR | tag::SHARD..=tag::SUPPRESSION) => layout(tag, reader)?,
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
@@ -101,6 +101,8 @@ fn layout(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
     Ok(match tag {
         tag::SHARD => Key::Shard,
         tag::SLOT_TABLE => Key::SlotTable,
+        tag::SUPPRESSION_LIST => Key::SuppressionList,
+        tag::SUPPRESSION => Key::Suppression(digest(reader)?),
         _ => Key::Columnar(view(reader)?),
     })
 }

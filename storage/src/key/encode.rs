@@ -89,8 +89,8 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number),
         Key::DeletedView(view) => out.u8(tag::DELETED_VIEW).u32(view.get()), Key::Columnar(view) => out.u8(tag::COLUMNAR).u32(view.get()),
         Key::Backfill(view) => out.u8(tag::BACKFILL).u32(view.get()), Key::LetterCounts(view) => out.u8(tag::LETTER_COUNTS).u32(view.get()),
-        Key::PairSet(name) => out.u8(tag::PAIR_SET).text(name),
-        Key::ScorePair(name, id) => out.u8(tag::SCORE_PAIR).text(name).text(id),
+        Key::PairSet(name) => out.u8(tag::PAIR_SET).text(name), Key::SuppressionList => out.u8(tag::SUPPRESSION_LIST),
+        Key::ScorePair(name, id) => out.u8(tag::SCORE_PAIR).text(name).text(id), Key::Suppression(hash) => out.u8(tag::SUPPRESSION).bytes(hash.as_bytes()),
         Key::Omissions(view) => out.u8(tag::OMISSIONS).u32(view.get()), Key::Shard => out.u8(tag::SHARD), Key::SlotTable => out.u8(tag::SLOT_TABLE),
         Key::LastNumber(name) => out.u8(tag::LAST_NUMBER).text(name),
     }

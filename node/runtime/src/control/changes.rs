@@ -57,6 +57,7 @@ impl ControlState {
                         .get(key)?
                         .and_then(|record| GroupClock::try_from(record).ok());
                     self.is_fenced = clock.is_some_and(|clock| clock.is_fenced);
+                    self.has_suppressions = clock.is_some_and(|clock| clock.has_suppressions);
                 }
                 Key::Role(_) | Key::RoleBinding(_) | Key::Token(_) | Key::AccessSettings => has_access = true,
                 Key::SlotTable => self.slots = read_slots(view)?,
@@ -139,6 +140,7 @@ const fn is_outside_copy(key: &Key) -> bool {
             | Key::Schema(..) | Key::SchemaHead(_) | Key::Retired(_) | Key::LastNumber(_) | Key::Plain(_)
             | Key::Audit(_) | Key::AuditBook | Key::AuditCount(..) | Key::AlertRule(_) | Key::Source(_)
             | Key::Experiment(_) | Key::ExperimentName(_) | Key::NextExperiment
+            | Key::SuppressionList | Key::Suppression(_)
     )
 }
 

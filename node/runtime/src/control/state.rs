@@ -51,6 +51,8 @@ pub struct ControlState {
     pub access: AccessState,
     /// Whether the cluster is fenced, so that it rejects writes.
     pub is_fenced: bool,
+    /// Whether the suppression list has ever had an entry.
+    pub has_suppressions: bool,
     /// The log index of group 0 that the copy includes; it may include later entries.
     pub index: u64,
 }
@@ -74,6 +76,7 @@ impl ControlState {
             access: AccessState::read(view)?,
             slots: read_slots(view)?,
             is_fenced: clock.is_some_and(|clock| clock.is_fenced),
+            has_suppressions: clock.is_some_and(|clock| clock.has_suppressions),
             index,
             ..Self::default()
         };

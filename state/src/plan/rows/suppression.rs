@@ -1,0 +1,37 @@
+//! Drops the rows that the suppression list covers; see [`crate::suppression`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::catalog::InstalledView;
+use crate::dead_letter::Provenance;
+use crate::output::RowWarning;
+use crate::plan::draft::Draft;
+use crate::row::IncomingRow;
+use crate::state_reader::Fault;
+use crate::suppression::{SuppressionLevel, suppressed_rows};
+
+/// The positions of a command's suppressed rows. They are neither stored nor dead letters.
+pub(super) fn find(
+    draft: &mut Draft<'_>,
+    schema: &InstalledView,
+    rows: &[IncomingRow],
+    provenance: Option<&Provenance>,
+) -> Result<BTreeSet<u32>, Fault> {
+    if !draft.has_suppressions {
+        return Ok(BTreeSet::new());
+    }
+    let suppressed = suppressed_rows(draft.view(), schema, rows, SuppressionLevel::of(provenance))?;
+    // Nodes filter rows before they propose them. These raced with an erasure, and must be purged from the log.
+    if !suppressed.is_empty() {
+        draft.mark_erasure();
+    }
+    Ok(suppressed)
+}
+
+/// Adds the suppressed rows to the warnings of the response.
+pub(super) fn report(suppressed: &BTreeSet<u32>, warnings: &mut BTreeMap<RowWarning, (u32, u32)>) {
+    if let Some(first) = suppressed.first() {
+        let count = u32::try_from(suppressed.len()).unwrap_or(u32::MAX);
+        warnings.insert(RowWarning::Suppressed, (count, *first));
+    }
+}
