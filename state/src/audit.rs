@@ -4,9 +4,11 @@
 //! record requires resealing all later ones, which an external copy of the last seal also detects.
 //!
 //! Each change to a definition gets its own record. High-volume events, such as rows, labels, reads and denials, are aggregated
-//! for [`AGGREGATION_WINDOW_MICROS`] into one record per principal, source, object and outcome.
+//! for [`AGGREGATION_WINDOW_MICROS`] into one record per principal, source, operation, object and outcome.
 //!
 //! Invariants: records contain names, never feature values, rejection messages or secrets; records expire oldest first.
+
+mod effect;
 
 use std::ops::ControlFlow;
 
@@ -23,10 +25,45 @@ use crate::state_reader::{Fault, StateReader};
 use crate::tracking::{RunChange, TrackingCommand};
 use crate::window::{DAY, MINUTE};
 
+pub use self::effect::Effect;
+
 /// Default audit log retention, in microseconds.
 pub const AUDIT_RETENTION_MICROS: i64 = 400 * DAY;
 /// The period over which high-volume requests are aggregated into one record, in microseconds.
 pub const AGGREGATION_WINDOW_MICROS: i64 = 10 * MINUTE;
+/// The maximum length of a string in an audit record, in bytes.
+const TEXT_BYTES_MAX: usize = 255;
+
+/// A string as an audit record can hold it: truncated, and without control characters.
+pub fn recordable(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(char::is_control, "?")
+}
+
+/// What a request did or attempted. Requires cluster version 3.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Operation {
+    /// Its name, such as `set alias`.
+    #[n(0)]
+    pub name: String,
+    /// Its arguments, such as the alias and the version; may be empty.
+    #[n(1)]
+    pub detail: String,
+}
+
+impl Operation {
+    /// An operation with a [`recordable`] name and detail.
+    pub fn new(name: &str, detail: &str) -> Self {
+        Self {
+            name: recordable(name),
+            detail: recordable(detail),
+        }
+    }
+
+    /// An operation that is known only by its permission, such as `alter model`.
+    pub fn of_permission(action: Action, object: &Object) -> Self {
+        Self::new(&format!("{action} {}", object.kind), "")
+    }
+}
 
 /// Audit metadata from the node that received a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -46,6 +83,18 @@ pub struct Origin {
     /// Audit log retention, in microseconds.
     #[n(4)]
     pub kept_micros: i64,
+    /// The operation, since cluster version 3.
+    #[n(5)]
+    #[serde(skip)]
+    pub operation: Option<Operation>,
+    /// For the request of a job, pipeline or schedule: the user to whom it is attributed.
+    #[n(6)]
+    #[serde(skip)]
+    pub on_behalf_of: Option<String>,
+    /// For a request that may need an approval: the creator of the sender's token, the creator of that one, and so on.
+    #[cbor(n(7), skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub creators: Vec<String>,
 }
 
 impl Command {
@@ -80,7 +129,7 @@ pub enum Outcome {
     Denied,
 }
 
-/// Audited requests that changed nothing in the log: denials and PII reads.
+/// Audited requests that changed nothing in the log: denials, failed logins and reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Observation {
     /// The principal.
@@ -136,9 +185,19 @@ pub struct AuditRecord {
     /// SHA-256 of the object's record after the change.
     #[n(10)]
     pub after: Option<Digest>,
+    /// The operation, since cluster version 3.
+    #[n(11)]
+    #[serde(skip)]
+    pub operation: Option<Operation>,
 }
 
 impl AuditRecord {
+    /// The operation. For a record from before cluster version 3, it is derived from the permission.
+    pub fn operation_or_permission(&self) -> Operation {
+        let derived = || Operation::of_permission(self.action, &self.object);
+        self.operation.clone().unwrap_or_else(derived)
+    }
+
     /// Computes this record's seal, chained to the previous seal `last`.
     pub(crate) fn seal(&self, last: Digest) -> Digest {
         let mut bytes = last.as_bytes().to_vec();
@@ -155,7 +214,11 @@ impl AuditRecord {
             self.action,
             (&self.object, self.outcome),
         );
-        Digest::of(&minicbor::to_vec(parts).expect("writing to a Vec cannot fail"))
+        let mut bytes = minicbor::to_vec(parts).expect("writing to a Vec cannot fail");
+        if let Some(operation) = &self.operation {
+            minicbor::encode(operation, &mut bytes).expect("writing to a Vec cannot fail");
+        }
+        Digest::of(&bytes)
     }
 }
 
@@ -205,6 +268,13 @@ impl AuditBook {
             day: Timestamp::MIN,
             kept_micros: AUDIT_RETENTION_MICROS,
         }
+    }
+
+    /// Extends the chain by a record. Returns its number, and the record with its seal.
+    pub(crate) fn append(&mut self, record: AuditRecord) -> (u64, SealedRecord) {
+        let (number, seal) = (self.next, record.seal(self.seal));
+        (self.next, self.seal) = (number + 1, seal);
+        (number, SealedRecord { record, seal })
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariants: all former nodes are removed, and their ids are never reused; the new node is the only member of every group; the
 //! rest of the catalog is unchanged.
 
+mod audit;
 mod splits;
 
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ use crate::state_reader::{Fault, StateReader};
 use crate::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
 use crate::version::ClusterVersion;
 
+pub use self::audit::{RestoreEvent, audit_restore};
 pub use self::splits::reconcile_splits;
 
 /// A restored cluster and the changes that create it.

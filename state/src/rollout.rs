@@ -359,6 +359,20 @@ pub enum ManualAction {
     Retry,
 }
 
+impl ManualAction {
+    /// The user-facing name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Promote => "promote",
+            Self::PromoteFully => "promote fully",
+            Self::Abort => "abort",
+            Self::Retry => "retry",
+        }
+    }
+}
+
 /// Whether a row is routed to the candidate at this share. All nodes agree, and a routed row stays routed as the share grows.
 /// `salt` differs per rollout, so that the same entities do not go first each time.
 pub fn routes_to_candidate<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>, share: u32) -> bool {

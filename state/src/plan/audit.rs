@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use crate::access::AccessCommand;
 use crate::audit::{
-    AGGREGATION_WINDOW_MICROS, AuditBook, AuditRecord, Observation, Origin, Outcome, SealedRecord,
+    AGGREGATION_WINDOW_MICROS, AuditBook, AuditRecord, Observation, Operation, Origin, Outcome, SealedRecord,
 };
 use crate::catalog::Removable;
 use crate::command::Command;
@@ -21,9 +21,10 @@ use crate::plan::draft::Draft;
 use crate::plan::field::{check_label, check_limit, ensure};
 use crate::record::Record;
 use crate::rejection::Rejection;
-use crate::request::Request;
+use crate::request::{Request, RequestId};
 use crate::state_reader::Fault;
 use crate::tracking::{RunPart, RunSpec, TrackingCommand};
+use crate::version::ClusterVersion;
 use crate::window::DAY;
 
 /// Maximum number of observations per entry.
@@ -78,7 +79,7 @@ impl AuditWriter {
         if let Command::Observe(observations) = &request.command {
             for observation in observations {
                 self.set_retention(draft, observation.origin.kept_micros)?;
-                let record = record_from_observation(draft.now, observation);
+                let record = record_from_observation(draft, observation);
                 self.aggregate(draft, record)?;
             }
             return Ok(());
@@ -87,19 +88,7 @@ impl AuditWriter {
             return Ok(());
         };
         self.set_retention(draft, origin.kept_micros)?;
-        let record = AuditRecord {
-            at: draft.now,
-            by: request.by.clone(),
-            method: origin.method,
-            source: origin.source.clone(),
-            action: origin.action,
-            object: origin.object.clone(),
-            outcome: Outcome::Done,
-            request: request.id.clone(),
-            times: 1,
-            before: None,
-            after: None,
-        };
+        let record = new_record(draft, &request.by, origin, &request.id);
         match &request.command {
             command if command.is_high_volume() => self.aggregate(draft, record),
             // One erasure request becomes many entries, each covering some of the records.
@@ -109,10 +98,13 @@ impl AuditWriter {
             Command::Lifecycle(LifecycleCommand::Apply(declared)) => {
                 declared.objects().try_for_each(|(object, key)| {
                     let (before, after) = digests(draft, Some(key))?;
+                    let applied = |_| Operation::new(&format!("apply {}", object.kind), "");
+                    let operation = record.operation.as_ref().map(applied);
                     self.append(
                         draft,
                         AuditRecord {
                             object,
+                            operation,
                             before,
                             after,
                             ..record.clone()
@@ -214,15 +206,13 @@ impl AuditWriter {
     fn append(&mut self, draft: &mut Draft<'_>, record: AuditRecord) -> Result<(), Fault> {
         let day = draft.now.floor_to(DAY);
         let bounds = self.bounds_mut(draft)?;
-        let number = bounds.next;
-        let seal = record.seal(bounds.seal);
+        let (number, sealed) = bounds.append(record);
         let is_first_of_day = day > std::mem::replace(&mut bounds.day, day) && number > 1;
-        (bounds.next, bounds.seal) = (number + 1, seal);
         let retention = bounds.kept_micros;
         if is_first_of_day {
             draft.schedule_deletion(retention, Expiry::Audit(number));
         }
-        draft.put(Key::Audit(number), SealedRecord { record, seal });
+        draft.put(Key::Audit(number), sealed);
         Ok(())
     }
 
@@ -246,20 +236,31 @@ impl AuditWriter {
     }
 }
 
-fn record_from_observation(now: Timestamp, observation: &Observation) -> AuditRecord {
-    let origin = &observation.origin;
+/// The record of one successful request. Nodes before cluster version 3 do not know the newer fields of the origin.
+fn new_record(draft: &Draft<'_>, by: &str, origin: &Origin, request: &RequestId) -> AuditRecord {
+    let newer = Some(origin).filter(|_| draft.version >= ClusterVersion::V3);
+    let user = newer.and_then(|origin| origin.on_behalf_of.as_deref());
     AuditRecord {
-        at: now,
-        by: observation.by.clone(),
+        at: draft.now,
+        by: user.unwrap_or(by).to_owned(),
         method: origin.method,
         source: origin.source.clone(),
         action: origin.action,
         object: origin.object.clone(),
-        outcome: observation.outcome,
-        request: observation.request.clone(),
-        times: observation.times,
+        outcome: Outcome::Done,
+        request: request.clone(),
+        times: 1,
         before: None,
         after: None,
+        operation: newer.and_then(|origin| origin.operation.clone()),
+    }
+}
+
+fn record_from_observation(draft: &Draft<'_>, observation: &Observation) -> AuditRecord {
+    AuditRecord {
+        outcome: observation.outcome,
+        times: observation.times,
+        ..new_record(draft, &observation.by, &observation.origin, &observation.request)
     }
 }
 

@@ -5,6 +5,7 @@ use covey_state::audit::Origin;
 use covey_state::registry::{ProtectionCommand, ProtectionStep};
 use covey_state::{Command, Key, Record, Request};
 
+use crate::suite::generated::access::origin;
 use crate::suite::samples;
 use crate::suite::world::TestGroup;
 
@@ -20,7 +21,7 @@ fn succeeds_as(world: &mut TestGroup, user: &str, command: Command) -> bool {
         source: String::new(),
         action: Action::Alter,
         object: Object::named(ObjectKind::Model, "fraud"),
-        kept_micros: covey_state::window::DAY,
+        ..origin(1)
     };
     let request = Request {
         by: user.to_owned(),

@@ -21,6 +21,9 @@ pub(crate) fn origin(retention_days: i64) -> Origin {
         action: Action::Alter,
         object: Object::named(ObjectKind::Model, "fraud"),
         kept_micros: retention_days * DAY,
+        operation: None,
+        on_behalf_of: None,
+        creators: Vec::new(),
     }
 }
 
