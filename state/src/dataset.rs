@@ -170,6 +170,21 @@ pub struct DatasetManifest {
     #[cbor(skip_if = "crate::output_files::OutputFiles::is_empty")]
     #[serde(skip)]
     pub files: crate::output_files::OutputFiles,
+    /// Set if an erasure derived it from another version.
+    #[n(25)]
+    #[serde(skip)]
+    pub rewritten: Option<Rewrite>,
+}
+
+/// How an erasure derived a version from an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Rewrite {
+    /// The earlier version.
+    #[n(0)]
+    pub from: u64,
+    /// The number of its rows that were left out.
+    #[n(1)]
+    pub removed_rows: u64,
 }
 
 impl DatasetManifest {

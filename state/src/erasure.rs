@@ -10,12 +10,15 @@ use std::collections::BTreeSet;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::dataset::DatasetManifest;
 use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 
 /// Maximum number of records listed in one command.
 pub const ERASURE_BATCH_MAX: usize = 10_000;
+/// Maximum number of training set versions that one command replaces.
+pub const REWRITES_MAX: usize = 64;
 
 /// The data to erase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -84,6 +87,17 @@ pub enum Erasure {
         /// Each receipt's response bucket and unique request id; see [`Key::Answer`].
         #[n(0)]
         receipts: BTreeSet<(Timestamp, u128)>,
+    },
+    /// The files of training set versions, each of which is replaced by a new version without the entity's rows. Unless the newest
+    /// version is among them, it is registered again, so that older data does not become the newest. Needs cluster version 3.
+    #[n(7)]
+    Rewrite {
+        /// The training set's name.
+        #[n(0)]
+        name: String,
+        /// The new versions, in ascending order of [`crate::dataset::Rewrite::from`].
+        #[n(1)]
+        versions: Vec<DatasetManifest>,
     },
     /// Like [`Self::Rows`], but keeps the rows after an event time. Needs cluster version 3.
     #[n(20)]

@@ -4,6 +4,7 @@
 
 use crate::command::Command;
 use crate::dataset::{DatasetManifest, DatasetSpec, Spine};
+use crate::erasure::Erasure;
 use crate::job::{Job, JobSpec};
 use crate::record::Record;
 use crate::registry::Artifact;
@@ -47,6 +48,9 @@ impl Command {
             Self::PutDataset(manifest) => dataset_files(manifest),
             Self::SubmitJob { spec, .. } => job_inputs(spec),
             Self::RegisterBuild(build) => dataset_files(&build.manifest),
+            Self::Erase(Erasure::Rewrite { versions, .. }) => {
+                versions.iter().flat_map(dataset_files).collect()
+            }
             Self::FinishPrediction(prediction) => vec![&prediction.output],
             Self::FinishJob { output, .. } => output.iter().collect(),
             Self::Track(TrackingCommand::ChangeRun(_, RunChange::PutFile(_, file))) => vec![file],

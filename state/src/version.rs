@@ -156,6 +156,8 @@ fn needs_v3(command: &Command) -> bool {
         }
         Command::PutDataset(manifest) if !manifest.files.is_empty() => true,
         Command::RegisterBuild(_) | Command::FinishPrediction(_) => true,
+        Command::Erase(crate::erasure::Erasure::Rewrite { .. }) => true,
+        Command::PutDataset(manifest) if manifest.rewritten.is_some() => true,
         Command::SubmitJob { spec, .. } if spec.build.is_some() => true,
         Command::PutDataset(manifest) if matches!(manifest.spec.spine, Spine::Grid(_)) => true,
         Command::PutDataset(manifest) if manifest.part_rows.is_some() => true,

@@ -238,6 +238,21 @@ const ROWS: &[Row] = &[
         all(Alter, Dataset),
         all(Alter, Job),
     ]),
+    row("covey.v1.Features/EraseAndRewrite", &[
+        all(Alter, Entity),
+        all(Alter, View),
+        all(Alter, Deployment),
+        all(Alter, Dataset),
+        all(Alter, Job),
+    ]),
+    // Reveals which objects hold the entities.
+    row("covey.v1.Features/PlanErasure", &[
+        all(Alter, Entity),
+        all(Alter, View),
+        all(Alter, Deployment),
+        all(Alter, Dataset),
+        all(Alter, Job),
+    ]),
 
     row("covey.v1.Registry/CreateModel", &[to(Write, Model, "name")]),
     row("covey.v1.Registry/CreateVersion", &[

@@ -181,6 +181,10 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
             files: super::output::files(manifest.parts, manifest.exports)?,
             part_rows: Some(manifest.part_rows).filter(|rows| *rows > 0),
             pinned_at: None,
+            rewritten: (manifest.rewritten_from > 0).then_some(covey_state::dataset::Rewrite {
+                from: manifest.rewritten_from,
+                removed_rows: manifest.removed_rows,
+            }),
             labels: manifest.label_policy.map(|policy| LabelRule {
                 policy: Some(policy.into()),
                 cutoff: Timestamp::from_micros(manifest.label_cutoff_micros),
@@ -219,6 +223,8 @@ impl From<DatasetManifest> for v1::DatasetManifest {
             stale_features: Vec::new(),
             erased_at_micros: manifest.erased_at.map(Timestamp::micros),
             part_rows: manifest.part_rows.unwrap_or(0),
+            rewritten_from: manifest.rewritten.map_or(0, |rewrite| rewrite.from),
+            removed_rows: manifest.rewritten.map_or(0, |rewrite| rewrite.removed_rows),
             label_cutoff_micros: manifest.labels.as_ref().map_or(0, |rule| rule.cutoff.micros()),
             label_policy: manifest.labels.and_then(|rule| rule.policy).map(Into::into),
         }
@@ -253,6 +259,10 @@ mod tests {
         };
         DatasetManifest {
             part_rows: Some(2),
+            rewritten: Some(covey_state::dataset::Rewrite {
+                from: 2,
+                removed_rows: 1,
+            }),
             pinned_at: None,
             spec,
             version: 3,

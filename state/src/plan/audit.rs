@@ -92,7 +92,12 @@ impl AuditWriter {
         match &request.command {
             command if command.is_high_volume() => self.aggregate(draft, record),
             // One erasure request becomes many entries, each covering some of the records.
-            Command::Erase(erasure) if !matches!(erasure, Erasure::Dataset { .. } | Erasure::Job { .. }) => {
+            Command::Erase(erasure)
+                if !matches!(
+                    erasure,
+                    Erasure::Dataset { .. } | Erasure::Job { .. } | Erasure::Rewrite { .. }
+                ) =>
+            {
                 self.aggregate(draft, record)
             }
             Command::Lifecycle(LifecycleCommand::Apply(declared)) => {
@@ -321,6 +326,9 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Track(command) => return tracking_target_key(command, output),
         Command::Note(change) => Key::Notes(change.model.clone(), change.version),
         Command::Erase(Erasure::Dataset { name, version }) => Key::Dataset(name.clone(), *version),
+        Command::Erase(Erasure::Rewrite { name, versions }) => {
+            Key::Dataset(name.clone(), versions.last()?.rewritten?.from)
+        }
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
         Command::Lifecycle(LifecycleCommand::RecordExport(output, _)) => output.key(),
         Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),

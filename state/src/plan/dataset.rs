@@ -45,7 +45,8 @@ pub(super) fn last_version(draft: &Draft<'_>, name: &str) -> Result<u64, Fault> 
     })
 }
 
-fn check(manifest: &DatasetManifest) -> Result<(), Rejection> {
+/// Rejects a manifest that contradicts itself or exceeds a limit.
+pub(super) fn check(manifest: &DatasetManifest) -> Result<(), Rejection> {
     check_name("spec.name", &manifest.spec.name)?;
     check_name("spec.service", &manifest.spec.service)?;
     check_artifact("artifact", &manifest.artifact)?;

@@ -6,9 +6,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::dataset::DatasetManifest;
+use crate::dataset::{DatasetManifest, Rewrite};
 use crate::entity::EntityKey;
-use crate::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
+use crate::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition, REWRITES_MAX};
 use crate::id::{Timestamp, ViewId};
 use crate::job::Job;
 use crate::key::Key;
@@ -34,6 +34,7 @@ pub(super) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::Dataset { name, version } => dataset(draft, name, *version)?,
         Erasure::Job { id } => job(draft, id)?,
         Erasure::Receipts { receipts } => self::receipts(draft, receipts)?,
+        Erasure::Rewrite { name, versions } => rewrite(draft, name, versions)?,
     };
     draft.mark_erasure();
     Ok(CommandOutput::Number(erased as u64))
@@ -164,6 +165,57 @@ fn dataset(draft: &mut Draft<'_>, name: &str, version: u64) -> Result<usize, Pla
         },
     );
     Ok(1)
+}
+
+/// Registers rewritten versions and erases their originals. An original that was erased or deleted meanwhile gets no successor.
+fn rewrite(draft: &mut Draft<'_>, name: &str, versions: &[DatasetManifest]) -> Result<usize, PlanError> {
+    check_limit(
+        versions.len(),
+        REWRITES_MAX,
+        "dataset versions that are rewritten at once",
+    )?;
+    let key = |version: u64| Key::Dataset(name.to_owned(), version);
+    let (mut successors, mut originals, mut previous) = (Vec::new(), Vec::new(), 0);
+    for manifest in versions {
+        super::dataset::check(manifest)?;
+        let from = manifest.rewritten.map_or(0, |rewrite| rewrite.from);
+        ensure(manifest.spec.name == name && from > previous, "versions", || {
+            format!("each must be rewritten from a later version of `{name}` than the one before it")
+        })?;
+        previous = from;
+        let original = draft.get::<DatasetManifest>(&key(from))?;
+        if let Some(original) = original.filter(|original| original.erased_at.is_none()) {
+            originals.push(original);
+            successors.push(DatasetManifest {
+                erased_at: None,
+                ..manifest.clone()
+            });
+        }
+    }
+    if let Some(last) = originals.last()
+        && let Some((_, Record::Dataset(mut newest))) = draft.list(&key(last.version + 1))?.pop()
+    {
+        newest.files.exports.clear();
+        newest.rewritten = Some(Rewrite {
+            from: newest.version,
+            removed_rows: 0,
+        });
+        successors.push(*newest);
+    }
+    let (first, now, count) = (
+        super::dataset::last_version(draft, name)? + 1,
+        draft.now,
+        originals.len(),
+    );
+    for mut original in originals {
+        original.erased_at = Some(now);
+        draft.put(key(original.version), original);
+    }
+    for (version, mut successor) in (first..).zip(successors) {
+        (successor.version, successor.created_at) = (version, now);
+        draft.put(key(version), successor);
+    }
+    Ok(count)
 }
 
 fn job(draft: &mut Draft<'_>, id: &str) -> Result<usize, PlanError> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use covey_state::dataset::{DatasetManifest, Rewrite};
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{Erasure, PredictionLogPosition, files};
 use covey_state::id::NodeId;
@@ -267,4 +268,74 @@ fn file_scan_finds_every_record_that_references_a_file() {
         !referenced(&world).contains("part.parquet"),
         "an erased manifest does not keep its file alive"
     );
+}
+
+/// A group with this many versions of a training set.
+fn with_versions(count: usize) -> TestGroup {
+    let mut world = TestGroup::after(samples::catalog());
+    for _ in 0..count {
+        world.execute(Command::PutDataset(samples::dataset())).unwrap();
+    }
+    world
+}
+
+fn rewrite(originals: &[u64]) -> Erasure {
+    let successor = |from: &u64| DatasetManifest {
+        rows: 4,
+        partitions: vec![2, 2],
+        rewritten: Some(Rewrite {
+            from: *from,
+            removed_rows: 1,
+        }),
+        ..samples::dataset()
+    };
+    Erasure::Rewrite {
+        name: "fraud-set".to_owned(),
+        versions: originals.iter().map(successor).collect(),
+    }
+}
+
+/// For each version: the one that it was rewritten from or 0, its rows, and whether it is erased.
+fn versions(world: &TestGroup) -> Vec<(u64, u64, bool)> {
+    let summary = |version: u64| match world.get(&Key::Dataset("fraud-set".to_owned(), version)) {
+        Some(Record::Dataset(it)) => {
+            let from = it.rewritten.map_or(0, |rewrite| rewrite.from);
+            Some((from, it.rows, it.erased_at.is_some()))
+        }
+        _ => None,
+    };
+    (1..).map_while(summary).collect()
+}
+
+#[test]
+fn rewrite_replaces_versions_in_order_and_only_once() {
+    let mut world = with_versions(2);
+    for expected in [2, 0] {
+        assert_eq!(erase(&mut world, rewrite(&[1, 2])), expected);
+        assert_eq!(
+            versions(&world),
+            [(0, 5, true), (0, 5, true), (1, 4, false), (2, 4, false)]
+        );
+    }
+}
+
+#[test]
+fn rewriting_an_older_version_does_not_make_it_the_newest() {
+    let mut world = with_versions(2);
+    erase(&mut world, rewrite(&[1]));
+    assert_eq!(
+        versions(&world),
+        [(0, 5, true), (0, 5, false), (1, 4, false), (2, 5, false)]
+    );
+    let name = "fraud-set".to_owned();
+    erase(&mut world, Erasure::Dataset { name, version: 4 });
+    erase(&mut world, rewrite(&[3]));
+    assert_eq!(versions(&world)[4..], [(3, 4, false), (4, 5, true)]);
+}
+
+#[test]
+fn rewrites_out_of_order_are_rejected_and_change_nothing() {
+    let mut world = with_versions(2);
+    assert!(world.execute(Command::Erase(rewrite(&[2, 1]))).is_err());
+    assert_eq!(versions(&world), [(0, 5, false); 2]);
 }

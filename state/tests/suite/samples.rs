@@ -278,6 +278,7 @@ pub(crate) fn dataset() -> DatasetManifest {
         service_revision: None,
         labels: None,
         part_rows: None,
+        rewritten: None,
     }
 }
 

@@ -41,6 +41,7 @@ pub(super) fn manifest(
         part_rows: pinned.part_rows,
         pinned_at: pinned.pinned_at,
         files: OutputFiles::default(),
+        rewritten: None,
     }
 }
 
