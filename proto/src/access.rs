@@ -7,6 +7,7 @@
 //! message, including duplicate fields; a request that names no object requires permission on all of them.
 
 mod fields;
+pub mod names;
 mod pii;
 mod table;
 
@@ -19,6 +20,7 @@ pub use fields::Malformed;
 pub use pii::{PII_HANDLING, PiiHandling};
 
 use fields::Messages;
+use names::NameFields;
 use table::{Row, rows};
 
 /// A permission that a call requires.
@@ -58,6 +60,10 @@ pub enum AccessRequirement {
 pub struct Call {
     /// Its access requirement.
     pub requirement: AccessRequirement,
+    /// The fields of its request that name objects.
+    pub request_names: NameFields,
+    /// The fields of its response that name objects.
+    pub response_names: NameFields,
     /// The field numbers of name and condition, for each permission.
     paths: Vec<[Vec<u32>; 2]>,
 }
@@ -86,15 +92,16 @@ pub fn calls() -> impl Iterator<Item = (&'static str, &'static Call)> {
 
 impl Call {
     fn from_row(row: &Row, messages: &Messages) -> Self {
-        let AccessRequirement::Permissions(permissions) = row.requirement else {
-            return Self {
-                requirement: row.requirement,
-                paths: Vec::new(),
-            };
+        let permissions: &[RequiredPermission] = match row.requirement {
+            AccessRequirement::Permissions(permissions) => permissions,
+            AccessRequirement::Public | AccessRequirement::Authenticated => &[],
         };
+        let [request_names, response_names] = NameFields::of_call(messages, row.call);
         let numbers = |path| messages.numbers(row.call, path).unwrap_or_default();
         Self {
             requirement: row.requirement,
+            request_names,
+            response_names,
             paths: permissions
                 .iter()
                 .map(|permission| [permission.name, permission.when].map(numbers))

@@ -14,7 +14,7 @@ use crate::FILE_DESCRIPTOR_SET;
 /// A message that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the request cannot be decoded: {0}")]
-pub struct Malformed(String);
+pub struct Malformed(pub(super) String);
 
 impl From<prost::DecodeError> for Malformed {
     fn from(error: prost::DecodeError) -> Self {
@@ -22,10 +22,10 @@ impl From<prost::DecodeError> for Malformed {
     }
 }
 
-/// The API's message descriptors and each call's input type.
+/// The API's message descriptors and each call's input and output type.
 pub(super) struct Messages {
     messages: BTreeMap<String, DescriptorProto>,
-    input_types: BTreeMap<String, String>,
+    call_types: BTreeMap<String, [String; 2]>,
 }
 
 impl Messages {
@@ -33,32 +33,48 @@ impl Messages {
     pub(super) fn load() -> Self {
         let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET)
             .expect("the build script encodes a valid descriptor set");
-        let (mut messages, mut input_types) = (BTreeMap::new(), BTreeMap::new());
+        let (mut messages, mut call_types) = (BTreeMap::new(), BTreeMap::new());
         for file in set.file {
             let package = file.package().to_owned();
             for service in &file.service {
                 for method in &service.method {
                     let name = format!("{package}.{}/{}", service.name(), method.name());
-                    input_types.insert(name, method.input_type().to_owned());
+                    call_types.insert(
+                        name,
+                        [method.input_type(), method.output_type()].map(str::to_owned),
+                    );
                 }
             }
             collect(&format!(".{package}"), file.message_type, &mut messages);
         }
-        Self {
-            messages,
-            input_types,
-        }
+        Self { messages, call_types }
     }
 
     /// The names of the calls.
     #[cfg(test)]
     pub(super) fn calls(&self) -> impl Iterator<Item = &String> {
-        self.input_types.keys()
+        self.call_types.keys()
+    }
+
+    /// Every message, by its full name.
+    #[cfg(test)]
+    pub(super) const fn all(&self) -> &BTreeMap<String, DescriptorProto> {
+        &self.messages
+    }
+
+    /// The message with this full name.
+    pub(super) fn get(&self, name: &str) -> Option<&DescriptorProto> {
+        self.messages.get(name)
+    }
+
+    /// The full names of a call's input and output type.
+    pub(super) fn types(&self, call: &str) -> Option<[&str; 2]> {
+        Some(self.call_types.get(call)?.each_ref().map(String::as_str))
     }
 
     /// The field numbers along a path in a call's input message. `None` if the path does not lead to a string or message.
     pub(super) fn numbers(&self, call: &str, path: &str) -> Option<Vec<u32>> {
-        let mut message = self.input_types.get(call)?;
+        let [mut message, _] = self.types(call)?;
         let mut numbers = Vec::new();
         let mut parts = path.split('.').peekable();
         while let Some(part) = parts.next() {
@@ -66,7 +82,7 @@ impl Messages {
             let field = fields.iter().find(|field| field.name() == part)?;
             numbers.push(u32::try_from(field.number()).ok()?);
             match field.r#type() {
-                Type::Message => message = field.type_name.as_ref()?,
+                Type::Message => message = field.type_name.as_deref()?,
                 Type::String if parts.peek().is_none() => {}
                 _ => return None,
             }
@@ -108,11 +124,16 @@ fn gather<'m>(mut message: &'m [u8], field_number: u32, values: &mut Vec<&'m [u8
             skip_field(wire_type, number, &mut message, DecodeContext::default())?;
             continue;
         }
-        let length = usize::try_from(decode_varint(&mut message)?).unwrap_or(usize::MAX);
-        let too_short = || Malformed(format!("field {number} extends past the end of the message"));
-        let (content, rest) = message.split_at_checked(length).ok_or_else(too_short)?;
-        values.push(content);
-        message = rest;
+        values.push(take_content(&mut message, number)?);
     }
     Ok(())
+}
+
+/// Consumes the length and the content of field `number` from the front of `message`.
+pub(super) fn take_content<'m>(message: &mut &'m [u8], number: u32) -> Result<&'m [u8], Malformed> {
+    let length = usize::try_from(decode_varint(message)?).unwrap_or(usize::MAX);
+    let too_short = || Malformed(format!("field {number} extends past the end of the message"));
+    let (content, rest) = message.split_at_checked(length).ok_or_else(too_short)?;
+    *message = rest;
+    Ok(content)
 }
