@@ -58,6 +58,8 @@ pub enum Command {
         #[n(1)] policy: namespace::Policy,
         /// The number of groups, a power of two. `None` is one for a new namespace and no change for an existing one.
         #[n(2)] groups: Option<u64>,
+        /// The regions that its data is restricted to. `None` is no restriction for a new namespace, and no change for an existing one.
+        #[n(3)] #[serde(skip)] regions: Option<crate::residency::Regions>,
     },
     /// Control: records that a group has been created by its only voter.
     #[n(6)]

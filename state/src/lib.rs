@@ -59,6 +59,7 @@ pub mod record;
 pub mod registry;
 pub mod rejection;
 pub mod request;
+pub mod residency;
 pub mod restore;
 pub mod retrieval;
 pub mod revision;

@@ -1,7 +1,7 @@
 //! Namespaces: separate groups for some entities, and the failures that those groups have to survive.
 //!
 //! A namespace's span is assigned once, and splits add groups to it. The namespace `default` has the groups that the cluster was created
-//! with. It also holds all named objects without rows: models, jobs, datasets, drift windows, runs.
+//! with. A namespace that is a project's home also holds its named objects: models, jobs, datasets, drift windows, runs.
 
 use std::fmt;
 
@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+use crate::residency::Regions;
 use crate::slot::Span;
 
 /// The namespace that every cluster has from the start.
@@ -87,6 +88,11 @@ pub struct Namespace {
     /// When it was created.
     #[n(3)]
     pub created_at: Timestamp,
+    /// The regions that its data is restricted to. Since cluster version 3.
+    #[n(4)]
+    #[cbor(skip_if = "Regions::is_anywhere")]
+    #[serde(skip)]
+    pub regions: Regions,
 }
 
 impl Namespace {

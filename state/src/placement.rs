@@ -21,6 +21,9 @@
 //!    preferred again once it returns.
 //! 8. *Minimal movement.* A joining node takes its share and nothing else moves; a leaving node gives up its replicas.
 //!
+//! All goals apply within a group's regions. A voter outside them stays only in place of a node inside that is draining or
+//! unresponsive, or while no node inside is available; none is ever added.
+//!
 //! The planner has no clock: its input lists the unresponsive and dead nodes.
 
 mod balance;
@@ -36,6 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
+use crate::residency::Regions;
 use crate::topology::{Node, Pins, Placement, Weight};
 
 pub use self::cost::is_close;
@@ -64,6 +68,8 @@ pub struct Problem {
 pub struct Demand {
     /// Its placement policy.
     pub policy: Policy,
+    /// The regions of the nodes that may hold its replicas.
+    pub regions: Regions,
     /// Its current weight.
     pub weight: Weight,
 }
@@ -72,6 +78,7 @@ pub struct Demand {
 struct Group<'a> {
     id: GroupId,
     policy: &'a Policy,
+    regions: &'a Regions,
     /// The weight that the plan is based on: the previous one if it is close to the current one.
     weight: Weight,
     /// The cost of a replica.
@@ -82,6 +89,14 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
+    /// Whether a node is in the group's regions.
+    fn admits(&self, fleet: &Fleet<'_>, node: NodeId) -> bool {
+        self.regions.is_anywhere()
+            || fleet
+                .get(node)
+                .is_some_and(|node| self.regions.admits(&node.region))
+    }
+
     /// Whether the group exists, or has never been placed, so that no node has been appointed to create it.
     fn is_created(&self) -> bool {
         self.before.is_created() || self.before.voters.is_empty()

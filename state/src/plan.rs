@@ -31,6 +31,7 @@ mod placement;
 mod protection;
 mod registry;
 mod requests;
+mod residency;
 mod rows;
 mod sealing;
 mod source;
@@ -112,7 +113,7 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     let mut draft = Draft::new(view, position, clock, &request.by);
     draft.is_from_client = request.origin.is_some();
     let validated = audit::check(request).map_err(PlanError::Rejected);
-    let outcome = match validated.and_then(|()| decide(&mut draft, request)) {
+    let outcome = match validated.and_then(|()| decide_within_regions(&mut draft, request)) {
         Ok(output) => {
             stored_rows::count(&mut draft, request, output.fragment().1)?;
             Ok(output)
@@ -138,6 +139,15 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     })
 }
 
+/// Decides a command, and rejects it if a definition that it writes violates data residency.
+fn decide_within_regions(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
+    let output = decide(draft, request)?;
+    if !request.command.is_high_volume() {
+        residency::check_definitions(draft)?;
+    }
+    Ok(output)
+}
+
 /// Dispatches each command to its handler. Formatted manually as a table.
 #[rustfmt::skip]
 fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
@@ -147,7 +157,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::UpdateNode(id, spec) => topology::update(draft, *id, spec),
         Command::SetNodeState(id, state) => topology::set_state(draft, *id, *state),
         Command::SetPlacement { group, expected, placement } => placement::set(draft, *group, *expected, placement),
-        Command::PutNamespace { name, policy, groups } => namespace::put(draft, name, policy, *groups),
+        Command::PutNamespace { name, policy, groups, regions } => namespace::put(draft, name, (policy, regions.as_ref()), *groups),
         Command::RaiseVersion => topology::raise_version(draft),
         Command::SetReplicationFactor(factor) => topology::set_factor(draft, *factor),
         Command::Fence(is_fenced) => fence::set(draft, *is_fenced),

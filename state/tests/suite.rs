@@ -33,6 +33,7 @@ mod prediction_log;
 mod protection;
 mod rejections;
 mod replication;
+mod residency;
 mod restore;
 mod retention;
 mod rollouts;

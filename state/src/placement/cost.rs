@@ -54,6 +54,7 @@ pub(super) fn groups<'a>(problem: &'a Problem, previous: &BTreeMap<GroupId, Plac
             Group {
                 id: *id,
                 policy: &demand.policy,
+                regions: &demand.regions,
                 weight,
                 replica_cost: BASE + bytes + load / 2 / STEP * STEP,
                 leader_cost: BASE + load,

@@ -51,6 +51,9 @@ fn choose(
     }
     let region = |node: &NodeId| fleet.get(*node).map(|node| node.region.as_str());
     let mut covered: BTreeSet<&str> = voters.iter().filter_map(region).collect();
+    // The other regions need no learner.
+    let all = fleet.iter().map(|node| node.region.as_str());
+    covered.extend(all.filter(|region| !group.regions.admits(region)));
     let mut chosen = BTreeSet::new();
     let stays = |node: &&NodeId| {
         fleet

@@ -7,6 +7,7 @@ use super::spread::{score, with_swap};
 use super::{Fleet, Problem, fleet::Eligibility};
 use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
+use crate::residency::{ANYWHERE, Regions};
 use crate::topology::Placement;
 
 /// The reason for a move.
@@ -74,6 +75,10 @@ pub fn moves(
             problem,
             fleet: &fleet,
             policy,
+            regions: problem
+                .groups
+                .get(group)
+                .map_or(&ANYWHERE, |demand| &demand.regions),
             voters: &current.voters,
         };
         for (from, to) in pairs(&current.voters, &planned.voters) {
@@ -130,6 +135,7 @@ struct Explainer<'a> {
     problem: &'a Problem,
     fleet: &'a Fleet<'a>,
     policy: &'a Policy,
+    regions: &'a Regions,
     voters: &'a BTreeSet<NodeId>,
 }
 
@@ -162,6 +168,14 @@ impl Explainer<'_> {
                     .is_none_or(|eligibility| eligibility != Eligibility::Open) =>
             {
                 MoveReason::Leaving
+            }
+            (Some(from), _)
+                if self
+                    .fleet
+                    .get(from)
+                    .is_some_and(|node| !self.regions.admits(&node.region)) =>
+            {
+                MoveReason::Policy
             }
             (Some(_), None) => MoveReason::Surplus,
             (Some(_), Some(_)) => MoveReason::Balance,

@@ -72,18 +72,38 @@ impl Assignment<'_> {
         self.costs.get(&node).copied().unwrap_or(0)
     }
 
-    /// Adjusts a group's voter count. Leaving nodes are removed first and re-added only as a last resort.
+    /// Whether a node is in a group's regions.
+    fn admits(&self, group: usize, node: NodeId) -> bool {
+        self.groups[group].admits(self.fleet, node)
+    }
+
+    /// The nodes in a group's regions that have this eligibility and are not its voters.
+    fn candidates(&self, group: usize, eligibility: Eligibility) -> impl Iterator<Item = NodeId> {
+        self.fleet.iter().map(|node| node.id).filter(move |node| {
+            self.fleet.eligibility(*node) == Some(eligibility)
+                && self.admits(group, *node)
+                && !self.voters[group].contains(node)
+        })
+    }
+
+    /// Adjusts a group's voter count. Leaving nodes, and then nodes outside its regions, are removed first and re-added only as a
+    /// last resort.
     fn resize(&mut self, group: usize, voters: usize) {
-        let current = self.voters[group].clone();
-        let others = self
-            .fleet
-            .open()
-            .iter()
-            .filter(|node| !current.contains(node))
-            .count();
-        let desired = largest_odd(voters.min(current.len() + others));
+        let current = self.voters[group].iter().copied();
+        let (inside, outside): (Vec<NodeId>, Vec<NodeId>) =
+            current.partition(|node| self.admits(group, *node));
+        let available = match inside.len() + self.candidates(group, Eligibility::Open).count() {
+            0 => outside.len(),
+            found => {
+                found
+                    + outside
+                        .len()
+                        .min(self.candidates(group, Eligibility::Holding).count())
+            }
+        };
+        let desired = largest_odd(voters.min(available));
         let is_leaving = |node: &NodeId| self.fleet.eligibility(*node) == Some(Eligibility::Leaving);
-        let leaving: Vec<NodeId> = current.into_iter().filter(is_leaving).collect();
+        let leaving: Vec<NodeId> = inside.into_iter().filter(is_leaving).chain(outside).collect();
         for node in &leaving {
             self.remove(group, *node);
         }
@@ -120,7 +140,7 @@ impl Assignment<'_> {
         let others = self.fleet.open().iter().copied();
         let is_learner = |node: &NodeId| self.groups[group].before.learners.contains(node);
         others
-            .filter(|node| !self.voters[group].contains(node))
+            .filter(|node| !self.voters[group].contains(node) && self.admits(group, *node))
             .max_by_key(|node| {
                 let score = self.score_with(group, None, Some(*node));
                 (score, is_learner(node), Reverse(self.cost(*node)), Reverse(*node))
@@ -132,7 +152,10 @@ impl Assignment<'_> {
         let current_score = self.score_with(group, None, None);
         let voters = &self.voters[group];
         let open = self.fleet.open();
-        let outsiders = open.iter().copied().filter(|node| !voters.contains(node));
+        let outsiders = open
+            .iter()
+            .copied()
+            .filter(|node| !voters.contains(node) && self.admits(group, *node));
         let leavers = || open.iter().copied().filter(|node| voters.contains(node));
         let exchanges = outsiders.flat_map(|into| leavers().map(move |out| (out, into)));
         let best = exchanges
@@ -163,6 +186,7 @@ impl Assignment<'_> {
             && !(before.pins.replicas && self.voters[group] == before.voters)
             && self.voters[group].contains(&out)
             && !self.voters[group].contains(&into)
+            && self.admits(group, into)
             && self.score_with(group, Some(out), Some(into)) >= self.score_with(group, None, None)
     }
 }

@@ -205,6 +205,11 @@ impl<'a> Draft<'a> {
         self.erases = true;
     }
 
+    /// The changes so far.
+    pub(super) fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
     /// The pending change to `key`: `Some(None)` if deleted, `None` if unchanged.
     pub(super) fn pending_change(&self, key: &Key) -> Option<Option<&Record>> {
         self.changes.iter().find_map(|change| match change {

@@ -13,9 +13,10 @@ use crate::output::CommandOutput;
 use crate::placement::feasible;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_name, ensure, invalid, wrong_state};
-use crate::plan::{placement, split, topology};
+use crate::plan::{placement, residency, split, topology};
 use crate::record::Record;
 use crate::rejection::Rejection;
+use crate::residency::Regions;
 use crate::slot::{SLOTS, Span};
 use crate::topology::{Cluster, Placement};
 
@@ -26,12 +27,18 @@ pub(super) fn put_default(draft: &mut Draft<'_>, groups: u64) {
         span: Span::initial(groups),
         policy: Policy::Anywhere,
         created_at: draft.now,
+        regions: Regions::default(),
     };
     draft.put(Key::Namespace(namespace.name.clone()), namespace);
 }
 
-/// Creates a namespace, or changes its policy.
-pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Option<u64>) -> PlanResult {
+/// Creates a namespace, or changes its policy and regions. Without `regions`, it keeps those that it has.
+pub(super) fn put(
+    draft: &mut Draft<'_>,
+    name: &str,
+    (policy, regions): (&Policy, Option<&Regions>),
+    groups: Option<u64>,
+) -> PlanResult {
     let cluster = topology::cluster(draft)?;
     check_name("name", name)?;
     let key = Key::Namespace(name.to_owned());
@@ -47,6 +54,15 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Op
         );
         return Err(invalid("groups", reason).into());
     }
+    let current = existing.as_ref().map(|existing| &existing.regions);
+    let regions = regions.or(current).cloned().unwrap_or_default();
+    if existing
+        .as_ref()
+        .is_some_and(|existing| existing.policy == *policy && existing.regions == regions)
+    {
+        return Ok(CommandOutput::Done);
+    }
+    residency::check_regions(draft, (policy, &regions), existing.as_ref())?;
     if existing
         .as_ref()
         .is_none_or(|existing| existing.policy != *policy)
@@ -55,19 +71,20 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Op
         feasible(policy, nodes.iter()).map_err(|reason| invalid("policy", reason))?;
     }
     let namespace = match existing {
-        Some(existing) if existing.policy == *policy => return Ok(CommandOutput::Done),
         Some(existing) => Namespace {
             policy: policy.clone(),
+            regions,
             ..existing
         },
         None => {
-            let span = allocate_groups(draft, cluster, policy, groups.unwrap_or(1))?;
+            let span = allocate_groups(draft, cluster, (policy, &regions), groups.unwrap_or(1))?;
             let (name, policy) = (name.to_owned(), policy.clone());
             Namespace {
                 name,
                 span,
                 policy,
                 created_at: draft.now,
+                regions,
             }
         }
     };
@@ -81,6 +98,12 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError>
     ensure(name != DEFAULT_NAMESPACE, "name", || {
         format!("`{name}` holds the model registry and cannot be deleted")
     })?;
+    // Its groups would take the remaining log entries with them to any node.
+    if !namespace.regions.is_anywhere() {
+        let state = format!("restricted to {}", namespace.regions);
+        let hint = format!("lift that first with `covey namespace restrict {name} --lift`");
+        return Err(wrong_state("namespace", name, state, hint).into());
+    }
     let has_rows = |(_, record): &(Key, Record)| matches!(record, Record::View(view) if view.span == namespace.span && !view.loads.is_empty());
     if draft
         .list(&Key::DeletedView(ViewId::new(0)))?
@@ -110,11 +133,13 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError>
 fn allocate_groups(
     draft: &mut Draft<'_>,
     cluster: Cluster,
-    policy: &Policy,
+    (policy, regions): (&Policy, &Regions),
     groups: u64,
 ) -> Result<Span, PlanError> {
+    // Spare groups can be on any node.
     if let Some(spare) = all(draft)?
         .into_iter()
+        .filter(|_| regions.is_anywhere())
         .find(|it| it.is_deleted() && it.span.groups == groups && it.policy == *policy)
     {
         draft.delete(Key::Namespace(spare.name));
@@ -137,7 +162,8 @@ fn allocate_groups(
         }
         .into());
     }
-    let is_eligible = |region: &str| policy.home().is_none_or(|home| home == region);
+    let is_eligible =
+        |region: &str| regions.admits(region) && policy.home().is_none_or(|home| home == region);
     let nodes = topology::nodes(draft)?;
     let creators = nodes
         .iter()
@@ -181,11 +207,16 @@ pub(super) fn require_ready(draft: &Draft<'_>, name: &str) -> Result<Namespace, 
 
 /// The policy of a group's namespace. The control group belongs to none and has the default policy.
 pub(super) fn policy_of(draft: &Draft<'_>, group: GroupId) -> Result<Policy, PlanError> {
-    let group = split::table(draft)?.root(group);
-    let owner = all(draft)?
-        .into_iter()
-        .find(|namespace| namespace.span.contains(group));
+    let owner = of_group(draft, group)?;
     Ok(owner.map(|namespace| namespace.policy).unwrap_or_default())
+}
+
+/// The namespace of a data group.
+pub(super) fn of_group(draft: &Draft<'_>, group: GroupId) -> Result<Option<Namespace>, PlanError> {
+    let root = split::table(draft)?.root(group);
+    Ok(all(draft)?
+        .into_iter()
+        .find(|namespace| namespace.span.contains(root)))
 }
 
 /// All namespaces.

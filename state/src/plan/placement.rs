@@ -13,7 +13,7 @@ use crate::output::CommandOutput;
 use crate::placement::score;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{conflict, ensure, invalid, wrong_state};
-use crate::plan::{namespace, topology};
+use crate::plan::{namespace, residency, topology};
 use crate::record::Record;
 use crate::state_reader::Fault;
 use crate::topology::{Node, NodeState, Placement};
@@ -27,6 +27,7 @@ pub(super) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placemen
         return Err(conflict("placement", &name, expected.to_string(), found).into());
     }
     check_consistent(draft, group, placement)?;
+    residency::check_placement(draft, group, (&current, placement))?;
     if !current.is_created() {
         ensure(placement.voters.len() == 1, "placement.voters", || {
             format!("group {group} has not been made yet, so only the node that is to make it votes")

@@ -12,7 +12,7 @@ use crate::output::CommandOutput;
 use crate::placement::{feasible, largest_odd};
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_text, check_token, ensure, wrong_state};
-use crate::plan::{namespace, placement};
+use crate::plan::{namespace, placement, residency};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::slot::SLOTS;
@@ -195,6 +195,7 @@ pub(super) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> Plan
         certificate: node.certificate.clone().or_else(|| spec.certificate.clone()),
         ..new_node(draft, id, spec)
     };
+    residency::check_relabeled(draft, &node, &updated)?;
     if updated != node {
         draft.put(Key::Node(id), updated);
     }
@@ -321,13 +322,21 @@ fn check_can_decommission(draft: &Draft<'_>, leaving: &Node) -> Result<(), PlanE
     let reject = |state: String, hint: &str| wrong_state("node", &leaving.id.to_string(), state, hint);
     for namespace in namespace::all(draft)? {
         let desired = namespace.policy.voters(cluster.replication_factor as usize);
-        let voters = |nodes: &[Node]| largest_odd(desired.min(nodes.len()));
+        let regions = &namespace.regions;
+        let voters = |nodes: &[Node]| largest_odd(desired.min(residency::inside(regions, nodes).count()));
         let (before, after) = (voters(&with), voters(&without));
         if after < before {
             let state = format!("needed: without it each group would have {after} of {before} voters");
-            return Err(reject(state, "add a node first").into());
+            let hint = match regions.is_anywhere() {
+                true => "add a node first".to_owned(),
+                false => format!(
+                    "add a node in {regions} first, for namespace `{}`",
+                    namespace.name
+                ),
+            };
+            return Err(reject(state, &hint).into());
         }
-        let check_policy = |nodes: &[Node]| feasible(&namespace.policy, nodes.iter());
+        let check_policy = |nodes: &[Node]| feasible(&namespace.policy, residency::inside(regions, nodes));
         if let (Ok(()), Err(reason)) = (check_policy(&with), check_policy(&without)) {
             let state = format!("needed by namespace `{}`: {reason}", namespace.name);
             return Err(reject(state, "add a node first, or change the namespace's policy").into());

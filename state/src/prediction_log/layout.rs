@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::id::GroupId;
-use crate::slot::{SLOTS, group_of_slot, slot_of};
+use crate::slot::{SLOTS, Span, slot_of};
 use crate::split::SlotTable;
 
 /// The number of slots of one prediction log, and so its maximum number of groups. More would leave few rows per record, and make
@@ -28,8 +28,8 @@ pub struct LogLayout {
 }
 
 impl LogLayout {
-    /// The layout in a cluster that was created with `groups` data groups.
-    pub fn new(deployment: &str, groups: u64, table: &SlotTable) -> Self {
+    /// The layout over the groups of the deployment's home namespace.
+    pub fn new(deployment: &str, span: Span, table: &SlotTable) -> Self {
         let first = slot_of(deployment.as_bytes());
         let owners_of = |offset: u16| {
             let slot = (first + offset) % SLOTS;
@@ -38,12 +38,12 @@ impl LogLayout {
                 cuts.find(|cut| cut.shard.contains(slot)).map(|cut| cut.child)
             };
             let mut owners: Vec<GroupId> =
-                std::iter::successors(Some(group_of_slot(slot, groups)), child).collect();
+                std::iter::successors(Some(span.root_of_slot(slot)), child).collect();
             owners.reverse();
             owners
         };
         Self {
-            home: group_of_slot(first, groups),
+            home: span.root_of_slot(first),
             owners: (0..LOG_SLOTS).map(owners_of).collect(),
         }
     }
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn ids_are_spread_evenly_over_a_bounded_number_of_groups() {
         for (groups, used) in [(1, 1), (8, 8), (64, 64), (1_024, 64)] {
-            let layout = LogLayout::new("fraud", groups, &SlotTable::default());
+            let layout = LogLayout::new("fraud", Span::initial(groups), &SlotTable::default());
             let mut counts: BTreeMap<GroupId, usize> = BTreeMap::new();
             for number in 0..used * 500 {
                 *counts.entry(layout.owners(&format!("p{number}"))[0]).or_default() += 1;
@@ -91,6 +91,13 @@ mod tests {
     }
 
     #[test]
+    fn log_stays_in_the_groups_of_its_home() {
+        let span = Span { first: 5, groups: 2 };
+        let layout = LogLayout::new("risk.fraud", span, &SlotTable::default());
+        assert_eq!(layout.all(), span.roots().collect::<BTreeSet<_>>());
+    }
+
+    #[test]
     fn split_gives_a_slot_to_the_child_and_remembers_the_parent() {
         let (parent, child) = (GroupId::new(1), GroupId::new(2));
         let (_, shard) = Shard::ALL.halves().unwrap();
@@ -102,7 +109,7 @@ mod tests {
         };
         let mut table = SlotTable::default();
         table.cuts.insert(parent, vec![cut]);
-        let layout = LogLayout::new("fraud", 1, &table);
+        let layout = LogLayout::new("fraud", Span::initial(1), &table);
         for id in (0..100).map(|number| format!("p{number}")) {
             let expected = match shard.contains(slot_of_prediction("fraud", &id)) {
                 true => vec![child, parent],

@@ -195,7 +195,7 @@ fn topology() -> impl Strategy<Value = Command> {
             placement,
         }),
         2 => (select(vec!["default", "cards", "shops"]), policy, prop::option::of(1u64..4)).prop_map(
-            |(name, policy, groups)| Command::PutNamespace { name: name.to_owned(), policy, groups }
+            |(name, policy, groups)| Command::PutNamespace { name: name.to_owned(), policy, groups, regions: None }
         ),
         2 => (1u64..6, 1u64..5).prop_map(|(group, node)| Command::FoundGroup {
             group: GroupId::new(group),

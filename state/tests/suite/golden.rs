@@ -128,6 +128,7 @@ fn namespace_gets_its_own_groups_and_a_home_region() {
         name: "payments".to_owned(),
         policy,
         groups,
+        regions: None,
     };
     let home = || Policy::SurviveZone {
         home: "eu".to_owned(),

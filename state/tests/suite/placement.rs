@@ -3,6 +3,7 @@
 mod accepted;
 mod clusters;
 mod properties;
+mod regions;
 mod scenarios;
 
 use std::collections::BTreeSet;

@@ -42,6 +42,7 @@ fn a_namespace_that_survives_a_zone_keeps_the_factor_above_one() {
         name: "default".to_owned(),
         policy,
         groups: None,
+        regions: None,
     };
     let home = "eu".to_owned();
     assert!(world.execute(put(Policy::SurviveZone { home })).is_ok());

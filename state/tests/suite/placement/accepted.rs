@@ -43,6 +43,7 @@ fn control(problem: &Problem, before: &Placements) -> TestGroup {
                 groups: 1,
             },
             policy: demand.policy.clone(),
+            regions: demand.regions.clone(),
             created_at: Timestamp::default(),
         };
         (Key::Namespace(namespace.name.clone()), Record::from(namespace))

@@ -110,7 +110,14 @@ pub(crate) fn history() -> impl Strategy<Value = Vec<Problem>> {
                 } else {
                     Policy::Anywhere
                 };
-                (GroupId::new(group), Demand { policy, weight })
+                (
+                    GroupId::new(group),
+                    Demand {
+                        policy,
+                        weight,
+                        ..Demand::default()
+                    },
+                )
             };
             let groups = (0..=groups).zip(weights).map(demand).collect();
             Problem {

@@ -153,6 +153,7 @@ fn namespace_group_count_is_a_fixed_power_of_two() {
         name: name.to_owned(),
         policy: Policy::Anywhere,
         groups: Some(groups),
+        regions: None,
     };
     let mut world = TestGroup::after([samples::init(), put("cards", 2)]);
     let expected = "groups is invalid: 4, but namespace `cards` has 2 for ever";
