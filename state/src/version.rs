@@ -137,6 +137,7 @@ fn needs_v3(command: &Command) -> bool {
             report.has_v3_results() || alert.iter().any(|alert| !alert.segments.is_empty())
         }
         Command::ScorePairs(_) | Command::FinishGate(_) => true,
+        Command::PutNamespace { regions, .. } => regions.is_some(),
         Command::PutView(view) if view.aggregates.iter().any(Aggregate::needs_v3) => true,
         Command::InstallSchema(view) if view.definition.aggregates.iter().any(Aggregate::needs_v3) => true,
         Command::PutService(service) if service.transformations.iter().any(|it| it.expression.needs_v3()) => {
