@@ -8,6 +8,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, Timestamp};
+use crate::project::SEPARATOR;
 
 /// Maximum number of concurrent alerts per rule.
 pub const ACTIVE_ALERTS_MAX: usize = 1_000;
@@ -176,6 +177,11 @@ impl AlertSignal {
         )
     }
 
+    /// Whether the signal concerns the cluster instead of the objects of a project.
+    pub fn is_cluster_wide(self) -> bool {
+        self.is_finding() || matches!(self, Self::Backup | Self::Mirror)
+    }
+
     /// Whether the signal is a topic of `covey doctor` findings.
     pub fn is_finding(self) -> bool {
         (Self::Node..=Self::Settings).contains(&self)
@@ -244,8 +250,13 @@ pub struct AlertRule {
 }
 
 impl AlertRule {
-    /// Whether the rule applies to `name`.
-    pub fn applies_to(&self, name: &str) -> bool {
+    /// Whether the rule applies to the object with this stored name. A project's rule applies only to its own objects, by their local
+    /// names. A rule of the default project applies to the whole cluster.
+    pub fn applies_to(&self, stored: &str) -> bool {
+        let qualifier = self.name.find(SEPARATOR).map_or("", |end| &self.name[..=end]);
+        let Some(name) = stored.strip_prefix(qualifier) else {
+            return false;
+        };
         match self.of.strip_suffix('*') {
             Some(prefix) => name.starts_with(prefix),
             None => self.of.is_empty() || self.of == name,

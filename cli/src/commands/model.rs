@@ -204,7 +204,11 @@ pub(crate) async fn version_of(
 /// The names of the deployments that have a replica serving this version.
 async fn deployments_of(client: &Client, version: &v1::ModelVersion) -> Result<Vec<Json>, CliError> {
     let request = v1::ListDeploymentsRequest::default();
-    let reply = client.serving().list_deployments(request).await?.into_inner();
+    let reply = match client.serving().list_deployments(request).await {
+        // The caller may describe no deployment.
+        Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(Vec::new()),
+        reply => reply?.into_inner(),
+    };
     let serve = |deployment: v1::Deployment| {
         let spec = deployment.spec.filter(|spec| spec.model == version.model)?;
         let mut replicas = deployment.replicas.iter();

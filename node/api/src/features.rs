@@ -121,7 +121,7 @@ impl Features for FeaturesApi {
         let caller = Caller::of(&request);
         let mut request = request.into_inner();
         self.unpack(&caller, "rows", &mut request.rows)?;
-        let batch = parse_push(request, caller.request_id)?;
+        let batch = parse_push(request, &caller, caller.request_id)?;
         let outcome = push::push(&self.ctx, &caller, batch).await?;
         Ok(Response::new(push_reply(outcome)))
     }
@@ -136,7 +136,7 @@ impl Features for FeaturesApi {
             let mut batch = batch.map_err(broken_stream)?;
             arrow_table::unpack_queued(memory, "rows", &mut batch.rows).await?;
             // Each batch is a separate request. If the client gave it no id, it gets a new one.
-            parse_push(batch, Uuid::new_v4().as_u128())
+            parse_push(batch, memory.1, Uuid::new_v4().as_u128())
         });
         let outcome = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
         Ok(Response::new(push_reply(outcome)))

@@ -46,7 +46,7 @@ use tokio::time::Instant;
 pub use diagnosis::{describe_drift, ineffective_drift_settings};
 pub use distribution::distribution;
 pub use labels::{mature_labels, record_labels};
-pub use listing::{alerts, reports};
+pub use listing::{alerts, listed_reports, reports};
 pub use model_task::{ModelTask, model_task};
 pub use prediction_buffer::LoggedColumns;
 pub use quality::{check_quality_settings, ineffective_quality_settings, newest_performance, performance};

@@ -37,12 +37,25 @@ pub async fn reports(
     caller: &Caller,
     request: &v1::ListDriftRequest,
 ) -> Result<Vec<v1::DriftReport>, Failure> {
-    let found = stored_reports(context, caller, request).await?.into_iter();
-    let report = |report: (VersionId, Timestamp, DriftReport)| v1::DriftReport {
-        segment: request.segment.clone(),
-        ..v1::DriftReport::from(report)
+    listed_reports(context, caller, request, &|_| true).await
+}
+
+/// Like [`reports`], only of the deployments that are listed.
+pub async fn listed_reports(
+    context: &Context,
+    caller: &Caller,
+    request: &v1::ListDriftRequest,
+    is_listed: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Vec<v1::DriftReport>, Failure> {
+    let found = select(context, caller, request, Kind::Reports).await?.into_iter();
+    let report = |(deployment, start, version, record): Entry| match record {
+        Record::DriftReport(report) if is_listed(&deployment) => Some(v1::DriftReport {
+            segment: request.segment.clone(),
+            ..v1::DriftReport::from((version, start, report))
+        }),
+        _ => None,
     };
-    Ok(found.map(report).collect())
+    Ok(found.filter_map(report).collect())
 }
 
 /// The selected alerts of a deployment, oldest window first.

@@ -5,6 +5,7 @@ mod activity;
 mod artifacts;
 mod inference;
 mod models;
+mod objects;
 mod signals;
 mod usage;
 
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use covey_state::NodeId;
+use covey_state::access::ObjectKind;
 use prometheus::{
     Counter, Encoder, GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
     IntGaugeVec, Opts, Registry, TextEncoder, exponential_buckets,
@@ -204,8 +206,14 @@ impl Metrics {
 
     /// All metrics in Prometheus' text format.
     pub fn text(&self) -> Result<String, Failure> {
+        self.listed_text(|_, _| true)
+    }
+
+    /// Like [`Self::text`], without the series of objects that are not listed.
+    pub fn listed_text(&self, is_listed: impl Fn(ObjectKind, &str) -> bool) -> Result<String, Failure> {
         let (mut families, mut bytes) = (self.registry.gather(), Vec::new());
         families.extend(self.signals.families().map_err(metrics_error)?);
+        objects::retain_listed(&mut families, is_listed);
         families.sort_by(|one, other| one.name().cmp(other.name()));
         TextEncoder::new()
             .encode(&families, &mut bytes)

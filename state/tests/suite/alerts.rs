@@ -233,3 +233,15 @@ fn recovery_point_never_moves_back_or_into_the_future() {
     assert_eq!(cluster.backup_as_of, Some(Timestamp::from_micros(9)));
     assert!(cluster.mirror_as_of.is_some_and(|as_of| as_of < Timestamp::MAX));
 }
+
+#[test]
+fn rule_of_a_project_applies_only_to_its_own_objects() {
+    let applies = |name: &str, of: &str, object: &str| {
+        let (name, of) = (name.to_owned(), of.to_owned());
+        AlertRule { name, of, ..rule() }.applies_to(object)
+    };
+    assert!(applies("risk.slow", "", "risk.fraud") && applies("risk.slow", "fr*", "risk.fraud"));
+    assert!(!applies("risk.slow", "", "fraud") && !applies("risk.slow", "*", "risky.fraud"));
+    assert!(!applies("risk.slow", "ads.fraud", "ads.fraud"));
+    assert!(applies("slow", "", "risk.fraud") && applies("slow", "risk.*", "risk.fraud"));
+}

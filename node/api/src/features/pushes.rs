@@ -2,11 +2,16 @@
 
 use covey_features::push::{Push, PushId, PushSummary};
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
 use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
 use covey_state::producer::{SOURCE_PREFIX, is_upload};
+use covey_state::project::{DEFAULT_PROJECT, project_of};
 use tonic::{Code, Status};
+
+/// The prefix under which the producers of a project's views are stored, so that each project has its own sequence numbers.
+const PROJECT_PREFIX: &str = "covey:project/";
 
 /// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must
 /// retry the rest, unless access was denied or the batch can never fit.
@@ -32,7 +37,7 @@ pub(crate) fn broken_stream(status: Status) -> Failure {
 }
 
 /// Converts a push request. `fallback` is the id to use if it has none.
-pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
+pub(crate) fn parse_push(request: v1::PushRequest, caller: &Caller, fallback: u128) -> Result<Push, Failure> {
     let v1::PushRequest {
         view,
         rows,
@@ -46,8 +51,9 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
     } = request;
     let rows = TableRows::from_wire_lenient("rows", rows.unwrap_or_default())?;
     let id = match (producer.is_empty(), request_id.is_empty()) {
-        (false, _) if producer.starts_with(SOURCE_PREFIX) => {
-            let reason = format!("names that begin with `{SOURCE_PREFIX}` are reserved");
+        (false, _) if producer.starts_with(SOURCE_PREFIX) || producer.starts_with(PROJECT_PREFIX) => {
+            let reason =
+                format!("names that begin with `{SOURCE_PREFIX}` or `{PROJECT_PREFIX}` are reserved");
             return Err(Failure::invalid("producer", reason));
         }
         (false, _) if load > 0 && !is_upload(&producer) => {
@@ -56,7 +62,10 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
             );
             return Err(Failure::invalid("producer", reason));
         }
-        (false, _) => PushId::Producer(producer, sequence),
+        (false, _) => match project_of(&view) {
+            DEFAULT_PROJECT => PushId::Producer(producer, sequence),
+            project => PushId::Producer(format!("{PROJECT_PREFIX}{project}:{producer}"), sequence),
+        },
         (true, true) => PushId::Unique(fallback),
         (true, false) => {
             let bytes: [u8; 16] = request_id.as_ref().try_into().map_err(|_| {
@@ -65,7 +74,7 @@ pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Pus
                     format!("{} bytes; it must have 16 or none", request_id.len()),
                 )
             })?;
-            PushId::Unique(u128::from_be_bytes(bytes))
+            PushId::Unique(caller.isolated_id(u128::from_be_bytes(bytes)))
         }
     };
     Ok(Push {

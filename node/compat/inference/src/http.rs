@@ -5,11 +5,15 @@ mod predict;
 mod settings;
 
 use axum::Router;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{FromRequestParts, Path};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use covey_http::body::{self, error_response};
 use covey_proto::convert::inference::error::InferError;
+use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use serde::Deserialize;
 use serde_json::json;
@@ -20,10 +24,32 @@ use super::InferenceApi;
 /// A model in the path of a request.
 #[derive(Debug, Clone, Deserialize)]
 struct Model {
+    /// The stored name of the deployment. In KServe V1, a colon and the method may follow it.
+    #[serde(alias = "call")]
     model: String,
     /// Empty for the version that is served.
     #[serde(default)]
     version: String,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Model {
+    type Rejection = PathRejection;
+
+    /// Resolves the name in the request's project, as admission control did to authorize it.
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, PathRejection> {
+        let Path(mut path) = Path::<Self>::from_request_parts(parts, state).await?;
+        let scope = parts.extensions.get::<Caller>().map(Caller::scope);
+        if let Some(scope) = scope {
+            let (name, method) = path
+                .model
+                .split_at(path.model.find(':').unwrap_or(path.model.len()));
+            let stored = scope.resolve(name);
+            if stored != name {
+                path.model = format!("{stored}{method}");
+            }
+        }
+        Ok(path)
+    }
 }
 
 /// An error response.

@@ -30,6 +30,7 @@ use covey_proto::inference::{
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_serving::ReplicaTable;
+use covey_state::access::ObjectKind;
 use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status, Streaming};
@@ -110,8 +111,10 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<ModelStatisticsRequest>,
     ) -> Result<Response<ModelStatisticsResponse>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
         let ModelStatisticsRequest { name, version } = request.into_inner();
-        let model_stats = self.statistics((&name, &version)).await?;
+        let mut model_stats = self.statistics((&name, &version)).await?;
+        model_stats.retain(|model| !name.is_empty() || visibility.lists(ObjectKind::Deployment, &model.name));
         Ok(Response::new(ModelStatisticsResponse { model_stats }))
     }
 
@@ -145,8 +148,11 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<RepositoryIndexRequest>,
     ) -> Result<Response<RepositoryIndexResponse>, Status> {
-        let caller = Caller::of(&request);
-        let index = self.index(&caller, request.into_inner().ready).await?;
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let mut index = self.index(&caller, request.into_inner().ready).await?;
+        index
+            .models
+            .retain(|model| visibility.lists(ObjectKind::Deployment, &model.name));
         Ok(Response::new(index))
     }
 

@@ -123,7 +123,7 @@ fn version_entry<'a>(
     &mut deployment.versions[index]
 }
 
-fn label<'a>(metric: &'a Metric, name: &str) -> &'a str {
+pub(super) fn label<'a>(metric: &'a Metric, name: &str) -> &'a str {
     let mut labels = metric.get_label().iter();
     labels
         .find(|label| label.name() == name)

@@ -48,6 +48,12 @@ impl Webhook {
         self.url.authority().map_or("", |authority| authority.as_str())
     }
 
+    /// The URL without its query. The path may hold a secret, so it must not be shown.
+    pub fn location(&self) -> String {
+        let scheme = self.url.scheme_str().unwrap_or_default();
+        format!("{scheme}://{}{}", self.host(), self.url.path())
+    }
+
     /// Posts a JSON body with additional headers. The response body is not read.
     ///
     /// # Errors

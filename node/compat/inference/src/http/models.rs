@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
 use covey_http::admission::Guard;
@@ -29,7 +29,7 @@ pub(super) async fn names(State(api): State<InferenceApi>) -> Response {
 pub(super) async fn metadata(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(path): Path<Model>,
+    path: Model,
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
     let pii_policy = Guard::pii_policy(&extensions);
@@ -42,7 +42,7 @@ pub(super) async fn metadata(
 pub(super) async fn config(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(path): Path<Model>,
+    path: Model,
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
     let pii_policy = Guard::pii_policy(&extensions);
@@ -56,7 +56,7 @@ pub(super) async fn config(
 pub(super) async fn ready(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(path): Path<Model>,
+    path: Model,
 ) -> Result<Response, InferenceHttpError> {
     let ready = api.is_ready(&caller, (&path.model, &path.version)).await?;
     let code = if ready {
@@ -71,7 +71,7 @@ pub(super) async fn ready(
 pub(super) async fn is_ready(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
+    Model { model: name, .. }: Model,
 ) -> Result<Response, InferenceHttpError> {
     api.check_exists(&name)?;
     let ready = api.is_ready(&caller, (&name, "")).await?;
@@ -85,7 +85,7 @@ pub(super) async fn is_ready(
 
 pub(super) async fn statistics(
     State(api): State<InferenceApi>,
-    Path(path): Path<Model>,
+    path: Model,
 ) -> Result<Response, InferenceHttpError> {
     let model_stats = api.statistics((&path.model, &path.version)).await?;
     Ok(reply(&json::statistics(&ModelStatisticsResponse { model_stats })))
@@ -110,7 +110,7 @@ pub(super) async fn index(
 pub(super) async fn load(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(path): Path<Model>,
+    path: Model,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, InferenceHttpError> {
@@ -133,7 +133,7 @@ pub(super) async fn load(
 pub(super) async fn unload(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(path): Path<Model>,
+    path: Model,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, InferenceHttpError> {

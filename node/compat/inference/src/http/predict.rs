@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
@@ -30,7 +30,7 @@ const TEXT_BYTES: usize = 32;
 pub(super) async fn infer(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(path): Path<Model>,
+    path: Model,
     (headers, extensions): (HeaderMap, Extensions),
     body: Body,
 ) -> Result<Response, InferenceHttpError> {
@@ -105,7 +105,7 @@ fn min_element_bytes(json: &[u8]) -> usize {
 pub(super) async fn call(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    Path(call): Path<String>,
+    Model { model: call, .. }: Model,
     (headers, extensions): (HeaderMap, Extensions),
     body: Body,
 ) -> Result<Response, InferenceHttpError> {

@@ -126,17 +126,14 @@ async fn set_trace(
     Ok(trace().await)
 }
 
-async fn model_trace(
-    State(api): State<InferenceApi>,
-    Path(path): Path<Model>,
-) -> Result<Response, InferenceHttpError> {
+async fn model_trace(State(api): State<InferenceApi>, path: Model) -> Result<Response, InferenceHttpError> {
     api.check_exists(&path.model)?;
     Ok(trace().await)
 }
 
 async fn set_model_trace(
     api: State<InferenceApi>,
-    Path(path): Path<Model>,
+    path: Model,
     caller: Extension<Caller>,
     headers: HeaderMap,
     body: Body,
