@@ -50,6 +50,7 @@ async fn install_all(ctx: &Context) {
 
 async fn install(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
     let caller = &Caller::internal("schema-installer");
+    crate::suppression::replicate(ctx, caller, view.span.roots().collect()).await?;
     let command = Command::InstallSchema(view.clone());
     ctx.groups.broadcast(caller, view.span, &command).await?;
     let activate = Command::ActivateView {

@@ -29,5 +29,6 @@ pub mod scan;
 pub mod schema;
 pub mod snapshot;
 pub mod sources;
+pub mod suppression;
 mod transform;
 pub mod vector_index;

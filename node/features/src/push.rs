@@ -2,7 +2,7 @@
 //!
 //! Invariants: a request that is rejected as a whole changes nothing, and an error after a partial write reports how many rows
 //! were written. Retries with the same id are idempotent. The response counts every row exactly once per view: as accepted,
-//! rejected, already present or skipped.
+//! rejected, already present, skipped or suppressed.
 
 mod columns;
 mod commands;
@@ -13,6 +13,7 @@ mod limit;
 mod mapping;
 mod packing;
 mod routing;
+mod suppression;
 mod trace;
 mod validation;
 mod view_write;
@@ -357,6 +358,13 @@ impl PushSummary {
             .filter_map(|message| self.warnings.get(message))
             .map(|rows| rows.count)
             .sum()
+    }
+
+    /// The number of rows that were dropped because their entity is on the suppression list.
+    pub fn suppressed(&self) -> u64 {
+        self.warnings
+            .get(warnings::SUPPRESSED)
+            .map_or(0, |rows| rows.count)
     }
 
     /// Whether no group has acknowledged any row.

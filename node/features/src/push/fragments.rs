@@ -155,7 +155,7 @@ fn restore(part: &mut Part, whole: Command) {
 }
 
 /// A fragment as a part of its own. The group `keyless` stores the rows without a join key, so it gets no notes about them.
-fn select(part: &Part, fragment: &Fragment, keyless: Option<GroupId>) -> Part {
+pub(super) fn select(part: &Part, fragment: &Fragment, keyless: Option<GroupId>) -> Part {
     let rows = fragment.rows.as_slice();
     let provenance = part.provenance.as_ref().map(|provenance| match provenance {
         Provenance::Replay(replayed) => Provenance::Replay(pick(replayed, rows)),

@@ -14,8 +14,8 @@ use futures::stream::{self, StreamExt};
 
 use super::commands::{RowMetadata, ViewRows, split_into_parts};
 use super::routing::{self, Part};
-use super::warnings::PaddedKeys;
-use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout, fragments};
+use super::warnings::{PaddedKeys, SUPPRESSED};
+use super::{Push, PushId, PushSummary, Trace, ViewCounts, fanout, fragments, suppression};
 
 /// The maximum number of in-flight commands per request and view.
 const PARTS_IN_FLIGHT_MAX: usize = 16;
@@ -27,6 +27,8 @@ pub(crate) struct ViewWrite {
     pub(super) metadata: RowMetadata,
     /// Whether the parts of a group must be written one at a time.
     is_ordered: bool,
+    /// Whether the cluster has a suppression list.
+    may_be_suppressed: bool,
     padded: PaddedKeys,
     /// For a view of a stream, the number of rows without its join key.
     skipped: Option<u64>,
@@ -44,7 +46,8 @@ impl ViewWrite {
             let reason = format!("{} numbers for {} rows", input.copies.len(), input.rows.len());
             return Err(Failure::invalid("copies", reason));
         }
-        let version = ctx.control.current().version();
+        let catalog = ctx.control.current();
+        let version = catalog.version();
         let (parts, metadata) = split_into_parts((version, ctx.clock.now()), &view, input, trace)?;
         // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
         // Of two versions of an event, the later one wins. An entity's rows are cheapest to write in order.
@@ -60,6 +63,7 @@ impl ViewWrite {
             parts,
             metadata,
             is_ordered,
+            may_be_suppressed: catalog.has_suppressions,
         })
     }
 
@@ -96,6 +100,7 @@ impl ViewWrite {
             parts: Vec::new(),
             metadata: RowMetadata::new(ctx.control.current().version()),
             is_ordered: false,
+            may_be_suppressed: false,
             padded: PaddedKeys::default(),
             skipped: Some(rows as u64),
         }
@@ -115,11 +120,15 @@ impl ViewWrite {
 
     /// Proposes the commands. Returns what was written, and the first failure.
     pub(super) async fn commit(
-        self,
+        mut self,
         ctx: &Context,
         caller: &Caller,
         id: &PushId,
     ) -> (PushSummary, Option<Failure>) {
+        let suppressed = match self.may_be_suppressed {
+            true => Box::pin(suppression::filter(ctx, caller, &self.view, &mut self.parts)).await,
+            false => None,
+        };
         let (view, metadata) = (&*self.view, &self.metadata);
         let name = &view.definition.name;
         let caller = &caller.for_object(Object::named(ObjectKind::View, name.clone()));
@@ -133,6 +142,9 @@ impl ViewWrite {
             supports_bulk: metadata.version >= ClusterVersion::V3,
             ..PushSummary::default()
         };
+        summary
+            .warnings
+            .extend(suppressed.map(|rows| (SUPPRESSED.to_owned(), rows)));
         let mut first_error = None;
         while let Some((written, failure)) = results.next().await {
             summary.add(written, 0);

@@ -15,6 +15,10 @@ pub(super) const TIED: &str = "already stored, and followed by another row with 
                                events. If that row is a later correction that you want to undo, replace the view's rows: windows \
                                would count a row with a newer `created_time` as an additional event";
 
+/// The message for rows that the suppression list covers.
+pub(super) const SUPPRESSED: &str = "suppressed: the entity was erased after the row's event time, so the row is not stored; \
+                                     `covey feature suppression remove` accepts such rows again";
+
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AffectedRows {
@@ -68,6 +72,7 @@ pub(super) fn message(warning: RowWarning, view: &FeatureView) -> &'static str {
     match warning {
         RowWarning::Superseded if view.event_key.is_empty() => TIED,
         RowWarning::Superseded => SUPERSEDED,
+        RowWarning::Suppressed => SUPPRESSED,
         RowWarning::DiffersByNull => {
             "stored as an additional event, although a stored row differs only by a null in an added column; windows count both"
         }

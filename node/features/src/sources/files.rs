@@ -8,6 +8,7 @@ mod follow;
 mod gathered;
 mod ingest;
 mod rows;
+mod run_file;
 mod sorter;
 
 use std::collections::BTreeMap;

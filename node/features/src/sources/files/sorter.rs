@@ -2,13 +2,14 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 
 use covey_files::FileReadError;
 use covey_runtime::group_client::{decode, encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use super::run_file::{RunDirectory, RunFile};
 
 /// The size of the items that are sorted in memory at a time.
 const RUN_BYTES: usize = 4 << 20;
@@ -31,7 +32,8 @@ pub(super) struct Sorter<T> {
     bytes: usize,
     run_bytes: usize,
     /// The sorted runs. Each run of a level is [`FAN_IN`] runs of the level before.
-    levels: Vec<Vec<File>>,
+    levels: Vec<Vec<RunFile>>,
+    directory: RunDirectory,
 }
 
 /// The items in ascending order.
@@ -42,18 +44,19 @@ pub(super) struct Sorted<T> {
 
 /// Merges runs. Blocks.
 struct Merge<T> {
-    runs: Vec<BufReader<File>>,
+    runs: Vec<BufReader<RunFile>>,
     /// The next item of each run, with the run's index.
     heads: BinaryHeap<Reverse<(T, usize)>>,
 }
 
 impl<T: Item> Sorter<T> {
-    pub(super) const fn new() -> Self {
+    pub(super) const fn new(directory: RunDirectory) -> Self {
         Self {
             items: Vec::new(),
             bytes: 0,
             run_bytes: RUN_BYTES,
             levels: Vec::new(),
+            directory,
         }
     }
 
@@ -81,7 +84,7 @@ impl<T: Item> Sorter<T> {
             });
         }
         self.spill().await?;
-        let runs: Vec<File> = self.levels.into_iter().flatten().collect();
+        let runs: Vec<RunFile> = self.levels.into_iter().flatten().collect();
         let merge = blocking(move || Merge::new(runs)).await?;
         Ok(Sorted {
             chunk: VecDeque::new(),
@@ -91,17 +94,18 @@ impl<T: Item> Sorter<T> {
 
     async fn spill(&mut self) -> Result<(), FileReadError> {
         let (mut items, mut levels) = (std::mem::take(&mut self.items), std::mem::take(&mut self.levels));
+        let directory = self.directory.clone();
         self.bytes = 0;
         self.levels = blocking(move || {
             items.sort_unstable();
-            let mut run = write_run(items.into_iter().map(Ok))?;
+            let mut run = write_run(&directory, items.into_iter().map(Ok))?;
             for level in &mut levels {
                 level.push(run);
                 if level.len() < FAN_IN {
                     return Ok(levels);
                 }
                 let mut merge = Merge::<T>::new(std::mem::take(level))?;
-                run = write_run(std::iter::from_fn(|| merge.pop().transpose()))?;
+                run = write_run(&directory, std::iter::from_fn(|| merge.pop().transpose()))?;
             }
             levels.push(vec![run]);
             Ok(levels)
@@ -143,7 +147,7 @@ impl<T: Item> Sorted<T> {
 }
 
 impl<T: Item> Merge<T> {
-    fn new(runs: Vec<File>) -> io::Result<Self> {
+    fn new(runs: Vec<RunFile>) -> io::Result<Self> {
         let mut merge = Self {
             runs: runs.into_iter().map(BufReader::new).collect(),
             heads: BinaryHeap::new(),
@@ -175,16 +179,17 @@ impl<T: Item> Merge<T> {
     }
 }
 
-fn write_run<T: Item>(items: impl Iterator<Item = io::Result<T>>) -> io::Result<File> {
-    let mut writer = BufWriter::new(tempfile::tempfile()?);
+fn write_run<T: Item>(
+    directory: &RunDirectory,
+    items: impl Iterator<Item = io::Result<T>>,
+) -> io::Result<RunFile> {
+    let mut writer = BufWriter::new(directory.create()?);
     for item in items {
         let bytes = encode(&item?);
         writer.write_all(&bytes.len().to_le_bytes())?;
         writer.write_all(&bytes)?;
     }
-    let mut file = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.rewind()?;
-    Ok(file)
+    writer.into_inner().map_err(io::IntoInnerError::into_error)
 }
 
 async fn blocking<R: Send + 'static>(
@@ -193,7 +198,7 @@ async fn blocking<R: Send + 'static>(
     let result = tokio::task::spawn_blocking(work).await.map_err(io::Error::other);
     result.flatten().map_err(|error| {
         let message = format!("cannot sort the table's keys in a temporary file: {error}");
-        FileReadError::new(message, "check the free space and permissions of TMPDIR")
+        FileReadError::new(message, "check the free space of the data directory")
     })
 }
 
@@ -209,11 +214,15 @@ mod tests {
 
     #[tokio::test]
     async fn items_are_sorted_with_any_number_of_runs() {
-        let per_run = 3;
+        let (per_run, temporary) = (3, tempfile::tempdir().unwrap());
+        let directory = RunDirectory {
+            path: temporary.path().to_owned(),
+            encryption: covey_storage::Encryption::default(),
+        };
         for count in [0, 2, 3, 100, per_run * (FAN_IN * FAN_IN + FAN_IN + 1)] {
             let mut sorter = Sorter {
                 run_bytes: per_run * 0_u32.bytes(),
-                ..Sorter::<u32>::new()
+                ..Sorter::<u32>::new(directory.clone())
             };
             let mut items: Vec<u32> = (0..).take(count).map(|n: u32| n * 7_919 % 1_009).collect();
             sorter.extend(items.clone()).await.unwrap();

@@ -49,7 +49,9 @@ pub(in crate::sources) struct Written {
     pub(in crate::sources) accepted: u64,
     /// The stored rows that the view already had.
     pub(in crate::sources) present: u64,
-    /// The rows that were not stored.
+    /// The rows that the suppression list dropped.
+    pub(in crate::sources) suppressed: u64,
+    /// The rows that became dead letters.
     pub(in crate::sources) rejected: Vec<RowLocation>,
 }
 
@@ -212,6 +214,8 @@ impl IngestSession {
         written.counts.deleted += sent.deletions.len() as u64;
         let skipped = summary.views.values().map(|counts| counts.skipped).sum();
         written.counts.skip("null key", skipped);
+        written.counts.skip("suppressed", summary.suppressed());
+        written.suppressed += summary.suppressed();
     }
 
     fn unit(&self, origin: Origin<'_>) -> SourceUnit {

@@ -8,6 +8,7 @@ use super::decide::{Decider, Scope, Summary, Write};
 use super::entry::{Entry, Place, RowShape, Side};
 use super::stored;
 use crate::sources::files::rows::FileRows;
+use crate::sources::files::run_file::RunDirectory;
 use crate::sources::files::sorter::{SORTER_BYTES, Sorted, Sorter};
 use crate::sources::files::{NetChange, reserve_files};
 use crate::sources::session::IngestSession;
@@ -64,7 +65,7 @@ pub(super) async fn compare(
         COMPARING,
         SORTER_BYTES + LOOKUP_BYTES_MAX as u64,
     )?;
-    let mut entries = Sorter::new();
+    let mut entries = Sorter::new(RunDirectory::of(&session.context));
     for (index, file) in files.iter().enumerate() {
         add_file(
             session,
@@ -126,7 +127,7 @@ async fn decide(
     (mut entries, decider): (Sorted<Entry>, &mut Decider),
     is_resumed: bool,
 ) -> Result<Option<Sorted<Write>>, IngestError> {
-    let (mut writes, mut is_done) = (Sorter::new(), false);
+    let (mut writes, mut is_done) = (Sorter::new(RunDirectory::of(&session.context)), false);
     while !is_done {
         let mut bytes = 0;
         for _ in 0..STEP_ENTRIES_MAX {

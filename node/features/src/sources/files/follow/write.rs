@@ -19,7 +19,7 @@ use crate::push::{CREATED_TIME, PushId};
 use crate::sources::files::cursor::{CURSOR, Cursor};
 use crate::sources::files::rows::FileRows;
 use crate::sources::files::sorter::Sorted;
-use crate::sources::session::{Delivery, IngestSession, Origin};
+use crate::sources::session::{Delivery, IngestSession, Origin, Written};
 use crate::sources::{IngestError, READER};
 
 /// The maximum number of deletions in a batch.
@@ -49,7 +49,7 @@ pub(super) struct Timing {
     pub(super) new_rows: NewRows,
 }
 
-/// The rows that became dead letters.
+/// The rows that became dead letters, or were suppressed.
 #[derive(Debug, Default)]
 pub(super) struct Rejected {
     rows: u64,
@@ -57,6 +57,7 @@ pub(super) struct Rejected {
     corrections: u64,
     /// Their lines by file, up to [`REJECTED_LINES_MAX`].
     lines: Lines,
+    suppressed: u64,
 }
 
 struct Writer<'a> {
@@ -92,7 +93,8 @@ impl Timing {
 impl Rejected {
     /// Corrects counts that assumed that all rows are stored.
     pub(super) fn subtract_from(&self, counts: &mut Counts) {
-        counts.stored = (counts.stored + self.corrections).saturating_sub(self.rows);
+        counts.stored = (counts.stored + self.corrections).saturating_sub(self.rows + self.suppressed);
+        counts.skip("suppressed", self.suppressed);
         counts.corrected = counts.corrected.saturating_sub(self.corrections);
         counts.deleted += self.corrections;
         counts.dead_lettered += self.rows;
@@ -197,7 +199,9 @@ impl Writer<'_> {
             }
             self.select(&mut batch, &selected);
             let (path, version) = file.id();
-            let rejected = self.send(Origin::File { path, version }, batch).await?;
+            let written = self.send(Origin::File { path, version }, batch).await?;
+            self.rejected.suppressed += written.suppressed;
+            let rejected = written.rejected;
             // The event's earlier row is no longer in the table.
             let mut stale: Vec<Write> = rejected
                 .iter()
@@ -260,7 +264,12 @@ impl Writer<'_> {
             .map(|row| RowLocation { row, line: row + 1 })
             .collect();
         let (path, version) = (CURSOR, &self.timing.seen_at.micros().to_string());
-        match self.send(Origin::File { path, version }, batch).await?.len() {
+        match self
+            .send(Origin::File { path, version }, batch)
+            .await?
+            .rejected
+            .len()
+        {
             0 => Ok(()),
             count => Err(Failure::internal(
                 "deleting events",
@@ -269,11 +278,11 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes a batch, and returns its rejected rows.
-    async fn send(&self, origin: Origin<'_>, batch: Batch) -> Result<Vec<RowLocation>, Failure> {
+    /// Writes a batch.
+    async fn send(&self, origin: Origin<'_>, batch: Batch) -> Result<Written, Failure> {
         self.cursor.check_unchanged(self.session).await?;
         let delivery = Delivery::Once(PushId::Unique(Uuid::new_v4().as_u128()));
-        Ok(self.session.write(origin, batch, delivery).await?.rejected)
+        self.session.write(origin, batch, delivery).await
     }
 }
 

@@ -1,0 +1,132 @@
+//! Finds the entities of a group's suppression list among its stored join keys, by hashing those.
+
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+use std::ops::ControlFlow;
+
+use covey_state::entity::EntityKey;
+use covey_state::erasure::PredictionLogPosition;
+use covey_state::prediction_log::ServedRows;
+use covey_state::suppression::SuppressionList;
+use covey_state::{Fault, Key, Record, StateReader, Value, ViewId};
+use serde::{Deserialize, Serialize};
+
+use super::key_to_string;
+
+/// The number of records and predictions scanned per reply.
+const ROWS_PER_PAGE: usize = 50_000;
+
+/// Where the join keys of one kind of entity are stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyLayout {
+    /// The entity's project.
+    pub project: String,
+    /// The names of its join keys, in their declared order.
+    pub names: Vec<String>,
+    /// Their names in predictions and files, in the same order.
+    pub aliases: BTreeSet<Vec<String>>,
+    /// The ids of its views.
+    pub views: BTreeSet<ViewId>,
+}
+
+/// A page of a search in the records of one kind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyScan {
+    /// The kinds of entities.
+    pub layouts: Vec<KeyLayout>,
+    /// The key at which the page begins.
+    pub from: Key,
+}
+
+/// The result of a [`KeyScan`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyMatches {
+    /// The entities that have an entry: the position of the layout, and the join keys as strings.
+    pub found: BTreeSet<(usize, Vec<String>)>,
+    /// Where the next page begins; `None` at the end.
+    pub next: Option<Key>,
+}
+
+impl KeyScan {
+    /// The first key of each kind of record that holds join keys. An entity whose events are all deleted has no current row.
+    pub fn start_keys() -> [Key; 4] {
+        let (first, view) = (|| EntityKey(Vec::new()), ViewId::new(0));
+        [
+            Key::Latest(first(), view),
+            Key::Replacement(first(), view),
+            Key::DeadLetter(view, 0, 0),
+            PredictionLogPosition::first().key(),
+        ]
+    }
+
+    pub(super) fn run(&self, group: &dyn StateReader) -> Result<KeyMatches, Fault> {
+        let (mut stored, mut next, mut scanned) = (BTreeSet::new(), None, 0);
+        group.glance(&self.from, &mut |key, record| {
+            if discriminant(key) != discriminant(&self.from) {
+                return ControlFlow::Break(());
+            }
+            if scanned >= ROWS_PER_PAGE {
+                next = Some(key.clone());
+                return ControlFlow::Break(());
+            }
+            scanned += match record {
+                Record::Served(rows) => rows.len(),
+                _ => 1,
+            };
+            for (position, layout) in self.layouts.iter().enumerate() {
+                stored.extend(
+                    layout
+                        .keys_in(key, record)
+                        .into_iter()
+                        .map(|keys| (position, keys)),
+                );
+            }
+            ControlFlow::Continue(())
+        })?;
+        let (list, mut found) = (SuppressionList::read(group)?.unwrap_or_default(), BTreeSet::new());
+        for (position, strings) in stored {
+            let layout = &self.layouts[position];
+            let values: Vec<Value> = strings.iter().cloned().map(Value::String).collect();
+            let entries = group.get_many(&list.entry_keys(&layout.project, &layout.names, &values))?;
+            if entries.iter().any(Option::is_some) {
+                found.insert((position, strings));
+            }
+        }
+        Ok(KeyMatches { found, next })
+    }
+}
+
+impl KeyLayout {
+    /// The join keys of this kind of entity in a record.
+    fn keys_in(&self, key: &Key, record: &Record) -> Vec<Vec<String>> {
+        match (key, record) {
+            (Key::Latest(entity, view) | Key::Replacement(entity, view), _) if self.views.contains(view) => {
+                vec![entity.0.iter().map(ToString::to_string).collect()]
+            }
+            (Key::DeadLetter(view, ..), Record::DeadLetter(letter)) if self.views.contains(view) => {
+                vec![letter.row.key.iter().map(key_to_string).collect()]
+            }
+            (_, Record::Served(rows)) => self
+                .aliases
+                .iter()
+                .flat_map(|names| served_keys(rows, names))
+                .collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// The values of these columns in each prediction; none if a column is missing.
+fn served_keys(rows: &ServedRows, names: &[String]) -> Vec<Vec<String>> {
+    let mut keys = vec![Vec::new(); rows.len()];
+    for name in names {
+        let mut columns = rows.keys.iter().chain(&rows.features);
+        let Some(column) = columns.find(|column| column.name == *name) else {
+            return Vec::new();
+        };
+        for (key, value) in keys.iter_mut().zip(&column.values) {
+            key.push(key_to_string(value));
+        }
+    }
+    keys
+}

@@ -1,0 +1,88 @@
+//! Removes suppressed rows before they are proposed, so that erased values do not return to logs, backups and mirrors.
+//!
+//! Invariant: a row is removed only if the current list suppresses it. The groups check all other rows again in log order.
+
+use std::collections::BTreeSet;
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_state::catalog::InstalledView;
+use covey_state::split::Fragment;
+use covey_state::suppression::{SuppressionLevel, SuppressionList, suppressed_rows};
+use covey_state::{Fault, GroupId, StateReader};
+
+use super::fragments;
+use super::routing::Part;
+use super::warnings::AffectedRows;
+
+/// Removes the suppressed rows from the parts, which keep their numbers, and returns them if there are any.
+pub(super) async fn filter(
+    ctx: &Context,
+    caller: &Caller,
+    view: &InstalledView,
+    parts: &mut [Part],
+) -> Option<AffectedRows> {
+    if !has_any(ctx, view, parts) {
+        return None;
+    }
+    // This node's replica may lack the removal of an entry.
+    let fresh = ctx
+        .groups
+        .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
+    let (control, _) = fresh.await.ok()?;
+    let mut removed = Vec::new();
+    for part in parts {
+        let suppressed = find(&control, view, part).unwrap_or_default();
+        if !suppressed.is_empty() {
+            removed.extend(remove(part, &suppressed));
+        }
+    }
+    Some(AffectedRows {
+        count: removed.len() as u64,
+        first: *removed.iter().min()? as u64,
+    })
+}
+
+/// Whether this node's replica of the list suppresses a row.
+fn has_any(ctx: &Context, view: &InstalledView, parts: &[Part]) -> bool {
+    let control = ctx.groups.statedb().group(GroupId::CONTROL).read();
+    let has_rows = |part: &Part| find(&control, view, part).is_ok_and(|rows| !rows.is_empty());
+    parts.iter().any(has_rows)
+}
+
+/// The positions of a part's suppressed rows.
+fn find(control: &dyn StateReader, view: &InstalledView, part: &Part) -> Result<BTreeSet<u32>, Fault> {
+    let level = SuppressionLevel::of(part.provenance.as_ref());
+    let Some(packed) = &part.packed else {
+        return suppressed_rows(control, view, &part.rows, level);
+    };
+    // Only pushes are packed.
+    if SuppressionList::read(control)?.is_none_or(|list| list.newest_for_pushes.is_none()) {
+        return Ok(BTreeSet::new());
+    }
+    match packed.unpack() {
+        Ok((rows, _)) => suppressed_rows(control, view, &rows, level),
+        Err(_) => Ok(BTreeSet::new()),
+    }
+}
+
+/// Removes the rows at these positions, and returns their numbers in the request.
+fn remove(part: &mut Part, suppressed: &BTreeSet<u32>) -> Vec<usize> {
+    if let Some(Ok((rows, _))) = part.packed.as_ref().map(|packed| packed.unpack()) {
+        (part.rows, part.packed) = (rows, None);
+    }
+    let (mut rows, mut removed) = (Vec::new(), Vec::new());
+    for (position, origin) in (0u32..).zip(&part.origins) {
+        match suppressed.contains(&position) {
+            true => removed.push(*origin),
+            false => rows.push(position as usize),
+        }
+    }
+    let kept = Fragment {
+        group: part.group,
+        rows,
+    };
+    *part = fragments::select(part, &kept, None);
+    removed
+}

@@ -1,0 +1,148 @@
+//! Reads the suppression list, and copies it to the data groups that enforce it (ADR 0069).
+//!
+//! Invariant: a group has every entry of a project before it stores that project's rows. An erasure updates the groups of the
+//! project's views, and the schema installer those of each view that is accepted later.
+
+use std::collections::BTreeMap;
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::{GroupWalk, same_kind};
+use covey_state::suppression::{
+    FIRST_ENTRY, ListFile, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionList,
+};
+use covey_state::{ClusterVersion, Command, Digest, GroupId, Key, Record, Timestamp};
+use futures::future::try_join_all;
+use tokio::sync::OnceCell;
+
+/// A group's list without its entries; `None` if it has none.
+pub async fn header(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+) -> Result<Option<SuppressionList>, Failure> {
+    if ctx.control.current().version() < ClusterVersion::V3 {
+        return Ok(None);
+    }
+    let read = ctx
+        .groups
+        .get(caller, group, Key::SuppressionList, Consistency::Linearizable);
+    Ok(read
+        .await?
+        .and_then(|record| SuppressionList::try_from(record).ok()))
+}
+
+/// The whole list, with every change that was acknowledged before the call.
+pub async fn list(ctx: &Context, caller: &Caller) -> Result<ListFile, Failure> {
+    if header(ctx, caller, GroupId::CONTROL).await?.is_none() {
+        return Ok(ListFile::default());
+    }
+    let (mut entries, fresh) = (BTreeMap::new(), Consistency::Linearizable);
+    let mut pages = ctx
+        .groups
+        .pages(caller, GroupId::CONTROL, (FIRST_ENTRY, same_kind), fresh);
+    while let Some(page) = pages.next().await? {
+        for (key, record) in page {
+            if let (Key::Suppression(hash), Record::Suppression(entry)) = (key, record) {
+                entries.insert(hash, entry);
+            }
+        }
+    }
+    // Read last, so that they include the key of every entry.
+    let keys = header(ctx, caller, GroupId::CONTROL)
+        .await?
+        .unwrap_or_default()
+        .keys;
+    Ok(ListFile { keys, entries })
+}
+
+/// Brings the copies of these groups and their descendants up to date. `caller` must have a new request id.
+pub async fn replicate(ctx: &Context, caller: &Caller, roots: Vec<GroupId>) -> Result<(), Failure> {
+    let Some(SuppressionList { revision, .. }) = header(ctx, caller, GroupId::CONTROL).await? else {
+        return Ok(());
+    };
+    let (loaded, mut updates) = (OnceCell::new(), Vec::with_capacity(roots.len()));
+    for root in roots {
+        updates.push(update_family(ctx, caller, root, revision, &loaded));
+    }
+    try_join_all(updates).await.map(drop)
+}
+
+async fn update_family(
+    ctx: &Context,
+    caller: &Caller,
+    root: GroupId,
+    revision: Timestamp,
+    loaded: &OnceCell<ListFile>,
+) -> Result<(), Failure> {
+    let mut walk = GroupWalk::new(root);
+    while let Some(group) = walk.current() {
+        let known = header(ctx, caller, group).await?.unwrap_or_default().revision;
+        if known < revision {
+            let all = loaded.get_or_try_init(|| list(ctx, caller)).await?;
+            for update in updates(all, known, revision) {
+                let command = Command::Suppress(update);
+                ctx.groups.propose_unique(caller, group, command).await?;
+            }
+        }
+        walk.advance(&ctx.groups, caller).await?;
+    }
+    Ok(())
+}
+
+/// The commands that take a copy from revision `known` to `revision`. The oldest changes come first, so an interrupted update
+/// keeps its progress.
+fn updates(all: &ListFile, known: Timestamp, revision: Timestamp) -> Vec<SuppressionCommand> {
+    let entries = all.entries.iter().filter(|(_, entry)| entry.revision > known);
+    let mut changed: Vec<(Digest, Suppression)> = entries.map(|(hash, entry)| (*hash, *entry)).collect();
+    changed.sort_by_key(|(_, entry)| entry.revision);
+    let (mut commands, mut rest) = (Vec::new(), changed.as_slice());
+    loop {
+        let (batch, later) = rest.split_at(rest.len().min(SUPPRESSION_BATCH_MAX));
+        let reached = later
+            .first()
+            .map_or(revision, |(_, next)| revision.min(next.revision.plus_micros(-1)));
+        let entries = batch.iter().copied().collect();
+        commands.push(SuppressionCommand::Replicate(all.keys.clone(), entries, reached));
+        if later.is_empty() {
+            return commands;
+        }
+        rest = later;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::suppression::SuppressionLevel;
+
+    use super::*;
+
+    #[test]
+    fn copy_reaches_a_revision_only_with_all_its_entries() {
+        let at = Timestamp::from_micros;
+        let entry = |number: usize| {
+            let entry = Suppression {
+                at: at(1),
+                level: SuppressionLevel::Sources,
+                is_pending: false,
+                revision: at(if number == 0 { 10 } else { 20 }),
+            };
+            (Digest::of(&number.to_be_bytes()), entry)
+        };
+        let all = ListFile {
+            keys: Vec::new(),
+            entries: (0..SUPPRESSION_BATCH_MAX + 2).map(entry).collect(),
+        };
+        let shape = |known: i64| -> Vec<(usize, i64)> {
+            let shape = |command: SuppressionCommand| match command {
+                SuppressionCommand::Replicate(_, entries, reached) => (entries.len(), reached.micros()),
+                other => panic!("{other:?}"),
+            };
+            updates(&all, at(known), at(30)).into_iter().map(shape).collect()
+        };
+        assert_eq!(shape(10), [(SUPPRESSION_BATCH_MAX, 19), (1, 30)]);
+        assert_eq!(shape(20), [(0, 30)]);
+    }
+}
