@@ -4,12 +4,13 @@
 //! deny rules. [`Rules::decide`] makes every authorization decision.
 //!
 //! Actions mean the same for every kind: `describe` shows definitions and status, `read` and `write` access data, and `alter`
-//! creates, updates and deletes. Any permission on an object implies `describe`.
+//! creates, updates and deletes. Any permission on an object implies `describe`. A role is held cluster-wide or in one project.
 
 mod built_in;
 mod command;
 mod decision;
 mod limits;
+mod ownership;
 mod secret;
 mod token;
 
@@ -21,10 +22,12 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::is_label;
+use crate::project::SEPARATOR;
 
+pub(crate) use self::built_in::is_built_in;
 pub use self::built_in::{ADMIN, NODE, built_in};
 pub use self::command::{AccessCommand, AccessSettings};
-pub use self::decision::{Method, Principal, Rules, Verdict};
+pub use self::decision::{HeldRole, Method, Principal, Rules, Verdict};
 pub use self::limits::Limits;
 pub use self::secret::Secret;
 pub use self::token::{ApiToken, TokenEndReason, TokenSpec};
@@ -104,6 +107,29 @@ named_enum! {
         Pipeline = 13 "pipeline",
         /// An experiment with its runs and their files; `write` allows logging runs.
         Experiment = 14 "experiment",
+        /// A project; `alter` allows creating, changing and deleting it. Since cluster version 3.
+        Project = 15 "project",
+    }
+}
+
+impl ObjectKind {
+    /// Whether objects of this kind belong to a project.
+    pub const fn is_owned(self) -> bool {
+        match self {
+            Self::Cluster | Self::Access | Self::Audit | Self::Namespace | Self::Artifact | Self::Project => {
+                false
+            }
+            Self::Entity
+            | Self::View
+            | Self::Column
+            | Self::Service
+            | Self::Dataset
+            | Self::Model
+            | Self::Deployment
+            | Self::Job
+            | Self::Pipeline
+            | Self::Experiment => true,
+        }
     }
 }
 
@@ -147,6 +173,12 @@ impl Object {
     /// One object.
     pub fn named(kind: ObjectKind, name: impl Into<String>) -> Self {
         let name = Some(name.into());
+        Self { kind, name }
+    }
+
+    /// All objects of a kind in a project, written `KIND/PROJECT.*`. For a kind that projects do not own, all of them.
+    pub fn in_project(kind: ObjectKind, project: &str) -> Self {
+        let name = kind.is_owned().then(|| format!("{project}{SEPARATOR}*"));
         Self { kind, name }
     }
 
@@ -198,15 +230,23 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Whether it permits `action` on `object`.
+    /// Whether it lists `action` and `object`. Ignores projects, which [`Rules::decide`] takes into account.
     pub fn permits(&self, action: Action, object: &Object) -> bool {
-        let has_action = self.actions.contains(&action) || action == Action::Describe;
         let matches_name = |pattern: &String| match &object.name {
             Some(name) => matches(pattern, name),
-            None => pattern.chars().all(|c| c == '*'),
+            None => is_wildcard(pattern),
         };
-        has_action && self.kinds.contains(&object.kind) && self.names.iter().any(matches_name)
+        self.covers(action, object.kind) && self.names.iter().any(matches_name)
     }
+
+    fn covers(&self, action: Action, kind: ObjectKind) -> bool {
+        (self.actions.contains(&action) || action == Action::Describe) && self.kinds.contains(&kind)
+    }
+}
+
+/// Whether a pattern matches every name.
+fn is_wildcard(pattern: &str) -> bool {
+    pattern.bytes().all(|byte| byte == b'*')
 }
 
 /// Whether `name` matches `pattern`, where `*` matches zero or more characters.
@@ -242,6 +282,14 @@ pub struct Role {
     #[cbor(skip_if = "Limits::is_none")]
     #[serde(skip)]
     pub limits: Limits,
+}
+
+impl Role {
+    /// Whether all its patterns match every name. Such a role allows no more in one project than it does cluster-wide.
+    pub fn has_only_wildcards(&self) -> bool {
+        let mut patterns = self.grants.iter().flat_map(|grant| &grant.names);
+        patterns.all(|pattern| is_wildcard(pattern))
+    }
 }
 
 /// The subject of a role binding.
@@ -292,6 +340,10 @@ pub struct RoleBinding {
     /// The users and groups.
     #[n(2)]
     pub subjects: BTreeSet<Subject>,
+    /// The project that the role is limited to; `None` for the whole cluster. Since cluster version 3.
+    #[n(3)]
+    #[serde(skip)]
+    pub project: Option<String>,
 }
 
 #[cfg(test)]

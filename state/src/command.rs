@@ -373,4 +373,6 @@ pub enum Command {
     #[n(130)] Split(#[n(0)] crate::split::SplitCommand),
     /// Changes the suppression list, or a data group's copy of it.
     #[n(169)] Suppress(#[n(0)] crate::suppression::SuppressionCommand),
+    /// Control: changes a project, or the projects that a view is shared with.
+    #[n(170)] Project(#[n(0)] crate::project::ProjectCommand),
 }

@@ -85,6 +85,9 @@ pub struct Program {
     /// The role of its token, which is one of the submitter's.
     #[n(6)]
     pub role: String,
+    /// The project that its token is limited to. Since cluster version 3.
+    #[n(7)]
+    pub project: Option<String>,
 }
 
 /// Whether a node may claim a custom job: it is pending, or its lease has expired.

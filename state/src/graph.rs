@@ -11,6 +11,7 @@ use crate::deployment::{DeploymentRecord, Target};
 use crate::job::Job;
 use crate::key::Key;
 use crate::lifecycle::Deletion;
+use crate::project::project_of;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::revision::{ServiceRef, ServiceRevision};
@@ -23,6 +24,7 @@ const NAMED_MAX: usize = 20;
 #[allow(missing_docs, reason = "the variants are the product's nouns")]
 pub enum Kind {
     Namespace,
+    Project,
     Entity,
     View,
     Source,
@@ -96,6 +98,20 @@ impl Vertex {
     }
 }
 
+/// The rejection of a change to an object that others depend on.
+pub fn used_by(kind: &str, name: &str, mut dependents: Vec<String>, hint: &str) -> Rejection {
+    if dependents.len() > NAMED_MAX {
+        let others = dependents.split_off(NAMED_MAX).len();
+        dependents.push(format!("and {others} more"));
+    }
+    Rejection::WrongState {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        state: format!("used by {}", dependents.join(", ")),
+        hint: hint.to_owned(),
+    }
+}
+
 /// The objects that a pipeline reads or writes.
 fn pipeline_dependencies(pipeline: &crate::pipeline::Pipeline) -> Vec<Vertex> {
     let Some(predict) = &pipeline.predict else {
@@ -142,8 +158,9 @@ impl From<ServiceRef<'_>> for Vertex {
 impl Graph {
     /// The first key of each kind of record with edges in the control group.
     pub fn control_keys() -> Vec<Key> {
-        let kinds: [fn(String) -> Key; 8] = [
+        let kinds: [fn(String) -> Key; 9] = [
             Key::Namespace,
+            Key::Project,
             Key::Entity,
             Key::View,
             Key::Service,
@@ -183,6 +200,9 @@ impl Graph {
         let Some(name) = key.name() else { return };
         match (key, record) {
             (_, Record::Namespace(it)) if !it.is_deleted() => self.link(Kind::Namespace.named(name), []),
+            (_, Record::Project(it)) => {
+                self.link(Kind::Project.named(name), [Kind::Namespace.named(&it.namespace)])
+            }
             (_, Record::Entity(it)) => {
                 self.link(Kind::Entity.named(name), [Kind::Namespace.named(&it.namespace)])
             }
@@ -342,30 +362,34 @@ impl Graph {
     /// # Errors
     /// Names the objects that depend on it.
     pub fn check_unused(&self, object: &Vertex) -> Result<(), Rejection> {
+        self.check_unused_in(object, &|_| true)
+    }
+
+    /// Like [`Self::check_unused`], for the dependents in the selected projects.
+    ///
+    /// # Errors
+    /// Names those dependents.
+    pub fn check_unused_in(
+        &self,
+        object: &Vertex,
+        is_selected: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Rejection> {
         let is_deleted_too = |it: &Vertex| match it.kind {
             Kind::Column | Kind::Revision => true,
             Kind::Alias => object.version.is_none(),
             _ => object.covers(it),
         };
         let reached = self.reach(object, &is_deleted_too);
-        let mut names: Vec<String> = reached
+        let names: Vec<String> = reached
             .iter()
-            .filter(|it| !is_deleted_too(it))
+            .filter(|it| !is_deleted_too(it) && is_selected(project_of(&it.name)))
             .map(|it| format!("{} `{}`", it.kind, it.label()))
             .collect();
         if names.is_empty() {
             return Ok(());
         }
-        if names.len() > NAMED_MAX {
-            let others = names.split_off(NAMED_MAX).len();
-            names.push(format!("and {others} more"));
-        }
-        Err(Rejection::WrongState {
-            kind: object.kind.to_string(),
-            name: object.label(),
-            state: format!("used by {}", names.join(", ")),
-            hint: format!("delete or change those first; see `covey lineage {object}`"),
-        })
+        let hint = format!("delete or change those first; see `covey lineage {object}`");
+        Err(used_by(&object.kind.to_string(), &object.label(), names, &hint))
     }
 
     /// The objects reached from `start` by following the dependents of those that satisfy `follows`.

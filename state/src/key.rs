@@ -199,6 +199,12 @@ pub enum Key {
     SuppressionList,
     /// An entry of the suppression list, by the keyed hash of its entity.
     Suppression(Digest),
+    /// Control: a project.
+    Project(String),
+    /// Control: the projects that a view is shared with.
+    Share(String),
+    /// Control: marks the name of a deleted project, so that its remaining records do not pass to the default project.
+    DeletedProject(String),
 }
 
 impl Key {
@@ -224,6 +230,7 @@ impl Key {
             | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
             | Self::PairSet(_) | Self::ScorePair(..)
             | Self::Shard | Self::SlotTable | Self::SuppressionList | Self::Suppression(_)
+            | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_)
             | Self::Omissions(_) | Self::LastNumber(_)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
@@ -281,6 +288,7 @@ impl Key {
             | Self::Source(name)
             | Self::SourceMark(name, _)
             | Self::StoredRows(name, _)
+            | Self::Project(name) | Self::Share(name) | Self::DeletedProject(name)
             | Self::PairSet(name) | Self::ScorePair(name, _)
             | Self::Revision(name, _) | Self::LastNumber(name) => Some(name),
             Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::Cluster

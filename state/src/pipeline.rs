@@ -149,6 +149,8 @@ pub struct Declarer {
     groups: Vec<String>,
     #[n(3)]
     role: Option<String>,
+    #[n(4)]
+    project: Option<String>,
 }
 
 impl Declarer {
@@ -159,6 +161,7 @@ impl Declarer {
             method: principal.method,
             groups: principal.groups.iter().cloned().collect(),
             role: principal.role.clone(),
+            project: principal.project.clone(),
         })
     }
 
@@ -169,6 +172,7 @@ impl Declarer {
             method: self.method,
             groups: self.groups.iter().cloned().collect(),
             role: self.role.clone(),
+            project: self.project.clone(),
         }
     }
 }

@@ -28,6 +28,7 @@ mod namespace;
 mod notes;
 mod pipeline;
 mod placement;
+mod project;
 mod protection;
 mod registry;
 mod requests;
@@ -163,6 +164,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Fence(is_fenced) => fence::set(draft, *is_fenced),
         Command::FoundGroup { group, node } => placement::mark_created(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),
+        Command::Project(command) => project::decide(draft, command),
         Command::Alert(command) => alerting::decide(draft, command),
         Command::Backup(command) => backup::decide(draft, command),
         Command::Source(command) => source::decide(draft, command),

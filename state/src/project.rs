@@ -5,12 +5,19 @@
 
 mod name;
 
+use std::collections::BTreeSet;
+
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
 
 pub use self::name::{DEFAULT_PROJECT, SEPARATOR, Scope, local_name, project_of, qualify, split};
+
+/// Maximum number of projects, including deleted ones.
+pub const PROJECTS_MAX: usize = 10_000;
+/// Maximum number of locations per project.
+pub const LOCATIONS_MAX: usize = 100;
 
 /// A project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -31,4 +38,32 @@ pub struct Project {
     /// When it was created.
     #[n(4)]
     pub created_at: Timestamp,
+}
+
+/// The other projects that may read a feature view.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct Share {
+    /// The view.
+    #[n(0)]
+    pub view: String,
+    /// The view's entity, which their members may describe.
+    #[n(1)]
+    pub entity: String,
+    /// The receiving projects; at least one.
+    #[n(2)]
+    pub projects: BTreeSet<String>,
+}
+
+/// A change to projects or shares, handled by the control group. It requires cluster version 3.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub enum ProjectCommand {
+    /// Creates or changes a project. Its creation time is set by the decision.
+    #[n(0)]
+    Put(#[n(0)] Box<Project>),
+    /// Deletes a project that has nothing in the control group. The proposing node checks the other groups.
+    #[n(1)]
+    Delete(#[n(0)] String),
+    /// Sets the projects that a view is shared with.
+    #[n(2)]
+    Share(#[n(0)] String, #[n(1)] BTreeSet<String>),
 }

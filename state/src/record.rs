@@ -28,6 +28,7 @@ use crate::notes::Notes;
 use crate::output::CommandOutput;
 use crate::pipeline::{Pipeline, PipelineRun};
 use crate::prediction_log::{EarlyLabel, LogChanges, ServedRows};
+use crate::project::{Project, Share};
 use crate::registry::{AliasMove, Model, ModelVersion};
 use crate::rejection::Rejection;
 use crate::request::{LegacyResponse, Producer};
@@ -276,6 +277,12 @@ pub enum Record {
     /// See [`crate::Key::Suppression`].
     #[n(170)]
     Suppression(#[n(0)] Suppression),
+    /// See [`crate::Key::Project`].
+    #[n(171)]
+    Project(#[n(0)] Box<Project>),
+    /// See [`crate::Key::Share`].
+    #[n(172)]
+    Share(#[n(0)] Box<Share>),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -385,6 +392,8 @@ kinds! {
     Revision(ServiceRevision);
     Shard(ShardState);
     SlotTable(SlotTable);
+    Project(Project);
+    Share(Share);
     SuppressionList(SuppressionList);
 }
 

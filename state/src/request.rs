@@ -8,6 +8,7 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::access::{Object, ObjectKind};
 use crate::audit::Origin;
 use crate::command::Command;
 use crate::id::Timestamp;
@@ -150,6 +151,22 @@ impl Request {
             state: format!("too old for this, which came with version {needed}"),
             hint: "let every node run the new release, then `covey upgrade finalize`".to_owned(),
         })
+    }
+
+    /// Replaces audited objects of a kind that the cluster version does not have yet with the cluster.
+    pub fn replace_newer_objects(&mut self) {
+        if self.version >= ClusterVersion::V3 {
+            return;
+        }
+        let replace = |origin: &mut Origin| {
+            if origin.object.kind == ObjectKind::Project {
+                origin.object = Object::all(ObjectKind::Cluster);
+            }
+        };
+        self.origin.iter_mut().for_each(replace);
+        if let Command::Observe(observations) = &mut self.command {
+            observations.iter_mut().map(|it| &mut it.origin).for_each(replace);
+        }
     }
 
     /// The bytes of a log entry: a format byte, then the request. Every node that supports the cluster version

@@ -12,6 +12,7 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::access::{AccessCommand, ObjectKind};
 use crate::catalog::{FeatureView, ViewSelection};
 use crate::command::Command;
 use crate::dataset::Spine;
@@ -69,7 +70,7 @@ impl ClusterVersion {
 impl Command {
     /// The cluster version that the command needs, given the fields that it uses.
     pub(crate) fn required_version(&self) -> ClusterVersion {
-        if needs_v3(self) {
+        if needs_v3(self) || uses_projects(self) {
             return ClusterVersion::V3;
         }
         let needs_v2 = match self {
@@ -195,6 +196,24 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutDataset(manifest) => manifest.service_revision.is_some() || manifest.spec.keep_ties,
         Command::CreateVersion { spec, .. } => {
             spec.service_revision.is_some() || spec.inputs_digest.is_some() || spec.verification.is_some()
+        }
+        _ => false,
+    }
+}
+
+/// Whether a command has a record, field or object kind that only exists with projects.
+fn uses_projects(command: &Command) -> bool {
+    match command {
+        Command::Project(_) => true,
+        Command::Access(AccessCommand::PutBinding(binding)) => binding.project.is_some(),
+        Command::Access(AccessCommand::CreateToken(spec)) => spec.project.is_some(),
+        Command::Access(AccessCommand::PutRole(role)) => {
+            let mut grants = role.grants.iter();
+            grants.any(|grant| grant.kinds.contains(&ObjectKind::Project))
+        }
+        Command::SubmitJob { spec, .. } => spec.run.iter().any(|program| program.project.is_some()),
+        Command::PutPipeline(pipeline) | Command::StartPipeline { pipeline, .. } => {
+            pipeline.run.iter().any(|program| program.project.is_some())
         }
         _ => false,
     }

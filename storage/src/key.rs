@@ -108,6 +108,9 @@ mod tag {
     pub(super) const SLOT_TABLE: u8 = 131;
     pub(super) const SUPPRESSION_LIST: u8 = 132;
     pub(super) const SUPPRESSION: u8 = 133;
+    pub(super) const PROJECT: u8 = 134;
+    pub(super) const SHARE: u8 = 135;
+    pub(super) const DELETED_PROJECT: u8 = 136;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -226,6 +229,9 @@ mod tests {
             Key::SlotTable,
             Key::SuppressionList,
             Key::Suppression(covey_state::Digest::of(b"entity")),
+            Key::Project(text("risk")),
+            Key::Share(text("risk.cards")),
+            Key::DeletedProject(text("ads")),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

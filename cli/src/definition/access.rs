@@ -58,6 +58,8 @@ pub(super) struct BindingDefinition {
     name: String,
     role: String,
     subjects: Vec<String>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    project: String,
 }
 
 impl TryFrom<RoleDefinition> for v1::Role {
@@ -96,9 +98,18 @@ impl TryFrom<BindingDefinition> for v1::RoleBinding {
 
     fn try_from(binding: BindingDefinition) -> Result<Self, String> {
         let BindingDefinition {
-            name, role, subjects, ..
+            name,
+            role,
+            subjects,
+            project,
+            ..
         } = binding;
-        let binding = RoleBinding::try_from(Self { name, role, subjects });
+        let binding = RoleBinding::try_from(Self {
+            name,
+            role,
+            subjects,
+            project,
+        });
         binding.map(Self::from).map_err(|error| error.to_string())
     }
 }

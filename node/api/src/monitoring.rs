@@ -193,7 +193,7 @@ impl Monitoring for MonitoringApi {
             custom_jobs::admit(
                 &self.context,
                 &guard.requester().principal,
-                &Object::all(ObjectKind::Job),
+                &Object::in_project(ObjectKind::Job, covey_state::project::project_of(&pipeline.name)),
                 program,
             )?;
         }

@@ -208,6 +208,7 @@ mod tests {
                 method: Method::Token,
                 groups: [].into(),
                 role: None,
+                project: None,
             })
         };
         let deny = |name: String, id| {

@@ -131,7 +131,10 @@ impl Authorizer {
         let (control, secret) = (self.0.context.control.current(), secret.digest());
         let token = self.token(&control, &secret)?;
         Ok(Requester {
-            principal: principal(&token.spec.name, token.method(), Some(&token.spec.role)),
+            principal: Principal {
+                project: token.spec.project.clone(),
+                ..principal(&token.spec.name, token.method(), Some(&token.spec.role))
+            },
             source,
             secret: Some(secret),
             is_single_use: token.spec.once,
@@ -199,6 +202,7 @@ impl Authorizer {
             let spec = &token.spec;
             spec.name == principal.name
                 && principal.role.as_ref() == Some(&spec.role)
+                && principal.project == spec.project
                 && token.ended(now).is_none()
         };
         if matches!(principal.method, Method::Token | Method::Job)
@@ -357,7 +361,7 @@ fn allows_all(rules: &Rules, role: &str, permissions: &[(Action, Object)]) -> bo
     let holder = principal(role, Method::Token, Some(&role.to_owned()));
     permissions
         .iter()
-        .all(|(action, object)| rules.decide(&holder, *action, object).is_allowed())
+        .all(|(action, object)| rules.allows(&holder, *action, object))
 }
 
 /// Replaces each permission to write to or alter a stream with that on all its views.
@@ -410,5 +414,6 @@ fn principal(name: &str, method: Method, role: Option<&String>) -> Principal {
         method,
         groups: BTreeSet::new(),
         role: role.cloned(),
+        project: None,
     }
 }

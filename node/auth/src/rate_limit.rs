@@ -202,6 +202,7 @@ mod tests {
             method: Method::Token,
             groups: [].into(),
             role: None,
+            project: None,
         })
     }
 

@@ -135,8 +135,8 @@ pub async fn configure(
     Ok(settings)
 }
 
-/// Rejects a change that leaves no valid `admin` token, ignoring the token `without`. The state machine also counts admin users,
-/// but they cannot authenticate without TLS or an identity provider.
+/// Rejects a change that leaves no valid cluster-wide `admin` token, ignoring the token `without`. The state machine also counts
+/// admin users, but they cannot authenticate without TLS or an identity provider.
 async fn check_admin_lockout(
     context: &Context,
     caller: &Caller,
@@ -153,7 +153,8 @@ async fn check_admin_lockout(
     let grants_admin = |record: &Record| match record {
         Record::Token(token) => {
             let is_valid = token.ended(now).is_none() && !token.spec.once && token.spec.job.is_none();
-            is_valid && token.spec.role == ADMIN && without != Some(token.spec.name.as_str())
+            let is_admin = token.spec.role == ADMIN && token.spec.project.is_none();
+            is_valid && is_admin && without != Some(token.spec.name.as_str())
         }
         _ => false,
     };
@@ -206,6 +207,7 @@ fn resolve_principal(access: &AccessState, name: &str, groups: Vec<String>) -> R
             method: Method::Certificate,
             groups: groups.into_iter().collect(),
             role: None,
+            project: None,
         });
     };
     let stored = access.token_named(token);
@@ -215,6 +217,7 @@ fn resolve_principal(access: &AccessState, name: &str, groups: Vec<String>) -> R
         method: stored.method(),
         groups: [].into(),
         role: Some(stored.spec.role.clone()),
+        project: stored.spec.project.clone(),
     })
 }
 
@@ -255,6 +258,7 @@ mod tests {
             once: false,
             parcel: None,
             job: None,
+            project: None,
         };
         let stored = ApiToken {
             spec,

@@ -179,6 +179,7 @@ impl GroupClient {
         }
         request.version = self.version_for(&request.command);
         request.check_version()?;
+        request.replace_newer_objects();
         let entry = Bytes::from(request.encode());
         let request = format!("{:032x}", caller.request_id);
         let _trace_guard = caller

@@ -198,6 +198,7 @@ async fn client_certificate_identifies_user_and_grants_group_roles() {
         name: "admins".to_owned(),
         role: "admin".to_owned(),
         subjects: vec!["group:admins".to_owned()],
+        project: String::new(),
     });
     alice
         .access()

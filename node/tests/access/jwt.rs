@@ -92,6 +92,7 @@ async fn a_jwt_user_has_the_roles_of_their_group() {
         name: "risk".to_owned(),
         role: "viewer".to_owned(),
         subjects: vec!["group:risk".to_owned()],
+        project: String::new(),
     });
     let request = v1::ApplyRoleBindingRequest { binding };
     admin.access().apply_role_binding(request).await.unwrap();
@@ -100,6 +101,7 @@ async fn a_jwt_user_has_the_roles_of_their_group() {
     let granted = v1::GivenRole {
         role: "viewer".to_owned(),
         binding: "risk".to_owned(),
+        project: String::new(),
     };
     assert_eq!(identity.into_inner().roles, [granted]);
 

@@ -193,6 +193,7 @@ fn expected(call: &Call, kind: &CallerKind) -> AuthOutcome {
         method: Method::Token,
         groups: BTreeSet::new(),
         role: role.clone(),
+        project: None,
     };
     let rules = Rules::default();
     let permissions = call.permissions(&[]).unwrap();
@@ -313,6 +314,7 @@ impl Fixture {
                 name: role.name.clone(),
                 role: role.name.clone(),
                 subjects: vec![format!("user:{}", role.name)],
+                project: String::new(),
             });
             let request = v1::ApplyRoleBindingRequest { binding };
             admin.access().apply_role_binding(request).await.unwrap();

@@ -4,7 +4,7 @@
 //! the job's output to the log (ADR 0043).
 //!
 //! Invariants: a node runs only the job kinds that its operator allows, only while authentication is enabled, and one job at a
-//! time. A job's token has a role that the submitter had.
+//! time. A job's token has a role that the submitter had, and reaches no project that the submitter's did not.
 
 mod attempt;
 mod log;
@@ -18,9 +18,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::access::{Action, Object, ObjectKind, Principal, Rules, Verdict};
+use covey_state::access::{Action, Object, ObjectKind, Principal, Role, Rules, Verdict};
 use covey_state::custom_job::{Network, Program, is_claimable};
 use covey_state::job::{Job, JobSpec};
+use covey_state::project::DEFAULT_PROJECT;
 use covey_state::{Command, Key, Record, Rejection};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -56,7 +57,7 @@ pub fn admit(
     program: &mut Program,
 ) -> Result<(), Failure> {
     check_node(context, program)?;
-    program.role = resolve_role(
+    (program.role, program.project) = resolve_role(
         &context.control.current().access.rules,
         principal,
         job,
@@ -87,6 +88,7 @@ pub(crate) async fn submit_admitted(
     let existing = crate::job(context, caller, id).await?;
     if let (Some(requested), Some(stored), false) = (&mut spec.run, &existing.spec.run, has_explicit_role) {
         requested.role.clone_from(&stored.role);
+        requested.project.clone_from(&stored.project);
     }
     if existing.spec != spec {
         let (kind, name) = ("another job".to_owned(), existing.id);
@@ -95,32 +97,41 @@ pub(crate) async fn submit_admitted(
     Ok(existing)
 }
 
-/// The role of a job's token: the requested one, or else the one that lets `principal` run the job.
+/// The role of a job's token: the requested one, or else the one that lets `principal` run the job. Also the project that the
+/// token is limited to.
 fn resolve_role(
     rules: &Rules,
     principal: &Principal,
     job: &Object,
     requested: &str,
-) -> Result<String, Failure> {
+) -> Result<(String, Option<String>), Failure> {
     let name = &principal.name;
     let Verdict::Allowed { role, .. } = rules.decide(principal, Action::Run, job) else {
         let reason = format!("`{name}` may not run {job}");
         return Err(Failure::Denied { reason });
     };
-    if requested.is_empty() {
-        return Ok(role);
+    let role = if requested.is_empty() {
+        role
+    } else {
+        requested.to_owned()
+    };
+    let project = rules.project_of(ObjectKind::Job, job.name.as_deref().unwrap_or_default());
+    let holds = |limit: Option<&str>| {
+        let mut roles = rules.roles_of(principal);
+        roles.any(|held| held.role == role && held.project == limit)
+    };
+    let is_cluster_wide =
+        holds(None) || rules.allows(principal, Action::Alter, &Object::all(ObjectKind::Access));
+    let is_held_in_project = holds(Some(project));
+    if !is_cluster_wide && !is_held_in_project {
+        let reason =
+            format!("`{name}` does not have the role that `run.role` names, and so cannot give it to a job");
+        return Err(Failure::Denied { reason });
     }
-    let has_role = rules
-        .roles_of(principal)
-        .iter()
-        .any(|(role, _)| *role == requested);
-    let can_create_tokens = rules.decide(principal, Action::Alter, &Object::all(ObjectKind::Access));
-    if has_role || can_create_tokens.is_allowed() {
-        return Ok(requested.to_owned());
-    }
-    let reason =
-        format!("`{name}` does not have the role that `run.role` names, and so cannot give it to a job");
-    Err(Failure::Denied { reason })
+    // In a project, other patterns match other objects than they do cluster-wide.
+    let can_narrow = is_held_in_project || rules.role(&role).is_some_and(Role::has_only_wildcards);
+    let is_limited = !is_cluster_wide || (project != DEFAULT_PROJECT && can_narrow);
+    Ok((role, is_limited.then(|| project.to_owned())))
 }
 
 /// Rejects a custom job that this node cannot run.

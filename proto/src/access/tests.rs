@@ -200,6 +200,7 @@ fn built_in_roles_allow_the_intended_calls() {
             method: Method::Token,
             groups: BTreeSet::new(),
             role: Some(role.to_owned()),
+            project: None,
         };
         match call(name).expect("the tests name known calls").requirement {
             AccessRequirement::Public | AccessRequirement::Authenticated => true,

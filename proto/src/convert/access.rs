@@ -10,7 +10,7 @@ use covey_state::access::{
 use covey_state::audit::{AUDIT_RETENTION_MICROS, AuditBook, AuditIntegrity, AuditRecord, Outcome};
 use covey_state::{Digest, GroupId, Timestamp};
 
-use super::{InvalidField, digest, required, try_convert_all};
+use super::{InvalidField, digest, non_empty, required, try_convert_all};
 use crate::v1;
 
 /// Parses the action, object or subject in `field`.
@@ -113,6 +113,7 @@ impl TryFrom<v1::RoleBinding> for RoleBinding {
             name: binding.name,
             role: binding.role,
             subjects: parse_set(&binding.subjects, "subjects")?,
+            project: non_empty(binding.project),
         })
     }
 }
@@ -123,6 +124,7 @@ impl From<RoleBinding> for v1::RoleBinding {
             name: binding.name,
             role: binding.role,
             subjects: to_strings(binding.subjects),
+            project: binding.project.unwrap_or_default(),
         }
     }
 }
@@ -160,6 +162,7 @@ impl TryFrom<v1::CreateTokenRequest> for TokenSpec {
             once: request.once,
             parcel: (!request.parcel.is_empty()).then(|| request.parcel.to_vec()),
             job: None,
+            project: non_empty(request.project),
         })
     }
 }
@@ -170,6 +173,7 @@ pub fn token(token: ApiToken, now: Timestamp) -> v1::Token {
     v1::Token {
         name: token.spec.name,
         role: token.spec.role,
+        project: token.spec.project.unwrap_or_default(),
         created_at_micros: token.created_at.micros(),
         created_by: token.created_by,
         expires_at_micros: token.spec.expires_at.micros(),
@@ -202,13 +206,15 @@ impl From<AccessSettings> for v1::AccessSettings {
 
 /// Converts a principal, with all roles that `rules` grant it.
 pub fn identity(principal: Principal, rules: &Rules) -> v1::Identity {
-    let roles = rules.roles_of(&principal).into_iter();
-    let roles = roles.map(|(role, binding)| v1::GivenRole {
-        role: role.to_owned(),
-        binding: binding.unwrap_or_default().to_owned(),
+    let roles = rules.roles_of(&principal).map(|held| v1::GivenRole {
+        role: held.role.to_owned(),
+        binding: held.binding.unwrap_or_default().to_owned(),
+        project: held.project.unwrap_or_default().to_owned(),
     });
+    let roles = roles.collect();
     v1::Identity {
-        roles: roles.collect(),
+        roles,
+        project: rules.only_project(&principal).unwrap_or_default().to_owned(),
         name: principal.name,
         method: principal.method.to_string(),
         groups: principal.groups.into_iter().collect(),
@@ -284,6 +290,7 @@ mod tests {
             name: "data-team".to_owned(),
             role: "scientist".to_owned(),
             subjects: subjects.map(str::to_owned).to_vec(),
+            project: "risk".to_owned(),
         };
         let converted = RoleBinding::try_from(binding.clone()).unwrap();
         assert_eq!(v1::RoleBinding::from(converted), binding);
@@ -295,16 +302,19 @@ mod tests {
             name: "data-team".to_owned(),
             role: "scientist".to_owned(),
             subjects: ["user:ada".parse().unwrap()].into(),
+            project: Some("risk".to_owned()),
         };
         let ada = Principal {
             name: "ada".to_owned(),
             method: Method::Certificate,
             groups: BTreeSet::new(),
             role: None,
+            project: None,
         };
         let granted = v1::GivenRole {
             role: "scientist".to_owned(),
             binding: "data-team".to_owned(),
+            project: "risk".to_owned(),
         };
         assert_eq!(identity(ada, &Rules::new([], [binding])).roles, [granted]);
     }

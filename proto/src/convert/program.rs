@@ -30,6 +30,7 @@ impl TryFrom<v1::Program> for Program {
             },
             network,
             role: program.role,
+            project: None,
         })
     }
 }

@@ -18,6 +18,11 @@ pub fn built_in() -> &'static [Role] {
     &BUILT_IN
 }
 
+/// Whether a role is built in.
+pub(crate) fn is_built_in(name: &str) -> bool {
+    built_in().iter().any(|role| role.name == name)
+}
+
 /// Whether a job token may hold a permission. It gets the scientist's, except on jobs, so it cannot extend its own access.
 pub(super) fn is_allowed_for_jobs(action: Action, object: &Object) -> bool {
     let scientist = built_in().iter().filter(|role| role.name == SCIENTIST);
@@ -28,11 +33,11 @@ pub(super) fn is_allowed_for_jobs(action: Action, object: &Object) -> bool {
 fn roles() -> Vec<Role> {
     use Action::{Alter, Describe, Join, Predict, Read, Write};
     use ObjectKind::{
-        Artifact, Cluster, Dataset, Deployment, Entity, Experiment, Job, Model, Namespace, Pipeline, Service,
-        View,
+        Artifact, Cluster, Dataset, Deployment, Entity, Experiment, Job, Model, Namespace, Pipeline, Project,
+        Service, View,
     };
     let declared = [
-        Namespace, Entity, View, Service, Dataset, Model, Deployment, Job, Pipeline, Experiment,
+        Namespace, Entity, View, Service, Dataset, Model, Deployment, Job, Pipeline, Experiment, Project,
     ];
     vec![
         role(
@@ -46,13 +51,14 @@ fn roles() -> Vec<Role> {
             [
                 grant(&[Alter, Join], &[Cluster, Namespace]),
                 grant(&[Describe], &declared),
+                grant(&[Alter], &[Project]),
             ],
         ),
         role(
             "engineer",
             "declares, feeds and changes everything but the cluster and rights",
             [
-                grant(&[Describe], &[Cluster]),
+                grant(&[Describe], &[Cluster, Project]),
                 grant(&[Describe, Write], &[Namespace]),
                 grant(
                     &[Describe, Read, Write, Predict, Alter],
@@ -67,7 +73,7 @@ fn roles() -> Vec<Role> {
             SCIENTIST,
             "reads features, builds training sets, trains and registers models, predicts",
             [
-                grant(&[Describe], &[Cluster, Namespace, Entity, Pipeline]),
+                grant(&[Describe], &[Cluster, Namespace, Entity, Pipeline, Project]),
                 grant(&[Describe, Read], &[View, Service]),
                 grant(&[Describe, Read, Write], &[Dataset, Artifact, Model]),
                 grant(&[Describe, Read, Predict], &[Deployment]),

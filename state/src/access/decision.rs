@@ -8,8 +8,10 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::built_in::is_allowed_for_jobs;
-use super::{Action, Limits, Object, Role, RoleBinding, Subject, built_in};
+use super::ownership::{Ownership, Permission, reaches};
+use super::{Action, Limits, Object, ObjectKind, Role, RoleBinding, Subject, built_in};
 use crate::key::Key;
+use crate::project::{DEFAULT_PROJECT, Project, Share};
 use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 
@@ -74,14 +76,38 @@ pub struct Principal {
     pub groups: BTreeSet<String>,
     /// The role attached to the credential, such as a token's role.
     pub role: Option<String>,
+    /// The project that this role is limited to.
+    pub project: Option<String>,
 }
 
-/// A cluster's roles and bindings.
+/// A role that a principal has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HeldRole<'a> {
+    /// The role.
+    pub role: &'a str,
+    /// The binding that assigns it; `None` if it comes with the token or certificate.
+    pub binding: Option<&'a str>,
+    /// The project that it is limited to; `None` for the whole cluster.
+    pub project: Option<&'a str>,
+}
+
+/// A binding of one subject.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Assignment {
+    project: Option<String>,
+    role: String,
+    binding: String,
+}
+
+/// A cluster's roles, bindings, projects and shares.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     roles: BTreeMap<String, Role>,
-    /// Role and binding, for each subject.
-    bindings_by_subject: BTreeMap<Subject, BTreeSet<(String, String)>>,
+    /// The bindings of each user, sorted.
+    users: BTreeMap<String, Vec<Assignment>>,
+    /// The bindings of each group, sorted.
+    groups: BTreeMap<String, Vec<Assignment>>,
+    ownership: Ownership,
     /// Whether any role has limits.
     has_limits: bool,
 }
@@ -95,12 +121,14 @@ pub enum Verdict {
         role: String,
         /// The binding that assigns the role; `None` if it comes with the token or certificate.
         binding: Option<String>,
+        /// The project that the role is limited to.
+        project: Option<String>,
     },
     /// No role of the principal allows it.
     Denied {
-        /// The roles that the principal has.
-        assigned_roles: BTreeSet<String>,
-        /// The roles that would allow it.
+        /// The roles that the principal has, each with the project that it is limited to.
+        assigned_roles: BTreeSet<(String, Option<String>)>,
+        /// The roles that would allow it if they were held cluster-wide.
         sufficient_roles: BTreeSet<String>,
     },
     /// Job tokens never have this permission, regardless of role.
@@ -116,28 +144,38 @@ impl Verdict {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |roles: &BTreeSet<String>| {
-            let names: Vec<_> = roles.iter().map(|role| format!("`{role}`")).collect();
-            names.join(", ")
+        let held = |role: &String, project: &Option<String>| match project {
+            Some(project) => format!("`{role}` in project `{project}`"),
+            None => format!("`{role}`"),
         };
         match self {
-            Self::Allowed { role, binding: None } => write!(f, "its role `{role}` allows it"),
             Self::Allowed {
                 role,
-                binding: Some(binding),
-            } => {
-                write!(f, "role `{role}` allows it, through binding `{binding}`")
-            }
+                binding,
+                project,
+            } => match binding {
+                Some(binding) => write!(
+                    f,
+                    "role {} allows it, through binding `{binding}`",
+                    held(role, project)
+                ),
+                None => write!(f, "its role {} allows it", held(role, project)),
+            },
             Self::NotForJobs => f.write_str("a job token never allows it"),
             Self::Denied {
                 assigned_roles,
                 sufficient_roles,
             } => {
-                match assigned_roles.is_empty() {
+                let assigned = assigned_roles.iter().map(|(role, project)| held(role, project));
+                let assigned: Vec<_> = assigned.collect();
+                match assigned.is_empty() {
                     true => f.write_str("no role is bound to it")?,
-                    false => write!(f, "its roles do not allow it: {}", list(assigned_roles))?,
+                    false => write!(f, "its roles do not allow it: {}", assigned.join(", "))?,
                 }
-                write!(f, "; these would: {}", list(sufficient_roles))
+                let sufficient: Vec<_> = sufficient_roles.iter().map(|role| held(role, &None)).collect();
+                let is_limited = assigned_roles.iter().any(|(_, project)| project.is_some());
+                let place = if is_limited { ", if held cluster-wide" } else { "" };
+                write!(f, "; these would{place}: {}", sufficient.join(", "))
             }
         }
     }
@@ -151,7 +189,7 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// Combines the built-in roles with the declared roles and bindings.
+    /// Combines the built-in roles with the declared roles and bindings, in a cluster without projects.
     pub fn new(
         declared: impl IntoIterator<Item = Role>,
         bindings: impl IntoIterator<Item = RoleBinding>,
@@ -161,13 +199,25 @@ impl Rules {
         let mut rules = Self {
             has_limits: roles.values().any(|role| !role.limits.is_none()),
             roles,
-            bindings_by_subject: BTreeMap::new(),
+            users: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            ownership: Ownership::default(),
         };
         for binding in bindings {
             for subject in binding.subjects {
-                let roles = rules.bindings_by_subject.entry(subject).or_default();
-                roles.insert((binding.role.clone(), binding.name.clone()));
+                let assignments = match subject {
+                    Subject::User(name) => rules.users.entry(name),
+                    Subject::Group(name) => rules.groups.entry(name),
+                };
+                assignments.or_default().push(Assignment {
+                    project: binding.project.clone(),
+                    role: binding.role.clone(),
+                    binding: binding.name.clone(),
+                });
             }
+        }
+        for assignments in rules.users.values_mut().chain(rules.groups.values_mut()) {
+            assignments.sort_unstable();
         }
         rules
     }
@@ -183,33 +233,41 @@ impl Rules {
             }
             ControlFlow::Continue(())
         })?;
-        Ok(Self::new(roles, bindings))
+        Ok(Self {
+            ownership: Ownership::read(view)?,
+            ..Self::new(roles, bindings)
+        })
     }
 
-    /// Authorizes an action. It is denied unless a role allows it.
+    /// Authorizes an action, and explains the decision. It is denied unless a role allows it.
     pub fn decide(&self, principal: &Principal, action: Action, object: &Object) -> Verdict {
         if principal.method == Method::Job && !is_allowed_for_jobs(action, object) {
             return Verdict::NotForJobs;
         }
-        let allows = |role: &Role| role.grants.iter().any(|grant| grant.permits(action, object));
-        let assigned_roles = self.roles_of(principal);
-        let granted = assigned_roles
-            .iter()
-            .find(|(role, _)| self.roles.get(*role).is_some_and(allows));
-        if let Some((role, binding)) = granted {
+        let permission = self.ownership.permission(action, object);
+        if let Some(held) = self.allowing_role(principal, &permission) {
             return Verdict::Allowed {
-                role: (*role).to_owned(),
-                binding: binding.map(str::to_owned),
+                role: held.role.to_owned(),
+                binding: held.binding.map(str::to_owned),
+                project: held.project.map(str::to_owned),
             };
         }
-        let sufficient_roles = self.roles.values().filter(|role| allows(role));
+        let assigned = self.roles_of(principal);
+        let roles = self.roles.values();
+        let sufficient = roles.filter(|role| self.ownership.allows(role, None, &permission));
         Verdict::Denied {
-            assigned_roles: assigned_roles
-                .iter()
-                .map(|(role, _)| (*role).to_owned())
+            assigned_roles: assigned
+                .map(|held| (held.role.to_owned(), held.project.map(str::to_owned)))
                 .collect(),
-            sufficient_roles: sufficient_roles.map(|role| role.name.clone()).collect(),
+            sufficient_roles: sufficient.map(|role| role.name.clone()).collect(),
         }
+    }
+
+    /// Whether [`Self::decide`] allows an action. Cheaper, because it gives no reason.
+    pub fn allows(&self, principal: &Principal, action: Action, object: &Object) -> bool {
+        let permission = self.ownership.permission(action, object);
+        (principal.method != Method::Job || is_allowed_for_jobs(action, object))
+            && self.allowing_role(principal, &permission).is_some()
     }
 
     /// A principal's limits: the most permissive among its roles.
@@ -217,26 +275,138 @@ impl Rules {
         if !self.has_limits {
             return Limits::default();
         }
-        let roles = self.roles_of(principal).into_iter();
-        let limits = roles.filter_map(|(role, _)| Some(self.roles.get(role)?.limits));
+        let roles = self.roles_of(principal);
+        let limits = roles.filter_map(|held| Some(self.role(held.role)?.limits));
         limits.reduce(Limits::most_permissive).unwrap_or_default()
     }
 
-    /// A principal's roles, each with its binding. A token has only its own role, since its name is not a user name.
-    pub fn roles_of<'a>(&'a self, principal: &'a Principal) -> Vec<(&'a str, Option<&'a str>)> {
-        let own = principal.role.as_deref().map(|role| (role, None));
-        let subjects: Vec<Subject> = match principal.method {
-            Method::Certificate | Method::Jwt => {
-                let groups = principal.groups.iter().cloned().map(Subject::Group);
-                groups.chain([Subject::User(principal.name.clone())]).collect()
-            }
-            Method::Claimed | Method::Token | Method::Node | Method::Job => Vec::new(),
+    /// The built-in or custom role with this name.
+    pub fn role(&self, name: &str) -> Option<&Role> {
+        self.roles.get(name)
+    }
+
+    /// A principal's roles. A token has only its own role, since its name is not a user name.
+    pub fn roles_of<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = HeldRole<'a>> {
+        let bound = self.assignments(principal).flatten().map(Assignment::held);
+        principal.own_role().into_iter().chain(bound)
+    }
+
+    /// The project with this name; `None` for the default project, which has no record.
+    pub fn project(&self, name: &str) -> Option<&Project> {
+        self.ownership.projects.get(name)
+    }
+
+    /// All projects but the default one, by name.
+    pub fn projects(&self) -> impl Iterator<Item = &Project> {
+        self.ownership.projects.values()
+    }
+
+    /// Whether a project with this name was deleted, and not created again.
+    pub fn is_deleted_project(&self, name: &str) -> bool {
+        self.ownership.deleted.contains(name)
+    }
+
+    /// The project that owns an object. The prefix of a job ID or experiment name counts only if such a project exists or was
+    /// deleted. A project belongs to itself, and the other kinds that projects do not own to the default project.
+    pub fn project_of<'a>(&self, kind: ObjectKind, stored: &'a str) -> &'a str {
+        match kind {
+            ObjectKind::Project => stored,
+            _ if kind.is_owned() => self.ownership.split(kind, stored).0,
+            _ => DEFAULT_PROJECT,
+        }
+    }
+
+    /// The project that all roles of a principal are limited to, if it has roles and there is one.
+    pub fn only_project<'a>(&'a self, principal: &'a Principal) -> Option<&'a str> {
+        let mut projects = self.roles_of(principal).map(|held| held.project);
+        let first = projects.next()??;
+        projects.all(|project| project == Some(first)).then_some(first)
+    }
+
+    /// Whether a principal has a role in a project, or a cluster-wide role whose patterns reach it. Every cluster-wide role reaches
+    /// the default project. An unauthenticated principal has no roles.
+    pub fn is_member(&self, principal: &Principal, project: &str) -> bool {
+        let applies = |held: HeldRole<'_>| {
+            project == DEFAULT_PROJECT || self.role(held.role).is_some_and(|role| reaches(role, project))
         };
-        let bound = subjects
-            .iter()
-            .filter_map(|subject| self.bindings_by_subject.get(subject))
-            .flatten();
-        let bound = bound.map(|(role, binding)| (role.as_str(), Some(binding.as_str())));
-        own.into_iter().chain(bound).collect()
+        self.roles_in(principal, Some(project)).next().is_some()
+            || self.roles_in(principal, None).any(applies)
+    }
+
+    /// All shares, by view.
+    pub fn shares(&self) -> impl Iterator<Item = &Share> {
+        self.ownership.shares.values()
+    }
+
+    /// Whether a project's definitions may read a view: it owns the view, or the view is shared with it.
+    pub fn is_view_available(&self, view: &str, project: &str) -> bool {
+        let share = self.ownership.shares.get(view);
+        crate::project::project_of(view) == project || share.is_some_and(|it| it.projects.contains(project))
+    }
+
+    /// The first role that allows it. Roles in other projects are only searched if one of them could.
+    fn allowing_role<'a>(
+        &'a self,
+        principal: &'a Principal,
+        permission: &Permission<'_>,
+    ) -> Option<HeldRole<'a>> {
+        let allows = |held: &HeldRole<'_>| {
+            let role = self.role(held.role);
+            role.is_some_and(|role| self.ownership.allows(role, held.project, permission))
+        };
+        if let Some(held) = self.roles_in(principal, None).find(allows) {
+            return Some(held);
+        }
+        match self.ownership.crosses_projects(permission) {
+            true => self.roles_of(principal).find(allows),
+            false => self.roles_in(principal, Some(permission.project()?)).find(allows),
+        }
+    }
+
+    /// The roles that a principal holds in one project, or cluster-wide.
+    fn roles_in<'a>(
+        &'a self,
+        principal: &'a Principal,
+        project: Option<&str>,
+    ) -> impl Iterator<Item = HeldRole<'a>> {
+        let own = principal.own_role().filter(|held| held.project == project);
+        let bound = self.assignments(principal).flat_map(move |sorted| {
+            let first = sorted.partition_point(|it| it.project.as_deref() < project);
+            let end = sorted.partition_point(|it| it.project.as_deref() <= project);
+            &sorted[first..end]
+        });
+        own.into_iter().chain(bound.map(Assignment::held))
+    }
+
+    /// The bindings of each of a principal's subjects.
+    fn assignments<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = &'a [Assignment]> {
+        let user = match principal.method {
+            Method::Certificate | Method::Jwt => Some(principal),
+            Method::Claimed | Method::Token | Method::Node | Method::Job => None,
+        };
+        user.into_iter().flat_map(move |user| {
+            let groups = user.groups.iter().filter_map(move |group| self.groups.get(group));
+            groups.chain(self.users.get(&user.name)).map(Vec::as_slice)
+        })
+    }
+}
+
+impl Principal {
+    fn own_role(&self) -> Option<HeldRole<'_>> {
+        Some(HeldRole {
+            role: self.role.as_deref()?,
+            binding: None,
+            project: self.project.as_deref(),
+        })
+    }
+}
+
+impl Assignment {
+    fn held(&self) -> HeldRole<'_> {
+        HeldRole {
+            role: &self.role,
+            binding: Some(&self.binding),
+            project: self.project.as_deref(),
+        }
     }
 }

@@ -36,6 +36,10 @@ pub struct TokenSpec {
     #[n(6)]
     #[serde(skip)]
     pub job: Option<String>,
+    /// The project that the role is limited to; `None` for the whole cluster. Since cluster version 3.
+    #[n(7)]
+    #[serde(skip)]
+    pub project: Option<String>,
 }
 
 /// A stored token.

@@ -13,6 +13,7 @@ use crate::command::Command;
 use crate::lifecycle::{Deletion, LifecycleCommand};
 use crate::load::LoadCommand;
 use crate::output_files::OutputId;
+use crate::project::ProjectCommand;
 use crate::registry::{ProtectionCommand, ProtectionStep};
 use crate::rollout::RolloutChange;
 use crate::source::SourceCommand;
@@ -69,6 +70,7 @@ impl Command {
             Self::Alert(command) => alert(command),
             Self::Backup(command) => Some(backup(command)),
             Self::Lifecycle(command) => lifecycle(command),
+            Self::Project(command) => Some(project(command)),
             Self::Protect(command) => Some(protection(command)),
             Self::Track(command) => Some(tracking(command)),
             other => features(other)
@@ -89,6 +91,18 @@ fn write(operation: &str) -> Effect {
 
 fn version_or_all(version: Option<u64>) -> String {
     version.map_or_else(String::new, |number| format!("version {number}"))
+}
+
+fn project(command: &ProjectCommand) -> Effect {
+    match command {
+        ProjectCommand::Put(project) => alter("apply project").on(ObjectKind::Project, &project.name),
+        ProjectCommand::Delete(name) => alter("delete project").on(ObjectKind::Project, name),
+        ProjectCommand::Share(view, projects) => {
+            let names: Vec<&str> = projects.iter().map(String::as_str).collect();
+            let detail = format!("with [{}]", names.join(", "));
+            alter("share view").on(ObjectKind::View, view).detail(detail)
+        }
+    }
 }
 
 fn features(command: &Command) -> Option<Effect> {

@@ -1,13 +1,13 @@
 //! Handles commands for roles, bindings, tokens and authentication settings.
 //!
 //! Invariants: bindings and tokens reference existing roles; token secrets are unique; while authentication is enabled, at least
-//! one principal has the admin role.
+//! one principal has the admin role cluster-wide.
 
 use std::ops::ControlFlow;
 
 use crate::access::{
     ADMIN, AccessCommand, AccessSettings, ApiToken, Grant, NODE, Role, RoleBinding, Subject, TokenSpec,
-    built_in,
+    is_built_in,
 };
 use crate::expiry::{Expiry, INVALID_TOKEN_RETENTION_MICROS};
 use crate::id::Timestamp;
@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_label, check_limit, check_name, check_text, ensure, wrong_state};
-use crate::plan::topology;
+use crate::plan::{project, topology};
 use crate::record::{Record, WrongKind};
 use crate::rejection::Rejection;
 use crate::state_reader::Fault;
@@ -131,6 +131,7 @@ fn remove_role(draft: &mut Draft<'_>, name: &str) -> PlanResult {
 fn put_binding(draft: &mut Draft<'_>, binding: &RoleBinding) -> PlanResult {
     check_name("name", &binding.name)?;
     check_role(draft, &binding.role)?;
+    check_project(draft, &binding.role, binding.project.as_deref())?;
     ensure(binding.role != NODE, "role", || {
         format!("`{NODE}` is the role of nodes, not of users")
     })?;
@@ -172,6 +173,7 @@ fn remove_binding(draft: &mut Draft<'_>, name: &str) -> PlanResult {
 fn create_token(draft: &mut Draft<'_>, spec: &TokenSpec) -> PlanResult {
     check_name("name", &spec.name)?;
     check_role(draft, &spec.role)?;
+    check_project(draft, &spec.role, spec.project.as_deref())?;
     let lifetime = spec.expires_at.micros().saturating_sub(draft.now.micros());
     ensure(
         (1..=TOKEN_LIFETIME_MICROS_MAX).contains(&lifetime),
@@ -317,14 +319,23 @@ fn check_admin_remains(
 }
 
 fn has_admin(now: Timestamp, bindings: &[RoleBinding], tokens: &[ApiToken]) -> bool {
-    let is_bound = bindings.iter().any(|binding| binding.role == ADMIN);
-    let is_valid_admin =
-        |token: &ApiToken| token.spec.role == ADMIN && token.spec.job.is_none() && token.ended(now).is_none();
+    let is_bound = bindings
+        .iter()
+        .any(|binding| binding.role == ADMIN && binding.project.is_none());
+    let is_valid_admin = |token: &ApiToken| {
+        let spec = &token.spec;
+        spec.role == ADMIN && spec.project.is_none() && spec.job.is_none() && token.ended(now).is_none()
+    };
     is_bound || tokens.iter().any(is_valid_admin)
 }
 
-fn is_built_in(name: &str) -> bool {
-    built_in().iter().any(|role| role.name == name)
+/// Validates the project that a binding or token limits a role to.
+fn check_project(draft: &Draft<'_>, role: &str, limit: Option<&str>) -> Result<(), PlanError> {
+    let Some(name) = limit else { return Ok(()) };
+    ensure(role != NODE, "project", || {
+        format!("`{NODE}` is the role of nodes, and cannot be limited to a project")
+    })?;
+    project::require(draft, name)
 }
 
 fn check_role(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
@@ -338,11 +349,11 @@ fn roles(draft: &Draft<'_>) -> Result<Vec<Role>, Fault> {
     scan_kind(draft, &Key::Role(String::new()))
 }
 
-fn bindings(draft: &Draft<'_>) -> Result<Vec<RoleBinding>, Fault> {
+pub(super) fn bindings(draft: &Draft<'_>) -> Result<Vec<RoleBinding>, Fault> {
     scan_kind(draft, &Key::RoleBinding(String::new()))
 }
 
-fn tokens(draft: &Draft<'_>) -> Result<Vec<ApiToken>, Fault> {
+pub(super) fn tokens(draft: &Draft<'_>) -> Result<Vec<ApiToken>, Fault> {
     scan_kind(draft, &Key::Token(String::new()))
 }
 

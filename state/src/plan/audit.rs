@@ -333,6 +333,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Lifecycle(LifecycleCommand::RecordExport(output, _)) => output.key(),
         Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),
         Command::Split(_) => Key::SlotTable,
+        Command::Project(command) => super::project::target_key(command),
         Command::Suppress(_) => Key::SuppressionList,
         Command::InstallSchema(_)
         | Command::Lifecycle(_)

@@ -58,6 +58,10 @@ fn delete_view(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
         retired: view.ids().map(|id| (id, draft.now)).collect(),
         ..Loads::default()
     };
+    let share = Key::Share(name.to_owned());
+    if draft.view().get(&share)?.is_some() {
+        draft.delete(share);
+    }
     draft.delete(key);
     draft.put(Key::DeletedView(view.id), view);
     Ok(())

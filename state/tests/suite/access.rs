@@ -24,6 +24,7 @@ fn principal(method: Method, name: &str, groups: &[&str], role: Option<&str>) ->
         method,
         groups: groups.iter().copied().map(str::to_owned).collect(),
         role: role.map(str::to_owned),
+        project: None,
     }
 }
 

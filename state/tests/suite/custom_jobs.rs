@@ -24,6 +24,7 @@ fn submit(change: impl FnOnce(&mut Program)) -> Command {
         resources: Resources::DEFAULT,
         network: Network::Host,
         role: "scientist".to_owned(),
+        project: None,
     };
     change(&mut program);
     let spec = JobSpec {
@@ -115,6 +116,7 @@ fn job_token_is_limited_to_its_role_and_to_training_permissions() {
             method: Method::Job,
             groups: BTreeSet::new(),
             role: Some(role.to_owned()),
+            project: None,
         };
         let object = object.parse().expect("it is an object");
         Rules::default().decide(&principal, action, &object).is_allowed()

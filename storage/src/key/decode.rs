@@ -76,9 +76,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::REPLACEMENT => Key::Replacement(entity(reader)?, view(reader)?),
         tag::SERVED => Key::Served(reader.text()?, timestamp(reader)?, reader.u64()?, reader.u32()?),
         tag::EARLY_LABEL => Key::EarlyLabel(reader.text()?, timestamp(reader)?, reader.text()?),
-        tag::ROLE => Key::Role(reader.text()?),
-        tag::ROLE_BINDING => Key::RoleBinding(reader.text()?),
-        tag::TOKEN => Key::Token(reader.text()?),
+        tag @ (tag::ROLE..=tag::TOKEN | tag::PROJECT..=tag::DELETED_PROJECT) => access(tag, reader)?,
         tag::ACCESS_SETTINGS => Key::AccessSettings,
         tag::AUDIT => Key::Audit(reader.u64()?),
         tag::AUDIT_BOOK => Key::AuditBook,
@@ -104,6 +102,19 @@ fn layout(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::SUPPRESSION_LIST => Key::SuppressionList,
         tag::SUPPRESSION => Key::Suppression(digest(reader)?),
         _ => Key::Columnar(view(reader)?),
+    })
+}
+
+/// The keys that authorization reads.
+fn access(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    Ok(match tag {
+        tag::ROLE => Key::Role(reader.text()?),
+        tag::ROLE_BINDING => Key::RoleBinding(reader.text()?),
+        tag::TOKEN => Key::Token(reader.text()?),
+        tag::PROJECT => Key::Project(reader.text()?),
+        tag::SHARE => Key::Share(reader.text()?),
+        tag::DELETED_PROJECT => Key::DeletedProject(reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
 

@@ -73,7 +73,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Replacement(of, view) => entity(out.u8(tag::REPLACEMENT), of).u32(view.get()),
         Key::Served(name, day, index, row) => entry(name_and_time(out.u8(tag::SERVED), name, *day), *index, *row),
         Key::EarlyLabel(name, span, id) => name_and_time(out.u8(tag::EARLY_LABEL), name, *span).text(id),
-        Key::RoleBinding(name) => out.u8(tag::ROLE_BINDING).text(name),
+        Key::RoleBinding(name) => out.u8(tag::ROLE_BINDING).text(name), Key::Share(view) => out.u8(tag::SHARE).text(view),
         Key::Audit(number) => out.u8(tag::AUDIT).u64(*number),
         Key::AuditCount(span, common) => audit_count(out.u8(tag::AUDIT_COUNT), *span, common),
         Key::Experiment(id) => out.u8(tag::EXPERIMENT).u64(*id),  Key::ExperimentName(name) => out.u8(tag::EXPERIMENT_NAME).text(name),
@@ -86,13 +86,13 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Derived(name, input) => out.u8(tag::DERIVED).text(name).text(input),
         Key::SourceMark(name, of) => out.u8(tag::SOURCE_MARK).text(name).text(of),
         Key::Retired(view) => out.u8(tag::RETIRED).u32(view.get()), Key::Receipt(at, id) => out.u8(tag::RECEIPT).i64(at.micros()).bytes(id.as_bytes()),
-        Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number),
+        Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number), Key::DeletedProject(name) => out.u8(tag::DELETED_PROJECT).text(name),
         Key::DeletedView(view) => out.u8(tag::DELETED_VIEW).u32(view.get()), Key::Columnar(view) => out.u8(tag::COLUMNAR).u32(view.get()),
         Key::Backfill(view) => out.u8(tag::BACKFILL).u32(view.get()), Key::LetterCounts(view) => out.u8(tag::LETTER_COUNTS).u32(view.get()),
         Key::PairSet(name) => out.u8(tag::PAIR_SET).text(name), Key::SuppressionList => out.u8(tag::SUPPRESSION_LIST),
         Key::ScorePair(name, id) => out.u8(tag::SCORE_PAIR).text(name).text(id), Key::Suppression(hash) => out.u8(tag::SUPPRESSION).bytes(hash.as_bytes()),
         Key::Omissions(view) => out.u8(tag::OMISSIONS).u32(view.get()), Key::Shard => out.u8(tag::SHARD), Key::SlotTable => out.u8(tag::SLOT_TABLE),
-        Key::LastNumber(name) => out.u8(tag::LAST_NUMBER).text(name),
+        Key::LastNumber(name) => out.u8(tag::LAST_NUMBER).text(name), Key::Project(name) => out.u8(tag::PROJECT).text(name),
     }
 }
 

@@ -133,6 +133,7 @@ async fn create_token(client: &Client, name: String, secret: &Secret, bundle: Ve
         expires_at_micros: now().plus_micros(TOKEN_TTL).micros(),
         once: true,
         parcel: bundle.into(),
+        project: String::new(),
     };
     client.access().create_token(request).await?;
     print_notice("the token is valid for one node and expires in an hour");

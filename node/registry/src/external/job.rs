@@ -242,6 +242,7 @@ mod tests {
             resources: Resources::DEFAULT,
             network: Network::None,
             role: "scientist".to_owned(),
+            project: None,
         };
         let connection = JobConnection {
             url: "https://covey-1:7400".to_owned(),

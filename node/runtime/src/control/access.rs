@@ -11,7 +11,7 @@ use covey_state::{Digest, Fault, Key, Record, StateReader};
 pub struct AccessState {
     /// The authentication and audit settings.
     pub settings: AccessSettings,
-    /// Roles and bindings.
+    /// Roles, bindings, projects and shares.
     pub rules: Rules,
     /// Tokens by the digest of their secret, including inactive ones that are still listed.
     pub tokens: HashMap<Digest, ApiToken>,

@@ -60,6 +60,7 @@ impl ControlState {
                     self.has_suppressions = clock.is_some_and(|clock| clock.has_suppressions);
                 }
                 Key::Role(_) | Key::RoleBinding(_) | Key::Token(_) | Key::AccessSettings => has_access = true,
+                Key::Project(_) | Key::Share(_) | Key::DeletedProject(_) => has_access = true,
                 Key::SlotTable => self.slots = read_slots(view)?,
                 Key::DeletedView(_) => has_deleted_views = true,
                 Key::Derived(name, input) => self.set_input(name, input, view.get(key)?.as_ref()),

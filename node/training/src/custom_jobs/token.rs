@@ -45,6 +45,7 @@ pub(super) async fn create(
         once: false,
         parcel: None,
         job: Some(job.id.clone()),
+        project: program.project.clone(),
     };
     commit_change(context, AccessCommand::CreateToken(spec)).await
 }

@@ -47,6 +47,7 @@ pub(crate) fn binding(name: &str, role: &str) -> RoleBinding {
         name: name.to_owned(),
         role: role.to_owned(),
         subjects: [Subject::User("ada".to_owned()), Subject::Group("data".to_owned())].into(),
+        project: None,
     }
 }
 
@@ -60,6 +61,7 @@ pub(crate) fn token(name: &str, role: &str, hours: i64) -> TokenSpec {
         once: name.starts_with("join"),
         parcel: None,
         job: None,
+        project: None,
     }
 }
 
