@@ -3,6 +3,9 @@
 //!
 //! Content that is returned always matches its hash. Once a record references a file, the `durability` module keeps it on the
 //! members of that record's group.
+//!
+//! A chunk does not identify its owner. So a node that is outside the regions of any project's home caches a chunk only if the reader
+//! names an owner that it may store ([`Artifacts::of`]).
 
 mod copies;
 mod footer;
@@ -72,6 +75,8 @@ pub struct Artifacts {
     surplus: Arc<garbage::IdleChunks>,
     /// The node that returned the last fetched chunk. It is likely to be up, and to have the next one.
     last_source: Arc<Mutex<NodeId>>,
+    /// A group of the namespace whose files this handle accesses, if it is known.
+    owner: Option<GroupId>,
 }
 
 impl Artifacts {
@@ -95,10 +100,45 @@ impl Artifacts {
             unreferenced: Arc::default(),
             surplus: Arc::default(),
             last_source: Arc::new(Mutex::new(node)),
+            owner: None,
         }
     }
 
-    /// Stores a file whose owner is not known yet.
+    /// Access to the files of the object with this name.
+    #[must_use]
+    pub fn of(&self, name: &str) -> Self {
+        let catalog = self.control.current();
+        let home = catalog
+            .home_of(name)
+            .filter(|_| catalog.unknown_qualifier(name).is_none());
+        Self {
+            owner: home.map(|home| GroupId::new(home.span.first)),
+            ..self.clone()
+        }
+    }
+
+    /// Access to the files of a group's records.
+    #[must_use]
+    pub fn in_group(&self, group: GroupId) -> Self {
+        Self {
+            owner: Some(group),
+            ..self.clone()
+        }
+    }
+
+    /// Whether this node may keep the chunks that it fetches.
+    fn may_cache(&self) -> bool {
+        let catalog = self.control.current();
+        match self.owner {
+            Some(group) => catalog.is_inside(self.node, catalog.regions_of_group(group)),
+            None => catalog
+                .homes()
+                .iter()
+                .all(|home| catalog.is_inside(self.node, &home.regions)),
+        }
+    }
+
+    /// Stores a file that no record references yet, within the regions of this handle's owner, or else of the default project.
     pub async fn store(&self, name: &str, bytes: Bytes) -> Result<Artifact, Failure> {
         let mut upload = Upload::new(self.clone(), name);
         upload.push(bytes).await?;
@@ -136,7 +176,7 @@ impl Artifacts {
         }
     }
 
-    /// Reads a chunk from this node, or else fetches it from any node that has it and stores it here.
+    /// Reads a chunk from this node, or else fetches it from any node that has it and caches it if that is allowed.
     pub async fn chunk(&self, digest: Digest) -> Result<Bytes, Failure> {
         let confirms_absence =
             |failure: &Failure| matches!(failure.code().0, Code::NotFound | Code::DataLoss);
@@ -149,8 +189,10 @@ impl Artifacts {
             match self.fetch(node, digest).await {
                 Ok(bytes) => {
                     *self.last_source.lock().unwrap_or_else(PoisonError::into_inner) = node;
-                    let (store, chunk) = (self.store.clone(), bytes.clone());
-                    blocking(move || store.cache(&chunk)).await?;
+                    if self.may_cache() {
+                        let (store, chunk) = (self.store.clone(), bytes.clone());
+                        blocking(move || store.cache(&chunk)).await?;
+                    }
                     return Ok(bytes);
                 }
                 Err(error) => {

@@ -69,6 +69,8 @@ pub struct Caller {
     scope: Scope,
     /// Whether lists cover all projects.
     lists_all_projects: bool,
+    /// Whether the records that it lists are only shown to the client.
+    is_listing: bool,
     /// The tenant whose request IDs are kept apart from all others, if any.
     tenant: Option<Arc<str>>,
 }
@@ -94,6 +96,7 @@ impl Caller {
             object: None,
             scope: Scope::default(),
             lists_all_projects: false,
+            is_listing: false,
             tenant: None,
         }
     }
@@ -111,6 +114,18 @@ impl Caller {
     /// Whether lists cover all projects instead of the request's own.
     pub const fn lists_all_projects(&self) -> bool {
         self.lists_all_projects
+    }
+
+    /// The same caller for a list request. Unless that covers all projects, it reads only the home of its own, so that the other
+    /// homes need not be available.
+    #[must_use]
+    pub fn for_listing(mut self) -> Self {
+        self.is_listing = true;
+        self
+    }
+
+    pub(crate) const fn lists_one_home(&self) -> bool {
+        self.is_listing && !self.lists_all_projects
     }
 
     /// Makes lists cover all projects.

@@ -6,6 +6,7 @@ mod extension;
 mod results;
 mod slot;
 mod upload_receipts;
+mod vacated;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ pub use extension::Extension;
 pub use results::ResultCache;
 pub use slot::Overdue;
 pub use upload_receipts::UploadReceipts;
+pub use vacated::Vacated;
 
 use crate::artifacts::Artifacts;
 use crate::clock::Clock;
@@ -68,6 +70,8 @@ pub struct NodeComponents {
     pub artifacts: Artifacts,
     /// Which account recently uploaded which chunks through this node.
     pub upload_receipts: UploadReceipts,
+    /// The restricted namespaces whose data is known to have left this node.
+    pub vacated: Vacated,
     /// The last contact with each node and the size of each group; maintained while this node leads the control group.
     pub liveness: Liveness,
     /// The metrics of this node.

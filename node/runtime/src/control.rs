@@ -7,6 +7,7 @@
 mod access;
 mod catch_up;
 mod changes;
+mod homes;
 mod state;
 mod updater;
 

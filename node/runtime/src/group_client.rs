@@ -6,6 +6,7 @@ mod batch;
 mod confirmations;
 mod empty_scans;
 mod fallback;
+mod homes;
 mod led_groups;
 mod monitor;
 mod nearest;
@@ -120,17 +121,6 @@ impl GroupClient {
         &self.parts.statedb
     }
 
-    /// The data group to which the object with this name belongs.
-    pub fn group_of_name(&self, name: &str) -> GroupId {
-        slot::group_of_name(name, self.parts.groups)
-    }
-
-    /// The groups that the namespace `default` was created with, in ascending order. They store all named objects; rows may be in their
-    /// descendants.
-    pub fn data_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (1..=self.parts.groups).map(GroupId::new)
-    }
-
     /// Proposes a command to a group and waits for the response. If the state machine rejects the command, the result is
     /// [`Failure::Rejected`].
     ///
@@ -168,6 +158,11 @@ impl GroupClient {
         group: GroupId,
         request: &mut Request,
     ) -> Result<AppliedCommand, Failure> {
+        if let Some(name) = homes::created_object(&request.command) {
+            self.check_creation(caller, (group, name), &request.command)
+                .boxed()
+                .await?;
+        }
         request.at = self.parts.clock.stamp().await?;
         // Peers report their disk usage along with their clocks.
         self.parts.disks.admit(&request.command, || self.members(group))?;
@@ -201,9 +196,10 @@ impl GroupClient {
         group: GroupId,
         files: &[&Artifact],
     ) -> Result<(), Failure> {
+        let artifacts = self.parts.artifacts.in_group(group);
         loop {
             let voters = self.members(group);
-            let copied = timeout_at(caller.deadline, self.parts.artifacts.replicate_to(&voters, files)).await;
+            let copied = timeout_at(caller.deadline, artifacts.replicate_to(&voters, files)).await;
             let what = format!("copying artifacts to group {group}");
             let copied = copied.map_err(|_| Failure::DeadlineExceeded { what })?;
             if self.members(group) == voters {

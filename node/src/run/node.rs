@@ -304,6 +304,7 @@ fn build_context(
         disks,
         stored_rows: StoredRows::default(),
         upload_receipts: context::UploadReceipts::default(),
+        vacated: context::Vacated::default(),
         config,
         incarnation: identity.incarnation,
     }))

@@ -107,8 +107,9 @@ impl LocalArtifact {
     }
 
     /// Fetches the chunks of a byte range to this node concurrently. Unlike a read, it reports an outage as a transient error.
+    /// Does nothing if this node may not cache them.
     pub async fn fetch(&self, range: Range<u64>) -> Result<(), Failure> {
-        let Some((artifacts, _)) = &self.0.cluster else {
+        let Some((artifacts, _)) = self.0.cluster.as_ref().filter(|(it, _)| it.may_cache()) else {
             return Ok(());
         };
         let position = |chunks: u64| usize::try_from(chunks).unwrap_or(usize::MAX);

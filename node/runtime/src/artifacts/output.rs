@@ -113,9 +113,10 @@ async fn concatenate(
     inputs: &[Artifact],
 ) -> Result<Upload, Failure> {
     let mut upload = Upload::for_group(ctx.artifacts.clone(), name, group);
+    let artifacts = ctx.artifacts.in_group(group);
     let mut joined = ParquetConcatenator::default();
     for input in inputs {
-        let file = ctx.artifacts.open_multipart(std::slice::from_ref(input)).await?;
+        let file = artifacts.open_multipart(std::slice::from_ref(input)).await?;
         let add = move || joined.add(&file).map(|bytes| (joined, bytes));
         let (rest, bytes) = ctx.compute.run(add).await?;
         joined = rest;

@@ -1,16 +1,18 @@
 //! Chooses the nodes that store a new chunk, and writes it to them.
 //!
 //! Invariant: a write succeeds once the chunk has as many copies as a majority of its targets. Other nodes get a copy only in
-//! place of targets that failed.
+//! place of targets that failed. No node outside the owner's regions gets one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use covey_state::residency::Regions;
 use covey_state::{ClusterVersion, Digest, GroupId, NodeId};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use super::{Artifacts, WriteKind};
+use crate::control::ControlState;
 use crate::error::Failure;
 
 impl Artifacts {
@@ -20,7 +22,11 @@ impl Artifacts {
         let (mut targets, spares) = self.targets(group);
         let needed = targets.len() / 2 + 1;
         let mut stored = usize::from(targets.contains(&self.node));
-        let digest = match stored > 0 || group.is_none() {
+        let is_inside = {
+            let catalog = self.control.current();
+            catalog.is_inside(self.node, self.regions(&catalog))
+        };
+        let digest = match stored > 0 || (group.is_none() && is_inside) {
             true => self.put_local(chunk.clone(), WriteKind::Upload).await?,
             false => Digest::of(&chunk),
         };
@@ -46,12 +52,26 @@ impl Artifacts {
         Ok(digest)
     }
 
+    /// The regions that may store a new chunk.
+    fn regions<'a>(&self, catalog: &'a ControlState) -> &'a Regions {
+        // The first group belongs to the default project's home.
+        catalog.regions_of_group(self.owner.unwrap_or(GroupId::new(1)))
+    }
+
     /// The nodes that should get a new chunk, and those that can replace them.
     fn targets(&self, group: Option<GroupId>) -> (Vec<NodeId>, Vec<NodeId>) {
         let catalog = self.control.current();
         let mut nodes = self.others();
         if catalog.nodes.get(&self.node).is_none_or(|node| !node.serves_only) {
             nodes.insert(self.node);
+        }
+        nodes.retain(|node| catalog.is_inside(*node, self.regions(&catalog)));
+        if group.is_none() && catalog.homes().iter().any(|home| !home.regions.is_anywhere()) {
+            // The file may yet be attached to an object of another project, so it stays in this node's region if it can.
+            let region = |node: &NodeId| catalog.nodes.get(node).map(|node| &node.region);
+            if nodes.iter().any(|node| region(node) == region(&self.node)) {
+                nodes.retain(|node| region(node) == region(&self.node));
+            }
         }
         let mut nodes = starting_at(self.node, &nodes);
         // Leaders of earlier releases do not copy files to their group, and rely on a majority of all nodes.

@@ -24,10 +24,10 @@ impl Artifacts {
             })
     }
 
-    /// Makes sure that this node has a chunk, if any node has it, and returns the digest. It runs as a separate task, so that it
+    /// Makes sure that this node has a chunk, if any node has it and it may be cached, and returns the digest. It runs as a separate task, so that it
     /// progresses without being polled and releases its permit for other transfers.
     pub(super) async fn prefetch(self, digest: Digest) -> Digest {
-        if !self.store.contains(digest) {
+        if !self.store.contains(digest) && self.may_cache() {
             let task = tokio::spawn(async move {
                 let permit = Arc::clone(&self.transfers).acquire_owned().await;
                 let chunk = self.chunk(digest).await;

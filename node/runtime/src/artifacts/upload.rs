@@ -50,7 +50,13 @@ impl Upload {
     pub fn for_group(artifacts: Artifacts, name: &str, group: GroupId) -> Self {
         Self {
             group: Some(group),
-            ..Self::new(artifacts, name)
+            ..Self::new(
+                Artifacts {
+                    owner: Some(group),
+                    ..artifacts
+                },
+                name,
+            )
         }
     }
 

@@ -190,14 +190,14 @@ impl GroupClient {
     }
 
     /// All records of the same kind as `from`, beginning at `from`, with linearizable consistency. If `from` has a name, only the
-    /// records of that name are included; if the name is empty, those of every name in all data groups.
+    /// records of that name are included; if the name is empty, those of every name in [`Self::listed_groups`].
     pub async fn list(&self, caller: &Caller, from: Key) -> Result<Vec<(Key, Record)>, Failure> {
         let fresh = Consistency::Linearizable;
-        if let Some(name) = from.name().filter(|name| !name.is_empty()) {
-            let group = self.group_of_name(name);
+        if from.name().is_some_and(|name| !name.is_empty()) {
+            let group = self.group_of_key(&from);
             return self.scan_all(caller, group, from, same_named, fresh).await;
         }
-        let groups: Vec<GroupId> = self.data_groups().collect();
+        let groups = self.listed_groups(caller);
         self.scan_groups(caller, &groups, (&from, same_kind), fresh).await
     }
 }
@@ -238,7 +238,7 @@ impl GroupClient {
 }
 
 /// Runs a RocksDB read on a blocking thread.
-async fn read_blocking<T, F>(read: F, view: GroupView) -> Result<T, Failure>
+pub(super) async fn read_blocking<T, F>(read: F, view: GroupView) -> Result<T, Failure>
 where
     T: Send + 'static,
     F: FnOnce(&GroupView) -> Result<T, Fault> + Send + 'static,

@@ -1,0 +1,20 @@
+//! The restricted namespaces of which this node, being outside their regions, has verified that it stores nothing.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+/// Their names. They are kept in memory, so a restarted node verifies them again.
+#[derive(Default)]
+pub struct Vacated(Mutex<BTreeSet<String>>);
+
+impl Vacated {
+    /// The current names.
+    pub fn get(&self) -> BTreeSet<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Replaces the names.
+    pub fn set(&self, names: BTreeSet<String>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = names;
+    }
+}

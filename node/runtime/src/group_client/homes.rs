@@ -1,0 +1,203 @@
+//! Routes named objects to the homes of their projects, and keeps them within the regions of those homes (ADR 0071).
+//!
+//! Invariant: no object is created in a group other than that of its name, even if this node's catalog lacks its project.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use covey_cluster::Consistency;
+use covey_state::project::{SEPARATOR, qualify};
+use covey_state::residency::{Flow, Regions, Rule, Violation};
+use covey_state::slot::{Span, slot_of};
+use covey_state::source::SourceCommand;
+use covey_state::{ClusterVersion, Command, GroupId, Key, Rejection};
+use covey_storage::GroupView;
+
+use super::GroupClient;
+use super::read::read_blocking;
+use crate::caller::Caller;
+use crate::control::ControlState;
+use crate::error::Failure;
+
+/// Precedes the group number that ends the id of a run outside the namespace `default`.
+const RUN_GROUP_MARK: &str = "-g";
+/// The maximum number of nodes that an error recommends.
+const NAMED_NODES_MAX: usize = 5;
+
+impl GroupClient {
+    /// The first groups of the namespace that stores the object with this name.
+    pub fn home(&self, name: &str) -> Span {
+        let initial = Span::initial(self.parts.groups);
+        if !name.contains(SEPARATOR) {
+            return initial;
+        }
+        let catalog = self.parts.control.current();
+        catalog.home_of(name).map_or(initial, |home| home.span)
+    }
+
+    /// The data group to which the object with this name belongs.
+    pub fn group_of_name(&self, name: &str) -> GroupId {
+        self.home(name).root_of_slot(slot_of(name.as_bytes()))
+    }
+
+    /// The id of a new run in a home. Run ids are not qualified, so outside `default` they end with their group.
+    pub fn run_id_in(&self, home: Span, id: &str) -> String {
+        if home == Span::initial(self.parts.groups) {
+            return id.to_owned();
+        }
+        let group = home.root_of_slot(slot_of(id.as_bytes()));
+        format!("{id}{RUN_GROUP_MARK}{}", group.get())
+    }
+
+    /// The data group of a run or logged model.
+    pub fn group_of_run(&self, id: &str) -> GroupId {
+        let number = id
+            .rsplit_once(RUN_GROUP_MARK)
+            .and_then(|(_, number)| number.parse::<u64>().ok());
+        let is_placed = |group: &GroupId| {
+            *group != GroupId::CONTROL && self.parts.control.current().placements.contains_key(group)
+        };
+        let marked = number.map(GroupId::new).filter(is_placed);
+        marked.unwrap_or_else(|| self.group_of_name(id))
+    }
+
+    /// The data group of a record that belongs to a named object or a run.
+    pub fn group_of_key(&self, key: &Key) -> GroupId {
+        match key {
+            Key::Run(id, _) | Key::RunFile(id, _) => self.group_of_run(id),
+            key => self.group_of_name(key.name().map_or("", String::as_str)),
+        }
+    }
+
+    /// The groups that store named objects, in ascending order: the first groups of every home. Rows and prediction logs may also be
+    /// in their descendants. Work that must not miss a new project calls [`Self::sync_catalog`] first.
+    pub fn data_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
+        let mut groups: BTreeSet<GroupId> = Span::initial(self.parts.groups).roots().collect();
+        let catalog = self.parts.control.current();
+        for home in catalog.homes() {
+            groups.extend(home.span.roots());
+        }
+        groups.into_iter()
+    }
+
+    /// The home of a request's project.
+    pub fn home_of_caller(&self, caller: &Caller) -> Span {
+        self.home(&qualify(caller.scope().project(), ""))
+    }
+
+    /// The groups that a list must read; see [`Caller::for_listing`].
+    pub fn listed_groups(&self, caller: &Caller) -> Vec<GroupId> {
+        match caller.lists_one_home() {
+            true => self.home_of_caller(caller).roots().collect(),
+            false => self.data_groups().collect(),
+        }
+    }
+
+    /// This node's catalog, once it has every project that was created before the call.
+    pub async fn sync_catalog(&self, caller: &Caller) -> Result<Arc<ControlState>, Failure> {
+        let control = &self.parts.control;
+        if control.current().version() < ClusterVersion::V3 {
+            return Ok(control.current());
+        }
+        let read = self
+            .parts
+            .host
+            .read(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
+        let index = read.await?.index;
+        control
+            .wait_for(move |catalog| catalog.index >= index, caller.deadline)
+            .await
+    }
+
+    /// Fails if this node is outside the regions of the object with this name, and so must not write its data to disk.
+    pub fn require_inside(&self, name: &str) -> Result<(), Failure> {
+        let catalog = self.parts.control.current();
+        let regions = catalog.regions_of(name);
+        if catalog.is_inside(self.parts.node, regions) {
+            return Ok(());
+        }
+        let inside = catalog
+            .nodes
+            .values()
+            .filter(|it| it.accepts_data() && regions.admits(&it.region));
+        let inside: Vec<String> = inside
+            .take(NAMED_NODES_MAX)
+            .map(|it| format!("{} ({})", it.id, it.api_addr))
+            .collect();
+        Err(Failure::Rejected(Rejection::WrongState {
+            kind: "node".to_owned(),
+            name: self.parts.node.to_string(),
+            state: format!("outside {regions}, where the data of `{name}` must stay"),
+            hint: format!("send this request to a node there: {}", inside.join(", ")),
+        }))
+    }
+
+    /// Rejects flows that would move data out of its regions.
+    pub async fn check_flows(&self, caller: &Caller, flows: Vec<Flow>) -> Result<(), Failure> {
+        match self.violations(caller, flows, None).await?.into_iter().next() {
+            Some(violation) => Err(violation.rejection.into()),
+            None => Ok(()),
+        }
+    }
+
+    /// The violations of the residency rule among these flows, if a namespace had the `assumed` regions.
+    pub async fn violations(
+        &self,
+        caller: &Caller,
+        flows: Vec<Flow>,
+        assumed: Option<(String, Regions)>,
+    ) -> Result<Vec<Violation>, Failure> {
+        let (view, _) = self
+            .view(GroupId::CONTROL, Consistency::Local, caller.deadline)
+            .await?;
+        let check = move |view: &GroupView| {
+            let mut rule = Rule::read(view)?;
+            if let Some((namespace, regions)) = &assumed {
+                rule.assume(namespace, regions);
+            }
+            rule.violations(&flows)
+        };
+        read_blocking(check, view).await
+    }
+
+    /// Checks that a command creates the object `name` in the group of that name, and within the regions of its inputs.
+    pub(super) async fn check_creation(
+        &self,
+        caller: &Caller,
+        (group, name): (GroupId, &str),
+        command: &Command,
+    ) -> Result<(), Failure> {
+        let mut catalog = self.parts.control.current();
+        if catalog.unknown_qualifier(name).is_some() {
+            catalog = self.sync_catalog(caller).await?;
+        }
+        let is_label = matches!(command, Command::SubmitJob { .. });
+        if let Some(project) = catalog.unknown_qualifier(name)
+            && !is_label
+            && catalog.version() >= ClusterVersion::V3
+        {
+            return Err(Failure::not_found("project", project));
+        }
+        if name.contains(SEPARATOR) && self.group_of_name(name) != group {
+            // The caller chose the group before this node knew the project. A retry finds the right one.
+            return Err(Failure::unavailable(format!("the project of `{name}`")));
+        }
+        if catalog.restricted().next().is_none() {
+            return Ok(());
+        }
+        self.check_flows(caller, Flow::of_command(command)).await
+    }
+}
+
+/// The object that a command creates in a data group. Other commands need a record that is in the right group already, or a
+/// deployment or pipeline, which a node knows only together with its project.
+pub(super) fn created_object(command: &Command) -> Option<&str> {
+    match command {
+        Command::CreateModel { name, .. } => Some(name),
+        Command::CreateVersion { model, .. } => Some(model),
+        Command::PutDataset(manifest) => Some(&manifest.spec.name),
+        Command::SubmitJob { id, .. } => Some(id),
+        Command::Source(SourceCommand::Put(source)) => Some(&source.name),
+        _ => None,
+    }
+}
