@@ -34,7 +34,7 @@ pub struct Receipt {
     /// The deployment that scored the events.
     #[n(3)]
     pub deployment: String,
-    /// The [`key_digest`] of every value of the events that may be a join key. Erasure finds the receipt by them.
+    /// The [`key_digest`] of every entity whose features were read or whose events were recorded. Erasure finds the receipt by them.
     #[n(4)]
     pub key_digests: BTreeSet<u64>,
     /// Whether this is a tombstone, in which all other fields are empty.
@@ -67,9 +67,9 @@ impl Receipt {
     }
 }
 
-/// The hash of a column's name, ignoring case, and of a value in the string form in which erasure compares join keys.
-pub fn key_digest(column: &str, value: &str) -> u64 {
-    let bytes = digest(&(column.to_ascii_lowercase(), value)).to_be_bytes();
+/// The hash of an entity's stored name and its join keys, in their declared order and in the string form in which erasure compares them.
+pub fn key_digest(entity: &str, key: &[String]) -> u64 {
+    let bytes = digest(&(entity, key)).to_be_bytes();
     u64::from_be_bytes(*bytes.first_chunk().expect("a digest has 16 bytes"))
 }
 

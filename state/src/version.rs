@@ -158,13 +158,13 @@ fn needs_v3(command: &Command) -> bool {
         }
         Command::PutDataset(manifest) if !manifest.files.is_empty() => true,
         Command::RegisterBuild(_) | Command::FinishPrediction(_) => true,
-        Command::Erase(crate::erasure::Erasure::Rewrite { .. }) => true,
-        Command::PutDataset(manifest) if manifest.rewritten.is_some() => true,
         Command::SubmitJob { spec, .. } if spec.build.is_some() => true,
         Command::PutDataset(manifest) if matches!(manifest.spec.spine, Spine::Grid(_)) => true,
-        Command::PutDataset(manifest) if manifest.part_rows.is_some() => true,
+        Command::PutDataset(manifest) if manifest.part_rows.is_some() || manifest.rewritten.is_some() => true,
         Command::SubmitLabels(_) | Command::Log(_) | Command::KeepReceipt(_) => true,
-        Command::Erase(Erasure::Receipts { .. } | Erasure::RowsUntil { .. }) => true,
+        Command::Erase(Erasure::Receipts { .. } | Erasure::RowsUntil { .. } | Erasure::Rewrite { .. }) => {
+            true
+        }
         Command::PutDeployment(spec) if spec.log_sample.is_some() => true,
         Command::Backup(_) | Command::Split(_) | Command::Suppress(_) => true,
         Command::PutDeployment(spec) if !spec.outputs.is_empty() => true,

@@ -72,7 +72,9 @@ impl DatasetWriter {
         for field in schema.fields() {
             let path = ColumnPath::new(vec![field.name().clone()]);
             properties = match field.data_type() {
-                ArrowType::Utf8 | ArrowType::Binary => properties.set_column_dictionary_enabled(path, true),
+                ArrowType::Utf8 | ArrowType::Utf8View | ArrowType::Binary => {
+                    properties.set_column_dictionary_enabled(path, true)
+                }
                 ArrowType::Int64 | ArrowType::Timestamp(..) => {
                     properties.set_column_encoding(path, Encoding::DELTA_BINARY_PACKED)
                 }
@@ -80,6 +82,16 @@ impl DatasetWriter {
             };
         }
         Self::with_properties(schema, properties)
+    }
+
+    /// Creates a writer for the columns of an uploaded file. It also records the types that Parquet lacks.
+    pub fn with_arrow_types(schema: SchemaRef) -> Result<Self, EncodeError> {
+        let options = crate::chunks::options(&schema, None)?;
+        Ok(Self(ArrowWriter::try_new_with_options(
+            Vec::new(),
+            schema,
+            options,
+        )?))
     }
 
     fn with_properties(schema: SchemaRef, properties: WriterPropertiesBuilder) -> Result<Self, EncodeError> {

@@ -17,6 +17,7 @@ pub mod null_features;
 mod parts;
 mod rebuild;
 mod registration;
+mod rewrite;
 mod served_spine;
 mod shuffle;
 mod slice;
@@ -39,7 +40,8 @@ use tokio::time::Instant;
 pub use grid_spine::grid_rows;
 use inputs::BuildInputs;
 pub use memory::run_parts_max;
-pub use rebuild::{for_model, rebuild};
+pub use rebuild::{for_model, verify};
+pub use rewrite::{Removal, RowMask, without_rows};
 
 /// The time limit of a single step of a build, which applies even if the caller's deadline is earlier.
 const STEP_DEADLINE: Duration = Duration::from_secs(120);

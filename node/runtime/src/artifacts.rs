@@ -41,7 +41,7 @@ use crate::peers::Peers;
 
 pub use copies::{Check, WriteKind};
 pub use local_file::{CHUNK_CACHE_BYTES, LocalArtifact};
-pub use output::{Output, assemble, check_output_size};
+pub use output::{Output, assemble, check_output_size, join_padded};
 pub use partitions::{BatchCheckpoint, FinishedPartition, RecordedFailure};
 pub use scrub::run_scrubber;
 pub use upload::Upload;

@@ -21,8 +21,41 @@ use super::parts::{self, DatasetPlan};
 use super::{run_parts_max, with_step_deadline};
 use crate::{retention, snapshot};
 
+/// Whether a rebuild reproduces a version, and the digest of the rebuilt bytes. A version that an erasure has rewritten has no such
+/// digest, because it is compared row by row.
+pub async fn verify(
+    ctx: &Context,
+    caller: &Caller,
+    dataset: &DatasetManifest,
+) -> Result<(bool, Option<Digest>), Failure> {
+    if dataset.rewritten.is_some() {
+        return Ok((reproduces_rows(ctx, caller, dataset).await?, None));
+    }
+    let rebuilt = rebuild(ctx, caller, dataset).await?;
+    Ok((rebuilt == dataset.content, Some(rebuilt)))
+}
+
+/// Whether a rebuild has all rows of a version in order. It may have more, because an erasure can leave examples in the spine.
+async fn reproduces_rows(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<bool, Failure> {
+    let (caller, mut spec) = (&with_step_deadline(caller), dataset.spec.clone());
+    if matches!(spec.spine, Spine::File { .. }) {
+        // A file is sampled by row number, and the numbers have changed.
+        spec.sampling = None;
+    }
+    let inputs = recorded_inputs(ctx, caller, dataset, dataset.pinned_service()).await?;
+    let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
+    let (output, built) = store(ctx, caller, (&spec, &inputs), &plan).await?;
+    let weights = usize::from(spec.sampling != dataset.spec.sampling);
+    if !dataset.columns.starts_with(&built.columns) || built.columns.len() + weights != dataset.columns.len()
+    {
+        return Err(service_changed(dataset));
+    }
+    check_retained(dataset, built.rows.min(dataset.rows))?;
+    super::rewrite::has_rows_of(ctx, caller, &output.artifact, &dataset.artifact).await
+}
+
 /// Rebuilds a version from its manifest and returns the digest of the bytes.
-pub async fn rebuild(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<Digest, Failure> {
+async fn rebuild(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<Digest, Failure> {
     let pinned = digest_with(ctx, caller, dataset, dataset.pinned_service()).await;
     // An older dataset may predate the definitions that the upgrade pinned, and the user may have restored its own.
     let may_be_restored =

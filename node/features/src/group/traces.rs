@@ -11,9 +11,10 @@ use std::ops::ControlFlow;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
 use covey_state::output::CommandOutput;
-use covey_state::prediction_log::ServedRows;
-use covey_state::receipt::{Receipt, key_digest};
+use covey_state::prediction_log::{ServedColumn, ServedRows};
+use covey_state::receipt::Receipt;
 use covey_state::record::DeadLetter;
+use covey_state::retrieval::POSITION_COLUMN;
 use covey_state::row::{Columns, RowVersion};
 use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
@@ -68,25 +69,42 @@ pub enum Search {
         /// The entities.
         keys: KeyStrings,
     },
-    /// The receipts of calls that recorded events of these entities. Needs cluster version 3.
+    /// The receipts of calls that read features or recorded events of these entities. Needs cluster version 3.
     Receipts {
-        /// The names of the join keys, and their aliases.
-        aliases: BTreeSet<Vec<String>>,
-        /// The entities.
-        keys: KeyStrings,
+        /// The entities; see [`covey_state::receipt::key_digest`].
+        digests: BTreeSet<u64>,
         /// The response bucket and the request id at which the page begins.
         from: (Timestamp, RequestId),
     },
+    /// The logged predictions with one of these values in any join key, or in one of these features. Needs cluster version 3.
+    LoggedValues {
+        /// The names of the features.
+        features: BTreeSet<String>,
+        /// The values; see [`key_text`].
+        values: BTreeSet<String>,
+        /// The position where the previous page ended.
+        after: PredictionLogPosition,
+    },
+    /// The number of a view's dead letters whose key is unreadable, and that [`Self::DeadLetters`] does not find. Needs cluster
+    /// version 3.
+    UnmatchedLetters {
+        /// The view.
+        view: ViewId,
+        /// The entities.
+        keys: KeyStrings,
+    },
+    /// The number of dead letters or outcomes that a search finds, without the limit of a page. Needs cluster version 3.
+    Count(Box<Search>),
 }
 
 /// A search result. The variant matches the search.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum TraceMatches {
-    /// See [`Search::Rows`].
+    /// See [`Search::Rows`], [`Search::UnmatchedLetters`] and [`Search::Count`].
     Rows(u64),
     /// See [`Search::DeadLetters`]: at most [`ERASURE_BATCH_MAX`], each by its log index and its position there.
     DeadLetters(BTreeSet<(u64, u32)>),
-    /// See [`Search::Predictions`].
+    /// See [`Search::Predictions`] and [`Search::LoggedValues`].
     Predictions {
         /// The prediction ids by log position.
         found: Vec<(PredictionLogPosition, BTreeSet<String>)>,
@@ -112,21 +130,64 @@ pub fn key_to_string(value: &Value) -> String {
     }
 }
 
+/// Like [`key_to_string`] for a value that need not have the key's type; `None` if it cannot be a join key.
+pub fn key_text(value: &Value) -> Option<String> {
+    match value {
+        // Clients may send integers as floats, and models read them as such.
+        Value::Float64(number) => (number.fract() == 0.0).then(|| format!("{number:.0}")),
+        Value::Null => None,
+        other => Some(key_to_string(other)),
+    }
+}
+
 /// Searches a view of the group.
 pub(super) fn find(group: &dyn StateReader, search: &Search) -> Result<TraceMatches, Fault> {
+    find_up_to(group, search, ERASURE_BATCH_MAX)
+}
+
+/// `limit` is the maximum number of dead letters or outcomes.
+fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<TraceMatches, Fault> {
     match search {
         Search::Rows { view, entity } => count_rows(group, *view, entity).map(TraceMatches::Rows),
-        Search::DeadLetters { view, keys } => dead_letters(group, *view, |letter| {
-            let strings: Vec<String> = letter.row.key.iter().map(key_to_string).collect();
-            keys.contains(&strings) || raw_keys::mentions(letter, keys)
-        }),
-        Search::RawEvents { view, names, keys } => {
-            dead_letters(group, *view, |letter| raw_keys::event_has(letter, names, keys))
+        Search::DeadLetters { view, keys } => {
+            dead_letters(group, (*view, limit), |letter| is_letter_of(letter, keys))
         }
-        Search::Predictions { names, keys, after } => predictions(group, (names, keys), after),
-        Search::Outcomes { deployment, ids } => outcomes(group, deployment, ids).map(TraceMatches::Outcomes),
-        Search::Receipts { aliases, keys, from } => receipts(group, (aliases, keys), from),
+        Search::RawEvents { view, names, keys } => dead_letters(group, (*view, limit), |letter| {
+            raw_keys::event_has(letter, names, keys)
+        }),
+        Search::Predictions { names, keys, after } => {
+            predictions(group, after, |rows| matching_ids(rows, (names, keys)))
+        }
+        Search::LoggedValues {
+            features,
+            values,
+            after,
+        } => predictions(group, after, |rows| ids_with_values(rows, features, values)),
+        Search::Outcomes { deployment, ids } => {
+            outcomes(group, (deployment, limit), ids).map(TraceMatches::Outcomes)
+        }
+        Search::Receipts { digests, from } => receipts(group, digests, from),
+        Search::UnmatchedLetters { view, keys } => {
+            let is_unmatched = |letter: &DeadLetter| {
+                letter.row.key.iter().any(Value::is_null) && !is_letter_of(letter, keys)
+            };
+            dead_letters(group, (*view, usize::MAX), is_unmatched).map(into_count)
+        }
+        Search::Count(search) => find_up_to(group, search, usize::MAX).map(into_count),
     }
+}
+
+fn into_count(found: TraceMatches) -> TraceMatches {
+    match found {
+        TraceMatches::DeadLetters(letters) => TraceMatches::Rows(letters.len() as u64),
+        TraceMatches::Outcomes(outcomes) => TraceMatches::Rows(outcomes.len() as u64),
+        TraceMatches::Rows(_) | TraceMatches::Predictions { .. } | TraceMatches::Receipts { .. } => found,
+    }
+}
+
+fn is_letter_of(letter: &DeadLetter, keys: &KeyStrings) -> bool {
+    let strings: Vec<String> = letter.row.key.iter().map(key_to_string).collect();
+    keys.contains(&strings) || raw_keys::mentions(letter, keys)
 }
 
 fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Result<u64, Fault> {
@@ -151,7 +212,7 @@ fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Resu
 
 fn dead_letters(
     group: &dyn StateReader,
-    view: ViewId,
+    (view, limit): (ViewId, usize),
     is_match: impl Fn(&DeadLetter) -> bool,
 ) -> Result<TraceMatches, Fault> {
     let mut found = BTreeSet::new();
@@ -159,7 +220,7 @@ fn dead_letters(
         &Key::DeadLetter(view, 0, 0),
         &mut |key, record| match (key, record) {
             (Key::DeadLetter(owner, index, ordinal), Record::DeadLetter(letter))
-                if *owner == view && found.len() < ERASURE_BATCH_MAX =>
+                if *owner == view && found.len() < limit =>
             {
                 if is_match(letter) {
                     found.insert((*index, *ordinal));
@@ -174,8 +235,8 @@ fn dead_letters(
 
 fn predictions(
     group: &dyn StateReader,
-    entities: (&[String], &KeyStrings),
     after: &PredictionLogPosition,
+    matching: impl Fn(&ServedRows) -> BTreeSet<String>,
 ) -> Result<TraceMatches, Fault> {
     let (mut found, mut next, mut scanned) = (Vec::new(), None, 0);
     group.glance(&after.key(), &mut |key, record| {
@@ -191,7 +252,7 @@ fn predictions(
         if position == *after {
             return ControlFlow::Continue(());
         }
-        let ids = matching_ids(rows, entities);
+        let ids = matching(rows);
         if !ids.is_empty() {
             found.push((position.clone(), ids));
         }
@@ -222,22 +283,33 @@ fn matching_ids(rows: &ServedRows, (names, keys): (&[String], &KeyStrings)) -> B
     matching.map(|row| rows.ids[row].clone()).collect()
 }
 
-fn receipts(
-    group: &dyn StateReader,
-    (aliases, keys): (&BTreeSet<Vec<String>>, &KeyStrings),
-    from: &(Timestamp, RequestId),
-) -> Result<TraceMatches, Fault> {
-    let mut entities: Vec<Vec<u64>> = Vec::new();
-    for names in aliases {
-        for values in keys {
-            let parts = names.iter().zip(values);
-            entities.push(parts.map(|(name, value)| key_digest(name, value)).collect());
+/// The ids of the predictions with one of the values in a join key or in one of the named features.
+fn ids_with_values(
+    rows: &ServedRows,
+    features: &BTreeSet<String>,
+    values: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let is_named = |column: &&ServedColumn| features.contains(&column.name);
+    let keys = rows
+        .keys
+        .iter()
+        .filter(|key| key.name != POSITION_COLUMN || is_named(key));
+    let mut ids = BTreeSet::new();
+    for column in keys.chain(rows.features.iter().filter(is_named)) {
+        for (value, id) in column.values.iter().zip(&rows.ids) {
+            if key_text(value).is_some_and(|text| values.contains(&text)) {
+                ids.insert(id.clone());
+            }
         }
     }
-    let is_match = |receipt: &Receipt| {
-        let mut entities = entities.iter();
-        entities.any(|parts| parts.iter().all(|part| receipt.key_digests.contains(part)))
-    };
+    ids
+}
+
+fn receipts(
+    group: &dyn StateReader,
+    digests: &BTreeSet<u64>,
+    from: &(Timestamp, RequestId),
+) -> Result<TraceMatches, Fault> {
     let mut found: BTreeMap<String, BTreeSet<(Timestamp, u128)>> = BTreeMap::new();
     let (mut next, mut scanned, mut matched) = (None, 0, 0);
     group.glance(&Key::Answer(from.0, from.1.clone()), &mut |key, record| {
@@ -250,7 +322,7 @@ fn receipts(
         }
         scanned += 1;
         if let (RequestId::Unique(id, _), Ok(CommandOutput::Receipt(receipt))) = (id, &cached.outcome)
-            && is_match(receipt)
+            && !receipt.key_digests.is_disjoint(digests)
         {
             let receipts = found.entry(receipt.deployment.clone()).or_default();
             receipts.insert((*bucket, *id));
@@ -263,13 +335,13 @@ fn receipts(
 
 fn outcomes(
     group: &dyn StateReader,
-    deployment: &str,
+    (deployment, limit): (&str, usize),
     ids: &BTreeSet<String>,
 ) -> Result<BTreeSet<(Timestamp, String)>, Fault> {
     let mut found = BTreeSet::new();
     let first = Key::Outcome(deployment.to_owned(), Timestamp::MIN, String::new());
     group.glance(&first, &mut |key, _| match key {
-        Key::Outcome(owner, start, id) if owner == deployment && found.len() < ERASURE_BATCH_MAX => {
+        Key::Outcome(owner, start, id) if owner == deployment && found.len() < limit => {
             if ids.contains(id) {
                 found.insert((*start, id.clone()));
             }
@@ -282,7 +354,6 @@ fn outcomes(
 
 #[cfg(test)]
 mod tests {
-    use covey_state::prediction_log::ServedColumn;
     use covey_state::registry::VersionId;
     use covey_state::{DataType, MemoryState};
     use covey_testkit::sample;
@@ -314,6 +385,13 @@ mod tests {
         };
         let expected = TraceMatches::DeadLetters([(rejected, 0)].into());
         assert_eq!(find(&replay.group, &letters).unwrap(), expected);
+    }
+
+    #[test]
+    fn null_is_no_key_and_a_whole_float_is_an_integer() {
+        assert_eq!(key_text(&Value::Null), None);
+        assert_eq!(key_text(&Value::Float64(7.5)), None);
+        assert_eq!(key_text(&Value::Float64(7.0)), key_text(&Value::Int64(7)));
     }
 
     #[test]

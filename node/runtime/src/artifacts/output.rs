@@ -87,6 +87,21 @@ pub async fn assemble(
     })
 }
 
+/// Like [`assemble`] for files from [`Upload::finish_padded`]. Each becomes a part, and the output lists all their chunks.
+pub async fn join_padded(
+    ctx: &Context,
+    group: GroupId,
+    name: &str,
+    files: Vec<Artifact>,
+) -> Result<Output, Failure> {
+    let with_size = |file: Artifact| {
+        let stored_bytes = file.bytes.next_multiple_of(CHUNK_BYTES as u64);
+        (file, stored_bytes)
+    };
+    let files: Vec<(Artifact, u64)> = files.into_iter().map(with_size).collect();
+    join(ctx, group, name, &files).await
+}
+
 /// Groups inputs of these sizes into parts.
 fn runs(sizes: &[u64]) -> Vec<Range<usize>> {
     let mut runs: Vec<Range<usize>> = Vec::new();

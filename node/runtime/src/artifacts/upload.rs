@@ -95,7 +95,7 @@ impl Upload {
     }
 
     /// Like [`Self::finish`], but fills the last chunk with zeros. The manifest's size and digest exclude them.
-    pub(super) async fn finish_padded(mut self) -> Result<Artifact, Failure> {
+    pub async fn finish_padded(mut self) -> Result<Artifact, Failure> {
         if !self.tail.is_empty() {
             self.tail.resize(CHUNK_BYTES, 0);
         }
