@@ -33,6 +33,7 @@ mod placement;
 mod preparation;
 mod query;
 mod queue_slot;
+mod receipt_keys;
 mod recommend;
 mod reconciler;
 mod record;

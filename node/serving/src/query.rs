@@ -71,6 +71,8 @@ pub struct Prediction {
     pub output_values: Option<OutputValues>,
     /// The prediction log rows of a request that records events, which the node that received it logs.
     pub(crate) deferred_log: Vec<ServedRows>,
+    /// For a request that records events, the entities whose features were read; see [`crate::receipt_keys`].
+    pub(crate) key_digests: Vec<u64>,
 }
 
 impl PredictQuery {
@@ -322,6 +324,7 @@ impl Prediction {
             row_versions: Vec::new(),
             output_values: None,
             deferred_log: Vec::new(),
+            key_digests: Vec::new(),
         }
     }
 
@@ -371,6 +374,7 @@ impl Prediction {
             fallback: false,
             output_values: self.output_values.map(OutputValues::into_wire),
             deferred_log: ServedRows::encode_all(&self.deferred_log).into(),
+            key_digests: self.key_digests,
             ..v1::PredictReply::default()
         }
     }

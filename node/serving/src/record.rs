@@ -6,10 +6,9 @@
 //! Invariants: nothing is written for an invalid request. A reply is sent only after the events and the receipt are durable. Only
 //! the attempt that committed the receipt logs its predictions, so a retry cannot restore erased ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use covey_cluster::Consistency;
-use covey_features::group::key_to_string;
 use covey_features::push::{self, EVENT_TIME, Prepared, Push, PushId, PushSummary};
 use covey_proto::v1;
 use covey_registry::registry;
@@ -20,14 +19,14 @@ use covey_runtime::rows::{TableRows, to_timestamps};
 use covey_state::deployment::DeploymentRecord;
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::ServedRows;
-use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest, key_digest};
+use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest};
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId, StateReader as _, Value};
 use futures::future::join;
 use tokio::time::Instant;
 
 use super::query::PredictQuery;
 use super::replica_table::ReplicaTable;
-use super::{ensemble, log_entry, pinned, preparation};
+use super::{ensemble, log_entry, pinned, preparation, receipt_keys};
 
 /// The maximum number of events per call.
 const EVENTS_MAX: usize = 1_000;
@@ -47,8 +46,8 @@ struct Attempt {
     receipt_id: RequestId,
     /// The digest of the events, their prediction IDs and the deployment's name.
     events: u128,
-    /// See [`Receipt::key_digests`].
-    key_digests: BTreeSet<u64>,
+    /// The entities whose events are recorded; see [`Receipt::key_digests`].
+    key_digests: Vec<u64>,
 }
 
 /// Scores the rows of a request as events, and writes them to `destination`, a stream or a view.
@@ -88,7 +87,7 @@ pub(super) async fn predict(
         receipt_id: RequestId::Unique(digest(&(destination, &request_id, "receipt")), 0),
         request_id,
         events: digest(&(columns, &query.ids, &query.deployment)),
-        key_digests: key_digests(&query.rows),
+        key_digests: receipt_keys::written_by(&catalog, destination, &query.rows),
     };
     let (reply, written) = match attempt.earlier_receipt().await? {
         Some(first) => {
@@ -111,6 +110,7 @@ pub(super) async fn predict(
     Ok(v1::PredictReply {
         ids: query.ids,
         recorded: positions.collect(),
+        key_digests: Vec::new(),
         ..reply
     })
 }
@@ -180,20 +180,6 @@ fn scoring_query(query: &PredictQuery, request_id: &str) -> Result<(PredictQuery
         query.make_linearizable();
     }
     Ok((query, is_simultaneous))
-}
-
-/// The digests of all values that may be join keys, under their own name or under an alias.
-fn key_digests(rows: &TableRows) -> BTreeSet<u64> {
-    let as_key = |value: &Value| match value {
-        // Clients may send integers as floats.
-        Value::Float64(number) => (number.fract() == 0.0).then(|| format!("{number:.0}")),
-        other => other.key_part().map(|_| key_to_string(other)),
-    };
-    let mut digests = BTreeSet::new();
-    for (name, values) in rows.names().iter().zip(rows.columns()) {
-        digests.extend(values.iter().filter_map(as_key).map(|key| key_digest(name, &key)));
-    }
-    digests
 }
 
 /// Rejects events whose features cannot be read, for example because a request feature is missing.
@@ -306,7 +292,12 @@ impl Attempt {
             attempt: rand::random(),
             result: reply.encode_result(),
             deployment: self.deployment.clone(),
-            key_digests: self.key_digests.clone(),
+            key_digests: self
+                .key_digests
+                .iter()
+                .chain(&reply.key_digests)
+                .copied()
+                .collect(),
             is_erased: false,
         };
         let bytes = receipt.bytes();

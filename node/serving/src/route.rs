@@ -233,6 +233,7 @@ async fn score(
         explanations,
         cached: scored.cached,
         reasons: scored.reasons,
+        key_digests: crate::receipt_keys::read_by(query, plan.as_deref(), &features),
         ..Prediction::empty(&loaded, context.groups.node())
     };
     if let Some(outputs) = &outputs {

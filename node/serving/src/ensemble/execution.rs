@@ -153,6 +153,7 @@ impl EnsembleRequest<'_> {
         drop(primary_slot);
         let finals = with_failed_rows(finals, &failed);
         let mut prediction = request.combine(&finals);
+        prediction.key_digests = crate::receipt_keys::read_by(request.query, read.plan.as_deref(), &features);
         if let Some(outputs) = &request.models.outputs {
             let features = (read.plan.as_deref(), &features);
             outputs.apply(
