@@ -31,7 +31,7 @@ use covey_tls::{Identity, MinTlsVersion};
 
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
-use crate::issuer::Issuer;
+use crate::issuer::Issuers;
 use crate::memory::{MEMORY_MIN, default_memory_limit};
 use crate::trace::Collector;
 
@@ -135,8 +135,8 @@ pub struct Config {
     pub key: Option<KeySource>,
     /// The alert receivers.
     pub receivers: Receivers,
-    /// The trusted identity provider, if any.
-    pub issuer: Option<Issuer>,
+    /// The trusted identity providers.
+    pub issuers: Issuers,
     /// Whether the node may listen on non-loopback addresses without TLS.
     pub insecure: bool,
     /// Whether this node allows all requests even if authentication is on.
@@ -153,7 +153,8 @@ impl Config {
     /// Sets the defaults and validates the configuration.
     pub fn resolve(options: Options) -> Result<Self, Failure> {
         let options = options.with_file()?;
-        let (issuer, data_dir, files) = (options.issuer()?, options.data_dir(), options.certificate_files());
+        let issuers = options.issuers()?;
+        let (data_dir, files) = (options.data_dir(), options.certificate_files());
         let api_listen = options.api_listen.unwrap_or(([127, 0, 0, 1], API_PORT).into());
         let peer_listen = options.peer_listen.unwrap_or(([127, 0, 0, 1], PEER_PORT).into());
         let min_version = if options.allow_tls12 {
@@ -198,7 +199,7 @@ impl Config {
             allow_job_images: options.allow_job_images,
             tls: certificate::open(files, min_version)?,
             receivers: Receivers::open(options.alert_receivers.as_deref())?,
-            issuer,
+            issuers,
             insecure: options.insecure,
             without_authentication: options.without_authentication,
             log_format: options.log_format.unwrap_or_default(),

@@ -1,250 +1,109 @@
-//! Validates JSON Web Tokens (JWTs) from the OIDC identity provider that this node trusts.
+//! Validates JSON Web Tokens (JWTs) from the OIDC identity providers that this node trusts.
 //!
-//! The provider's JWKS comes from a file or a URL, which only the operator configures. The file is checked at most once a second,
-//! so key rotation needs no restart. The URL is fetched periodically, and when a token is signed with an unknown key.
+//! A token's `iss` claim selects its provider, whose keys come from discovery, a URL or a file that only the operator configures.
 //!
-//! Invariant: a token is accepted only if one of these keys signed it, its issuer and audience match, and it is within its
-//! validity period.
+//! Invariants: a token is accepted only if a key of its own issuer signed it, its audience matches, and it is within its validity
+//! period. No two issuers can produce the same user or group name.
 
 mod algorithms;
+mod claims;
 mod keys;
+mod settings;
 mod source;
+mod trusted;
 
-use std::collections::{BTreeSet, HashMap};
-use std::fmt;
-use std::fs;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
 
+use covey_oidc::Unverified;
 use covey_state::Digest;
-use covey_tls::HttpsResource;
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
 
-pub use source::Source;
+pub use claims::UserClaims;
+pub use settings::{IssuerList, Settings};
+pub use trusted::Issuer;
 
-use crate::error::{Failure, chain};
-use keys::{Keys, UNKNOWN_KEY};
+use crate::error::Failure;
+use keys::{MALFORMED, TokenError};
 
-/// How often the file is checked for changes.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How often keys are fetched from a URL, and the minimum delay between fetches regardless of incoming tokens.
-const FETCH_INTERVAL: Duration = Duration::from_secs(600);
-const FETCH_COOLDOWN: Duration = Duration::from_secs(10);
-/// The timeout and response size limit of a fetch.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-const FETCHED_BYTES_MAX: usize = 1 << 20;
-/// How far the provider's clock may differ from this node's.
-const LEEWAY: Duration = Duration::from_secs(60);
-/// The maximum number of cached tokens. Each takes a few hundred bytes, and verifying one costs as much as a small request.
-const CACHED_TOKENS_MAX: usize = 10_000;
+/// The maximum length of a JWT. It leaves space for other headers within the HTTP/2 limit.
+const TOKEN_BYTES_MAX: usize = 48 << 10;
 
-/// JWT validation settings.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
-    /// The expected `iss` claim.
-    pub issuer: String,
-    /// A value that the `aud` claim must contain.
-    pub audience: String,
-    /// The location of the provider's JWKS.
-    pub keys: Source,
-    /// The claim with the name of the user.
-    pub user_claim: String,
-}
+/// The trusted identity providers. Clones share their keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Issuers(Vec<Arc<Issuer>>);
 
-/// The verified claims about a user.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UserClaims {
-    /// The name of the user.
-    pub user: String,
-    /// The `groups` claim.
-    pub groups: BTreeSet<String>,
-    /// The expiry time, in Unix seconds.
-    expires_at: u64,
-}
-
-/// The provider. Clones share its keys.
-#[derive(Clone)]
-pub struct Issuer {
-    settings: Arc<Settings>,
-    state: Arc<Mutex<State>>,
-    /// Notified when a token is signed with an unknown key.
-    unknown_key_seen: Arc<Notify>,
-}
-
-struct State {
-    /// `None` until the first successful fetch.
-    keys: Option<Arc<Keys>>,
-    /// The file's modification time and length.
-    fingerprint: Option<(SystemTime, u64)>,
-    checked_at: Instant,
-    /// Tokens verified with these keys, by digest.
-    verified: HashMap<Digest, UserClaims>,
-}
-
-impl fmt::Debug for Issuer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.settings, f)
+impl Issuers {
+    /// Validates the settings and reads keys from files. Other keys are loaded by [`Issuer::run_key_refresh`].
+    pub fn open(all: Vec<Settings>) -> Result<Self, Failure> {
+        settings::validate(&all)?;
+        let prefixes = all.iter().map(|settings| settings.prefix.clone());
+        let prefixes: Vec<String> = prefixes.filter(|prefix| !prefix.is_empty()).collect();
+        let mut issuers = Vec::new();
+        for settings in all {
+            let others = prefixes.iter().filter(|prefix| **prefix != settings.prefix);
+            let others = others.cloned().collect();
+            issuers.push(Arc::new(Issuer::open(settings, others)?));
+        }
+        Ok(Self(issuers))
     }
-}
 
-/// Issuers are equal if they have the same settings.
-impl PartialEq for Issuer {
-    fn eq(&self, other: &Self) -> bool {
-        self.settings == other.settings
+    /// The providers, in the order of the configuration.
+    pub fn all(&self) -> &[Arc<Issuer>] {
+        &self.0
     }
-}
 
-impl Eq for Issuer {}
+    /// Waits for a key refresh if no known key has signed this token, and otherwise returns at once.
+    ///
+    /// # Errors
+    /// If the keys are not available, so that the token can be neither accepted nor rejected.
+    pub async fn await_keys(&self, token: &str) -> Result<(), Failure> {
+        let lacks_key =
+            |issuer: &Issuer, digest: Digest| issuer.verify(token, digest) == Err(TokenError::UnknownKey);
+        let digest = Digest::of(token.as_bytes());
+        if self.0.iter().any(|issuer| issuer.cached(&digest).is_some()) {
+            return Ok(());
+        }
+        match self.issuer_of(token) {
+            Ok(issuer) if lacks_key(issuer, digest) => {
+                // Boxed, so that it does not enlarge the future of every request.
+                Box::pin(issuer.await_refresh(|| !lacks_key(issuer, digest))).await
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
 
-impl Issuer {
-    /// Reads the keys from their file. Keys at a URL are loaded by [`Self::run_key_refresh`].
-    pub fn open(settings: Settings) -> Result<Self, Failure> {
-        let fingerprint = file_fingerprint(&settings);
-        let keys = match &settings.keys {
-            Source::File(path) => Some(Keys::open(path)),
-            Source::Web(_) => None,
-        };
-        let keys = keys.transpose();
-        let keys = keys.map_err(|reason| Failure::invalid("jwt-keys", reason))?;
-        let state = State {
-            keys: keys.map(Arc::new),
-            fingerprint,
-            checked_at: Instant::now(),
-            verified: HashMap::new(),
-        };
-        Ok(Self {
-            settings: Arc::new(settings),
-            state: Arc::new(Mutex::new(state)),
-            unknown_key_seen: Arc::default(),
+    /// Returns a token's claims, or the reason for rejecting it. The reason quotes no claims of the token.
+    pub fn verify(&self, token: &str) -> Result<Arc<UserClaims>, String> {
+        let digest = Digest::of(token.as_bytes());
+        if let Some(claims) = self.0.iter().find_map(|issuer| issuer.cached(&digest)) {
+            return Ok(claims);
+        }
+        let issuer = self.issuer_of(token)?;
+        issuer.verify(token, digest).map_err(|error| match error {
+            TokenError::UnknownKey => issuer.unknown_key_reason().to_owned(),
+            TokenError::Invalid(reason) => reason,
         })
     }
 
-    /// Refreshes keys from a URL until the node stops. The previous keys stay in use while fetching fails.
-    pub async fn run_key_refresh(self) {
-        let Source::Web(website) = &self.settings.keys else {
-            return;
-        };
-        loop {
-            let is_fetched = self.fetch(website).await;
-            // sleep: rate-limits requests to the provider, regardless of incoming tokens.
-            sleep(FETCH_COOLDOWN).await;
-            if is_fetched {
-                // An error means that the interval elapsed.
-                let _ = timeout(FETCH_INTERVAL, self.unknown_key_seen.notified()).await;
-            }
+    /// The provider that a token claims to be from.
+    fn issuer_of(&self, token: &str) -> Result<&Issuer, String> {
+        if self.0.is_empty() {
+            return Err("this node has no identity provider configured".to_owned());
         }
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(format!(
+                "it has {} bytes, and at most {TOKEN_BYTES_MAX} are allowed; have the provider include fewer groups",
+                token.len()
+            ));
+        }
+        let content = Unverified::decode(token).ok_or(MALFORMED)?;
+        algorithms::check_supported(content.algorithm().ok_or(MALFORMED)?)?;
+        let claimed = content.issuer().ok_or("it has no claim `iss`")?;
+        let found = self.0.iter().find(|issuer| issuer.settings().issuer == claimed);
+        found.map(Arc::as_ref).ok_or_else(|| {
+            let trusted: Vec<&str> = self.0.iter().map(|it| it.settings().issuer.as_str()).collect();
+            format!("it is not from `{}`", trusted.join("` or `"))
+        })
     }
-
-    async fn fetch(&self, website: &HttpsResource) -> bool {
-        let fetched = website.read(FETCHED_BYTES_MAX, FETCH_TIMEOUT).await;
-        let fetched = fetched.map_err(|error| chain(&error));
-        match fetched.and_then(|text| Keys::parse(&text, &website.to_string())) {
-            Ok(keys) => {
-                self.state().replace(keys, &self.settings.keys);
-                true
-            }
-            Err(reason) => {
-                tracing::warn!(
-                    reason,
-                    "cannot fetch the identity provider's keys; keeping the previous ones"
-                );
-                false
-            }
-        }
-    }
-
-    /// The settings of this issuer.
-    pub fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    /// Returns a token's claims, or the reason for rejecting it. The reason never quotes the token.
-    pub fn verify(&self, token: &str) -> Result<UserClaims, String> {
-        let digest = Digest::of(token.as_bytes());
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let keys = {
-            let mut state = self.state();
-            state.reload_if_changed(&self.settings);
-            if let Some(cached) = state.verified.get(&digest)
-                && now.as_secs() < cached.expires_at + LEEWAY.as_secs()
-            {
-                return Ok(cached.clone());
-            }
-            let keys = state.keys.clone();
-            keys.ok_or("the identity provider's keys have not been fetched yet")?
-        };
-        let checked = keys.verify(token, &self.settings);
-        if checked.as_ref().is_err_and(|reason| reason == UNKNOWN_KEY) {
-            self.unknown_key_seen.notify_one();
-        }
-        let claims = checked?;
-        let mut state = self.state();
-        // The keys may have been replaced in the meantime.
-        if state
-            .keys
-            .as_ref()
-            .is_some_and(|current| Arc::ptr_eq(current, &keys))
-        {
-            if state.verified.len() >= CACHED_TOKENS_MAX {
-                state.verified.clear();
-            }
-            state.verified.insert(digest, claims.clone());
-        }
-        Ok(claims)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl State {
-    /// Reloads the keys if their file has changed. Keeps the previous keys if it cannot be read.
-    fn reload_if_changed(&mut self, settings: &Settings) {
-        let Source::File(path) = &settings.keys else {
-            return;
-        };
-        if self.checked_at.elapsed() < RELOAD_INTERVAL {
-            return;
-        }
-        self.checked_at = Instant::now();
-        let fingerprint = file_fingerprint(settings);
-        if fingerprint == self.fingerprint {
-            return;
-        }
-        self.fingerprint = fingerprint;
-        match Keys::open(path) {
-            Ok(keys) => self.replace(keys, &settings.keys),
-            Err(reason) => {
-                tracing::warn!(
-                    reason,
-                    "cannot load the identity provider's changed keys; keeping the previous ones"
-                );
-            }
-        }
-    }
-
-    /// Switches to these keys and clears the token cache.
-    fn replace(&mut self, keys: Keys, from: &Source) {
-        if self
-            .keys
-            .as_ref()
-            .is_some_and(|current| current.digest == keys.digest)
-        {
-            return;
-        }
-        tracing::info!(%from, "loaded new identity provider keys");
-        (self.keys, self.verified) = (Some(Arc::new(keys)), HashMap::new());
-    }
-}
-
-fn file_fingerprint(settings: &Settings) -> Option<(SystemTime, u64)> {
-    let Source::File(path) = &settings.keys else {
-        return None;
-    };
-    let metadata = fs::metadata(path).ok()?;
-    Some((metadata.modified().ok()?, metadata.len()))
 }
 
 #[cfg(test)]

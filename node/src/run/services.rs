@@ -57,7 +57,8 @@ pub(super) async fn spawn(
 ) -> Result<(), Failure> {
     let ctx = context.clone();
     root.run("access", move || run_audit_flusher(ctx.clone(), observed.clone()));
-    if let Some(issuer) = context.config.issuer.clone() {
+    for issuer in context.config.issuers.all() {
+        let issuer = issuer.clone();
         root.run("keys of the identity provider", move || {
             issuer.clone().run_key_refresh()
         });

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::Config;
-use crate::issuer::Issuer;
 
 impl Config {
     /// These settings by the names of their options, without secrets.
     pub fn cluster_wide_settings(&self) -> BTreeMap<String, String> {
         let is_on = |on: bool| if on { "on" } else { "off" }.to_owned();
-        let issuer = self.issuer.as_ref().map(Issuer::settings);
+        let issuers = self.issuers.all().iter().map(|issuer| issuer.settings());
+        let mut issuers: Vec<String> = issuers.map(|it| format!("{}{}", it.prefix, it.issuer)).collect();
+        issuers.sort();
         let settings = [
             ("dead-after", format!("{}s", self.dead_after.as_secs())),
             ("max-clock-skew", format!("{}ms", self.max_clock_skew.as_millis())),
@@ -17,7 +18,11 @@ impl Config {
             ("key-file", is_on(self.key.is_some())),
             (
                 "jwt-issuer",
-                issuer.map_or_else(|| "off".to_owned(), |issuer| issuer.issuer.clone()),
+                if issuers.is_empty() {
+                    is_on(false)
+                } else {
+                    issuers.join(" ")
+                },
             ),
             (
                 "alert-receivers",

@@ -6,7 +6,6 @@ use covey_files::address::Address;
 use covey_tls::{Identity, MinTlsVersion};
 
 use super::{Config, KeySource};
-use crate::issuer::Issuer;
 
 impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -55,12 +54,7 @@ impl fmt::Display for Config {
             "alert-receivers = {:?}",
             self.receivers.names().collect::<Vec<_>>()
         )?;
-        if let Some(issuer) = self.issuer.as_ref().map(Issuer::settings) {
-            writeln!(f, "jwt-issuer = {:?}", issuer.issuer)?;
-            writeln!(f, "jwt-audience = {:?}", issuer.audience)?;
-            writeln!(f, "jwt-keys = {:?}", issuer.keys.to_string())?;
-            writeln!(f, "jwt-user-claim = {:?}", issuer.user_claim)?;
-        }
+        self.show_issuers(f)?;
         writeln!(f, "insecure = {}", self.insecure)?;
         writeln!(f, "without-authentication = {}", self.without_authentication)?;
         if let Some(collector) = &self.collector {
@@ -77,6 +71,26 @@ impl fmt::Display for Config {
 }
 
 impl Config {
+    fn show_issuers(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for issuer in self.issuers.all() {
+            let settings = issuer.settings();
+            writeln!(f, "jwt-issuer = {:?}", settings.issuer)?;
+            writeln!(f, "jwt-audience = {:?}", settings.audience())?;
+            if let Some(keys) = &settings.keys {
+                writeln!(f, "jwt-keys = {:?}", keys.display().to_string())?;
+            }
+            if let Some(client_id) = &settings.client_id {
+                writeln!(f, "jwt-client-id = {client_id:?}")?;
+            }
+            writeln!(f, "jwt-user-claim = {:?}", settings.user_claim)?;
+            writeln!(f, "jwt-group-claim = {:?}", settings.group_claims)?;
+            if !settings.prefix.is_empty() {
+                writeln!(f, "prefix = {:?}", settings.prefix)?;
+            }
+        }
+        Ok(())
+    }
+
     fn show_encryption(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(files) = self.tls.as_ref().map(Identity::files)
             && let Some((certificate, key)) = &files.own

@@ -1,7 +1,7 @@
 //! The options of a node. Their sources, in order of precedence, are flags, environment variables, a YAML file and the defaults.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
 use covey_state::TimeSpan;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::{LogFormat, received_files};
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
-use crate::issuer::{Issuer, Settings, Source};
+use crate::issuer::{IssuerList, Issuers, Settings};
 
 /// Node options. All except `--config` can also be set in the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, clap::Args)]
@@ -130,22 +130,38 @@ pub struct Options {
     /// File that defines the alert receivers. Alerts are sent only to addresses in this file. Use the same file on every node
     #[arg(long, env = "COVEY_ALERT_RECEIVERS", value_name = "FILE")]
     pub alert_receivers: Option<PathBuf>,
-    /// Trusted JSON Web Token (JWT) issuer, matched against the `iss` claim. Together with --jwt-audience and --jwt-keys, enables
-    /// OpenID Connect (OIDC) authentication
+    /// Trusted JSON Web Token (JWT) issuer, matched against the `iss` claim. Together with --jwt-audience or --jwt-client-id,
+    /// enables OpenID Connect (OIDC) authentication
     #[arg(long, env = "COVEY_JWT_ISSUER", value_name = "URL")]
     pub jwt_issuer: Option<String>,
-    /// Audience required in the `aud` claim of a JWT
+    /// Audience required in the `aud` claim of a JWT [default: the value of --jwt-client-id]
     #[arg(long, env = "COVEY_JWT_AUDIENCE", value_name = "NAME")]
     pub jwt_audience: Option<String>,
     /// File or HTTPS URL of the JSON Web Key Set (JWKS) used to verify JWT signatures. A file is reloaded when it changes
+    /// [default: found by OIDC discovery]
     #[arg(long, env = "COVEY_JWT_KEYS", value_name = "FILE|URL")]
     pub jwt_keys: Option<PathBuf>,
-    /// CA bundle used to verify the JWKS endpoint given in --jwt-keys [default: system trust store]
+    /// CA bundle used to verify the identity provider given in --jwt-issuer and --jwt-keys [default: system trust store]
     #[arg(long, env = "COVEY_JWT_KEYS_CA", value_name = "FILE")]
     pub jwt_keys_ca: Option<PathBuf>,
     /// JWT claim that contains the user name, such as `email` [default: sub]
     #[arg(long, env = "COVEY_JWT_USER_CLAIM", value_name = "CLAIM")]
     pub jwt_user_claim: Option<String>,
+    /// Path of a JWT claim that contains group names, such as `realm_access.roles`. May be repeated [default: groups]
+    #[arg(
+        long,
+        env = "COVEY_JWT_GROUP_CLAIM",
+        value_name = "CLAIM",
+        value_delimiter = ' '
+    )]
+    pub jwt_group_claim: Vec<String>,
+    /// ID of the public OIDC client that `covey login` and the web UI use for single sign-on with --jwt-issuer
+    #[arg(long, env = "COVEY_JWT_CLIENT_ID", value_name = "ID")]
+    pub jwt_client_id: Option<String>,
+    /// Trusted identity providers, as a YAML or JSON list. Each has `issuer` and optionally `name`, `client-id`, `audience`,
+    /// `scopes`, `user-claim`, `group-claims`, `prefix`, `ca` and `keys`. Use the same list on every node
+    #[arg(long, env = "COVEY_OIDC_ISSUERS", value_name = "LIST")]
+    pub oidc_issuers: Option<IssuerList>,
     /// Allow listening on non-loopback addresses without TLS
     #[arg(long, env = "COVEY_INSECURE", value_parser = BoolishValueParser::new())]
     pub insecure: bool,
@@ -189,24 +205,36 @@ impl Options {
         }
     }
 
-    /// The configured identity provider, if any.
-    pub(super) fn issuer(&self) -> Result<Option<Issuer>, Failure> {
-        let given = (&self.jwt_issuer, &self.jwt_audience, &self.jwt_keys);
-        let (Some(issuer), Some(audience), Some(keys)) = given else {
-            if given == (&None, &None, &None) && self.jwt_user_claim.is_none() && self.jwt_keys_ca.is_none() {
-                return Ok(None);
-            }
-            let reason =
-                "--jwt-issuer, --jwt-audience and --jwt-keys must be used together; set all three, or none";
-            return Err(Failure::invalid("jwt-issuer", reason));
+    /// The identity providers: the one in the `--jwt-*` options, if any, and those in `--oidc-issuers`.
+    pub(super) fn issuers(&self) -> Result<Issuers, Failure> {
+        let defaults = Settings::default();
+        let single = Settings {
+            issuer: self.jwt_issuer.clone().unwrap_or_default(),
+            audience: self.jwt_audience.clone(),
+            client_id: self.jwt_client_id.clone(),
+            keys: self.jwt_keys.clone(),
+            ca: self.jwt_keys_ca.clone(),
+            user_claim: self.jwt_user_claim.clone().unwrap_or(defaults.user_claim),
+            group_claims: given_or(self.jwt_group_claim.clone(), defaults.group_claims),
+            ..Settings::default()
         };
-        Issuer::open(Settings {
-            issuer: issuer.clone(),
-            audience: audience.clone(),
-            keys: Source::from_options(keys, self.jwt_keys_ca.clone())?,
-            user_claim: self.jwt_user_claim.clone().unwrap_or_else(|| "sub".to_owned()),
-        })
-        .map(Some)
+        let mut all = Vec::new();
+        if self.jwt_issuer.is_some() {
+            all.push(single);
+        } else if single != Settings::default() {
+            let reason = "the other --jwt-* options require it; set it, or remove them";
+            return Err(Failure::invalid("jwt-issuer", reason));
+        }
+        all.extend(self.oidc_issuers.iter().flat_map(|list| list.0.iter().cloned()));
+        Issuers::open(all)
+    }
+
+    fn read(path: &Path) -> Result<Self, Failure> {
+        let location = path.display();
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| Failure::invalid("config", format!("`{location}` cannot be read: {error}")))?;
+        serde_saphyr::from_str(&text)
+            .map_err(|error| Failure::invalid("config", format!("`{location}` is not valid: {error}")))
     }
 
     /// These options, with missing ones taken from the file.
@@ -214,11 +242,7 @@ impl Options {
         let Some(path) = &self.config else {
             return Ok(self);
         };
-        let location = path.display();
-        let text = std::fs::read_to_string(path)
-            .map_err(|error| Failure::invalid("config", format!("`{location}` cannot be read: {error}")))?;
-        let file: Self = serde_saphyr::from_str(&text)
-            .map_err(|error| Failure::invalid("config", format!("`{location}` is not valid: {error}")))?;
+        let file = Self::read(path)?;
         Ok(Self {
             data_dir: self.data_dir.or(file.data_dir),
             api_listen: self.api_listen.or(file.api_listen),
@@ -243,15 +267,9 @@ impl Options {
             python_runtime: self.python_runtime.or(file.python_runtime),
             allow_job_commands: self.allow_job_commands || file.allow_job_commands,
             allow_job_images: self.allow_job_images || file.allow_job_images,
-            allow_source: Some(self.allow_source)
-                .filter(|given| !given.is_empty())
-                .unwrap_or(file.allow_source),
-            allow_export: Some(self.allow_export)
-                .filter(|given| !given.is_empty())
-                .unwrap_or(file.allow_export),
-            allow_backup: Some(self.allow_backup)
-                .filter(|given| !given.is_empty())
-                .unwrap_or(file.allow_backup),
+            allow_source: given_or(self.allow_source, file.allow_source),
+            allow_export: given_or(self.allow_export, file.allow_export),
+            allow_backup: given_or(self.allow_backup, file.allow_backup),
             backup_key_file: self.backup_key_file.or(file.backup_key_file),
             connections: self.connections.or(file.connections),
             tls_ca: self.tls_ca.or(file.tls_ca),
@@ -266,6 +284,9 @@ impl Options {
             jwt_keys: self.jwt_keys.or(file.jwt_keys),
             jwt_keys_ca: self.jwt_keys_ca.or(file.jwt_keys_ca),
             jwt_user_claim: self.jwt_user_claim.or(file.jwt_user_claim),
+            jwt_group_claim: given_or(self.jwt_group_claim, file.jwt_group_claim),
+            jwt_client_id: self.jwt_client_id.or(file.jwt_client_id),
+            oidc_issuers: self.oidc_issuers.or(file.oidc_issuers),
             insecure: self.insecure || file.insecure,
             without_authentication: self.without_authentication || file.without_authentication,
             log_format: self.log_format.or(file.log_format),
@@ -273,4 +294,9 @@ impl Options {
             config: self.config,
         })
     }
+}
+
+/// The values of a repeated option, or `fallback` if it was not given.
+fn given_or(given: Vec<String>, fallback: Vec<String>) -> Vec<String> {
+    if given.is_empty() { fallback } else { given }
 }

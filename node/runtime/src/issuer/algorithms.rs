@@ -11,6 +11,11 @@ use ring::signature::{
     UnparsedPublicKey, VerificationAlgorithm,
 };
 
+use super::keys::MALFORMED;
+
+/// The maximum length of an algorithm name that an error quotes.
+const NAME_BYTES_MAX: usize = 16;
+
 static PROVIDER: CryptoProvider = CryptoProvider {
     // Nothing is signed here.
     signer_factory: |_, _| Err(new_error(ErrorKind::UnsupportedAlgorithm)),
@@ -33,6 +38,24 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 pub(super) fn install() {
     // An error means that they are already registered.
     let _ = PROVIDER.install_default();
+}
+
+/// Rejects a token's `alg` header unless signatures of that algorithm can be verified.
+pub(super) fn check_supported(name: &str) -> Result<(), String> {
+    if name
+        .parse::<Algorithm>()
+        .ok()
+        .and_then(SignatureScheme::for_algorithm)
+        .is_some()
+    {
+        return Ok(());
+    }
+    if name.len() > NAME_BYTES_MAX || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(MALFORMED.to_owned());
+    }
+    Err(format!(
+        "its algorithm `{name}` is not supported; use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA"
+    ))
 }
 
 /// Verifies signatures for one algorithm and key.

@@ -1,6 +1,8 @@
 //! Tests for valid and invalid tokens.
 
+use std::fs;
 use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -63,9 +65,10 @@ impl Provider {
     fn settings(&self) -> Settings {
         Settings {
             issuer: "https://id.example.org".to_owned(),
-            audience: "covey".to_owned(),
-            keys: Source::File(self.file()),
+            audience: Some("covey".to_owned()),
+            keys: Some(self.file()),
             user_claim: "email".to_owned(),
+            ..Settings::default()
         }
     }
 
@@ -113,10 +116,10 @@ fn an_unverified_email_address_identifies_no_user() {
         claims["email_verified"] = verified;
         claims["preferred_username"] = claims["email"].clone();
         let token = provider.token(&header(EDDSA_HEADER), &claims);
-        Issuer::open(settings)
+        Issuers::open(vec![settings])
             .unwrap()
             .verify(&token)
-            .map(|statement| statement.user)
+            .map(|statement| statement.user.clone())
     };
     for claim in ["email", "preferred_username"] {
         for verified in [json!(true), json!("true")] {
@@ -133,7 +136,7 @@ fn an_unverified_email_address_identifies_no_user() {
 #[test]
 fn token_signed_by_provider_identifies_the_user() {
     let provider = Provider::new();
-    let issuer = Issuer::open(provider.settings()).unwrap();
+    let issuer = Issuers::open(vec![provider.settings()]).unwrap();
     for signed in [
         EDDSA_HEADER,
         r#"{"alg": "ES256", "kid": "p"}"#,
@@ -152,7 +155,7 @@ fn token_signed_by_provider_identifies_the_user() {
 #[test]
 fn token_with_invalid_claims_is_rejected_with_reason() {
     let provider = Provider::new();
-    let issuer = Issuer::open(provider.settings()).unwrap();
+    let issuer = Issuers::open(vec![provider.settings()]).unwrap();
     for (claim, value, expected) in [
         ("exp", json!(now() - 120), "it has expired"),
         ("exp", Json::Null, "no claim `exp`"),
@@ -180,13 +183,12 @@ fn token_with_invalid_claims_is_rejected_with_reason() {
 #[test]
 fn forged_or_tampered_token_is_rejected() {
     let provider = Provider::new();
-    let issuer = Issuer::open(provider.settings()).unwrap();
+    let issuer = Issuers::open(vec![provider.settings()]).unwrap();
     let unsigned = "none of the identity provider's keys has signed it";
     let good = provider.token(&header(EDDSA_HEADER), &provider.claims());
     let foreign = Provider::new().token(&header(EDDSA_HEADER), &provider.claims());
     let wrong_key = provider.token(&header(r#"{"alg": "EdDSA", "kid": "p"}"#), &provider.claims());
-    let shared = provider.token(&header(r#"{"alg": "HS256", "kid": "o"}"#), &provider.claims());
-    for token in [foreign, wrong_key, shared] {
+    for token in [foreign, wrong_key] {
         assert_eq!(issuer.verify(&token).unwrap_err(), unsigned);
     }
     let (message, signature) = good.rsplit_once('.').unwrap();
@@ -195,8 +197,15 @@ fn forged_or_tampered_token_is_rejected() {
     claims["email"] = json!("eve@example.org");
     let changed = format!("{head}.{}.{signature}", base64url(claims.to_string().as_bytes()));
     assert_eq!(issuer.verify(&changed).unwrap_err(), unsigned);
-    let none = provider.token(&header(r#"{"alg": "none"}"#), &provider.claims());
-    for token in [none.as_str(), "a.b.c", "..", &good[..good.len() / 2]] {
+    for algorithm in ["none", "HS256", "ES512"] {
+        let token = provider.token(&json!({"alg": algorithm, "kid": "o"}), &provider.claims());
+        let reason = issuer.verify(&token).unwrap_err();
+        assert!(
+            reason.contains(&format!("`{algorithm}` is not supported")),
+            "{reason}"
+        );
+    }
+    for token in ["a.b.c", "..", &good[..good.len() / 2]] {
         assert_eq!(
             issuer.verify(token).unwrap_err(),
             "it is not a JSON Web Token",
@@ -214,7 +223,137 @@ fn file_without_public_key_is_rejected() {
         (json!({}), "not a JSON Web Key Set"),
     ] {
         provider.publish(&keys);
-        let error = Issuer::open(provider.settings()).unwrap_err().to_string();
+        let error = Issuers::open(vec![provider.settings()]).unwrap_err().to_string();
         assert!(error.contains(expected) && error.contains("keys.json"), "{error}");
+    }
+}
+
+#[test]
+fn claim_paths_reach_nested_and_dotted_names() {
+    let provider = Provider::new();
+    let paths = [
+        "realm_access.roles",
+        "roles",
+        "kubernetes.io.namespace",
+        "https://example.org/teams",
+        "no.such",
+    ];
+    let settings = Settings {
+        user_claim: "kubernetes.io.serviceaccount.name".to_owned(),
+        group_claims: paths.map(str::to_owned).into(),
+        ..provider.settings()
+    };
+    let mut claims = provider.claims();
+    claims["realm_access"] = json!({"roles": ["a", 7]});
+    claims["roles"] = json!(["b"]);
+    claims["kubernetes.io"] = json!({"namespace": "c", "serviceaccount": {"name": "scorer"}});
+    claims["https://example.org/teams"] = json!(["d"]);
+    let token = provider.token(&header(EDDSA_HEADER), &claims);
+    let found = Issuers::open(vec![settings]).unwrap().verify(&token).unwrap();
+    assert_eq!(found.user, "scorer");
+    assert_eq!(found.groups, ["a", "b", "c", "d"].map(str::to_owned).into());
+}
+
+#[test]
+fn group_overage_is_reported_only_for_a_configured_claim() {
+    let provider = Provider::new();
+    let mut claims = provider.claims();
+    claims.as_object_mut().unwrap().retain(|name, _| name != "groups");
+    claims["_claim_names"] = json!({"groups": "src1"});
+    let token = provider.token(&header(EDDSA_HEADER), &claims);
+    for (path, expected) in [("groups", true), ("roles", false)] {
+        let settings = Settings {
+            group_claims: vec![path.to_owned()],
+            ..provider.settings()
+        };
+        let found = Issuers::open(vec![settings]).unwrap().verify(&token).unwrap();
+        assert_eq!(found.has_group_overage, expected, "{path}");
+    }
+}
+
+#[test]
+fn one_issuer_cannot_name_the_users_or_groups_of_another() {
+    let (staff, partner) = (Provider::new(), Provider::new());
+    let prefixed = Settings {
+        issuer: "https://partner.example.org".to_owned(),
+        prefix: "partner:".to_owned(),
+        ..partner.settings()
+    };
+    let issuers = Issuers::open(vec![staff.settings(), prefixed.clone()]).unwrap();
+    let verify = |signer: &Provider, claim: &str, value: Json| {
+        let mut claims = signer.claims();
+        claims[claim] = value;
+        issuers.verify(&signer.token(&header(EDDSA_HEADER), &claims))
+    };
+    let guest = verify(&partner, "iss", json!(prefixed.issuer)).unwrap();
+    assert_eq!(guest.user, "partner:ada@example.org");
+    assert_eq!(
+        guest.groups,
+        ["partner:data", "partner:risk"].map(str::to_owned).into()
+    );
+    let reason = verify(&partner, "iss", json!("https://id.example.org")).unwrap_err();
+    assert!(reason.contains("keys has signed it"), "{reason}");
+    let reason = verify(&staff, "email", json!("partner:ada@example.org")).unwrap_err();
+    assert!(reason.contains("prefix of another"), "{reason}");
+    let member = verify(&staff, "groups", json!(["partner:risk", "risk"])).unwrap();
+    assert_eq!(member.groups, ["risk".to_owned()].into());
+}
+
+#[test]
+fn invalid_or_conflicting_settings_are_rejected() {
+    let first = r#"{issuer: "https://a.example.org", client-id: covey}"#;
+    let open = |second: &str| {
+        let list: IssuerList = format!("[{first}, {second}]").parse()?;
+        Issuers::open(list.0).map_err(|error| error.to_string())
+    };
+    for (second, expected) in [
+        (first, "listed twice"),
+        (
+            r#"{issuer: "https://b.example.org", audience: covey}"#,
+            "impersonate",
+        ),
+        (
+            r#"{issuer: "https://b.example.org", prefix: "b:"}"#,
+            "--jwt-audience",
+        ),
+        (
+            r#"{issuer: "https://b.example.org", audience: covey, prefix: b}"#,
+            "followed by a colon",
+        ),
+        (
+            r#"{issuer: "http://b.example.org", audience: covey, prefix: "b:"}"#,
+            "only https",
+        ),
+        (r#"{audience: covey, prefix: "b:"}"#, "must not be empty"),
+        (
+            r#"{issuer: "https://b.example.org", group-claim: roles}"#,
+            "group-claim",
+        ),
+    ] {
+        let error: String = open(second).unwrap_err();
+        assert!(error.contains(expected), "{second}: {error}");
+    }
+    let valid = open(r#"{issuer: "https://b.example.org", audience: covey, prefix: "b:"}"#).unwrap();
+    assert_eq!(valid.all()[0].settings().audience(), "covey");
+}
+
+#[tokio::test]
+async fn a_token_with_a_new_key_waits_for_it_at_every_rotation() {
+    let provider = Provider::new();
+    let issuers = Issuers::open(vec![provider.settings()]).unwrap();
+    tokio::spawn(Arc::clone(&issuers.all()[0]).run_key_refresh());
+    let mut previous = provider.token(&header(EDDSA_HEADER), &provider.claims());
+    for _ in 0..3 {
+        let rotated = Provider::new();
+        provider.publish(&rotated.keys());
+        let token = rotated.token(&header(EDDSA_HEADER), &rotated.claims());
+        issuers.await_keys(&token).await.unwrap();
+        assert_eq!(issuers.verify(&token).unwrap().user, "ada@example.org");
+        issuers.await_keys(&previous).await.unwrap();
+        assert!(
+            issuers.verify(&previous).is_err(),
+            "a retired key is no longer trusted"
+        );
+        previous = token;
     }
 }
