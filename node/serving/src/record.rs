@@ -15,7 +15,7 @@ use covey_registry::registry;
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::rows::{TableRows, to_timestamps};
+use covey_runtime::rows::to_timestamps;
 use covey_state::deployment::DeploymentRecord;
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::ServedRows;
