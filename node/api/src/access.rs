@@ -52,6 +52,47 @@ impl Access for AccessApi {
         Ok(Response::new(covey_auth::identity(&self.context, sender)))
     }
 
+    async fn list_issuers(
+        &self,
+        _: Request<v1::ListIssuersRequest>,
+    ) -> Result<Response<v1::ListIssuersReply>, Status> {
+        Ok(Response::new(covey_auth::list_issuers(
+            &self.context.config.issuers,
+        )))
+    }
+
+    async fn start_login(
+        &self,
+        request: Request<v1::StartLoginRequest>,
+    ) -> Result<Response<v1::StartLoginReply>, Status> {
+        let reply = covey_auth::start_login(&self.context.config.issuers, request.into_inner()).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn finish_login(
+        &self,
+        request: Request<v1::FinishLoginRequest>,
+    ) -> Result<Response<v1::LoginTokens>, Status> {
+        let reply = covey_auth::finish_login(&self.context.config.issuers, request.into_inner()).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn refresh_login(
+        &self,
+        request: Request<v1::RefreshLoginRequest>,
+    ) -> Result<Response<v1::LoginTokens>, Status> {
+        let reply = covey_auth::refresh_login(&self.context.config.issuers, request.into_inner()).await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn end_login(
+        &self,
+        request: Request<v1::EndLoginRequest>,
+    ) -> Result<Response<v1::EndLoginReply>, Status> {
+        let reply = covey_auth::end_login(&self.context.config.issuers, request.into_inner()).await?;
+        Ok(Response::new(reply))
+    }
+
     async fn can_i(&self, request: Request<v1::CanIRequest>) -> Result<Response<v1::CanIReply>, Status> {
         let sender = sender(&request)?;
         let reply = covey_auth::can_i(&self.authorizer, &self.context, &sender, request.into_inner())?;

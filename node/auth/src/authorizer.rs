@@ -54,6 +54,8 @@ pub struct Requester {
     secret: Option<Digest>,
     /// Whether the request consumes the token.
     is_single_use: bool,
+    /// Whether the identity provider omitted the user's groups from the token.
+    has_group_overage: bool,
 }
 
 impl Requester {
@@ -64,6 +66,18 @@ impl Requester {
             source: String::new(),
             secret: None,
             is_single_use: false,
+            has_group_overage: false,
+        }
+    }
+
+    /// A likely cause of a denial, to append to its reason; usually empty.
+    pub fn denial_hint(&self) -> &'static str {
+        match self.has_group_overage {
+            true => {
+                "; the identity provider omitted this user's groups because there are too many (group overage): \
+                 use app roles with the `roles` claim, or emit only the groups assigned to the application"
+            }
+            false => "",
         }
     }
 
@@ -138,6 +152,7 @@ impl Authorizer {
             source,
             secret: Some(secret),
             is_single_use: token.spec.once,
+            has_group_overage: false,
         })
     }
 
@@ -165,14 +180,30 @@ impl Authorizer {
         let reject = |reason: String| Failure::Unauthenticated {
             reason: format!("invalid JSON Web Token: {reason}"),
         };
-        let issuer = self.0.context.config.issuer.as_ref();
-        let issuer =
-            issuer.ok_or_else(|| reject("this node has no identity provider configured".to_owned()))?;
-        let claims = issuer.verify(token).map_err(reject)?;
-        Ok(Requester::from_principal(Principal {
-            groups: claims.groups,
+        let claims = self.0.context.config.issuers.verify(token).map_err(reject)?;
+        let user = Principal {
+            groups: claims.groups.clone(),
             ..principal(&claims.user, Method::Jwt, None)
-        }))
+        };
+        Ok(Requester {
+            has_group_overage: claims.has_group_overage,
+            ..Requester::from_principal(user)
+        })
+    }
+
+    /// Waits for the identity provider's keys if a request has a JWT with an unknown one. Call it before authenticating.
+    pub async fn await_keys(&self, headers: &HeaderMap) -> Result<(), Failure> {
+        let issuers = &self.0.context.config.issuers;
+        if issuers.all().is_empty() {
+            return Ok(());
+        }
+        let Ok(Some(Credentials::Jwt(token))) = parse_credentials(headers) else {
+            return Ok(());
+        };
+        match issuers.await_keys(&token).await {
+            Err(failure) if self.is_auth_enabled() => Err(failure),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     /// Looks up a valid token by digest. A retry may present a single-use token again, so the state machine validates those.
@@ -246,7 +277,10 @@ impl Authorizer {
                     (*action, object.clone()),
                     RequestId::Unique(id, 0),
                 );
-                let reason = format!("`{name}` may not {action} {object}: {verdict}");
+                let reason = format!(
+                    "`{name}` may not {action} {object}: {verdict}{}",
+                    requester.denial_hint()
+                );
                 return Err(Failure::Denied { reason });
             }
         }

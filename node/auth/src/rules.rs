@@ -142,7 +142,7 @@ async fn check_admin_lockout(
     caller: &Caller,
     without: Option<&str>,
 ) -> Result<(), Failure> {
-    if context.config.tls.is_some() || context.config.issuer.is_some() {
+    if context.config.tls.is_some() || !context.config.issuers.all().is_empty() {
         // Users can authenticate, and the state machine counts them.
         return Ok(());
     }

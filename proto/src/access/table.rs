@@ -175,6 +175,11 @@ const ROWS: &[Row] = &[
     row("covey.v1.Admin/GetNode", &[all(Describe, Cluster)]),
     row("covey.v1.Admin/TakeSnapshot", &[all(Alter, Cluster)]),
 
+    public("covey.v1.Access/ListIssuers"),
+    public("covey.v1.Access/StartLogin"),
+    public("covey.v1.Access/FinishLogin"),
+    public("covey.v1.Access/RefreshLogin"),
+    public("covey.v1.Access/EndLogin"),
     authenticated("covey.v1.Access/WhoAmI"),
     // Any caller may check its own permissions.
     row("covey.v1.Access/CanI", &[all(Describe, Access).when("as")]),
