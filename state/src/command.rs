@@ -375,4 +375,6 @@ pub enum Command {
     #[n(169)] Suppress(#[n(0)] crate::suppression::SuppressionCommand),
     /// Control: changes a project, or the projects that a view is shared with.
     #[n(170)] Project(#[n(0)] crate::project::ProjectCommand),
+    /// Control: approves a change of a deployment, or publishes the protection of an alias.
+    #[n(153)] Approval(#[n(0)] crate::approval::ApprovalCommand),
 }

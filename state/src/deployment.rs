@@ -105,17 +105,24 @@ impl Deployment {
         }
     }
 
+    /// The aliases that its primary model, its ensemble members and its fallback track, each with its model.
+    pub fn aliases(&self) -> Vec<(&str, &str)> {
+        let mut targets = vec![(&self.model, &self.target)];
+        if let Some(ensemble) = &self.ensemble {
+            let members = ensemble.members().into_iter().map(|(_, member)| member);
+            let others = members.chain(ensemble.fallback_member());
+            targets.extend(others.map(|member| (&member.model, &member.target)));
+        }
+        let aliases = targets.into_iter().filter_map(|(model, target)| match target {
+            Target::Alias(alias) => Some((model.as_str(), alias.as_str())),
+            Target::Version(_) => None,
+        });
+        aliases.collect()
+    }
+
     /// Whether its primary model or any ensemble member tracks this alias.
     pub fn follows(&self, model: &str, alias: &str) -> bool {
-        let is_match = |name: &str, target: &Target| {
-            name == model && matches!(target, Target::Alias(followed) if followed == alias)
-        };
-        let ensemble = self.ensemble.iter();
-        let mut others = ensemble.flat_map(|ensemble| {
-            let members = ensemble.members().into_iter().map(|(_, member)| member);
-            members.chain(ensemble.fallback_member())
-        });
-        is_match(&self.model, &self.target) || others.any(|member| is_match(&member.model, &member.target))
+        self.aliases().contains(&(model, alias))
     }
 
     /// The feature service for versions that have none. `None` if several models share one feature read.
@@ -174,6 +181,10 @@ pub struct DeploymentRecord {
     #[n(8)]
     #[serde(skip)]
     pub earlier_log_sample: Option<(f64, Timestamp)>,
+    /// The last approval of a change; see [`Self::pending_approval`].
+    #[n(10)]
+    #[serde(skip)]
+    pub approval: Option<Box<crate::approval::ChangeApproval>>,
 }
 
 impl DeploymentRecord {

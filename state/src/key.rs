@@ -205,6 +205,8 @@ pub enum Key {
     Share(String),
     /// Control: marks the name of a deleted project, so that its remaining records do not pass to the default project.
     DeletedProject(String),
+    /// Control: marks an alias as protected: model, alias. See [`crate::approval`].
+    ProtectedAlias(String, String),
 }
 
 impl Key {
@@ -231,7 +233,7 @@ impl Key {
             | Self::PairSet(_) | Self::ScorePair(..)
             | Self::Shard | Self::SlotTable | Self::SuppressionList | Self::Suppression(_)
             | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_)
-            | Self::Omissions(_) | Self::LastNumber(_)
+            | Self::Omissions(_) | Self::LastNumber(_) | Self::ProtectedAlias(..)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
@@ -255,7 +257,7 @@ impl Key {
             | Self::Namespace(name)
             | Self::Model(name)
             | Self::ModelVersion(name, _)
-            | Self::Alias(name, _)
+            | Self::Alias(name, _) | Self::ProtectedAlias(name, _)
             | Self::AliasMove(name, ..)
             | Self::Dataset(name, _)
             | Self::Job(name)

@@ -8,6 +8,7 @@
 
 pub mod access;
 pub mod alerting;
+pub mod approval;
 pub mod audit;
 pub mod backfill;
 pub mod backup;

@@ -338,4 +338,8 @@ pub struct PipelineRun {
     #[n(7)]
     #[serde(skip)]
     pub gate: Option<GateResult>,
+    /// The user who started it; `None` for a schedule or a monitor, and below cluster version 3.
+    #[n(8)]
+    #[serde(skip)]
+    pub started_by: Option<String>,
 }

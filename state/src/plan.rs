@@ -112,7 +112,7 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
         ..before
     };
     let mut draft = Draft::new(view, position, clock, &request.by);
-    draft.is_from_client = request.origin.is_some();
+    draft.set_sender(request.origin.as_ref());
     let validated = audit::check(request).map_err(PlanError::Rejected);
     let outcome = match validated.and_then(|()| decide_within_regions(&mut draft, request)) {
         Ok(output) => {
@@ -199,6 +199,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::CreateVersion { model, spec } => registry::create_version(draft, model, spec),
         Command::SetAlias { model, alias, version, expected, reason } => registry::set_alias(draft, (model, alias), *version, *expected, reason),
         Command::Protect(command) => protection::decide(draft, command),
+        Command::Approval(command) => deployment::decide_approval(draft, command),
         Command::PutDataset(manifest) => dataset::put(draft, manifest),
         Command::SubmitJob { id, spec } => job::submit(draft, id, spec),
         Command::ClaimJob { id, node } => job::claim(draft, id, *node),

@@ -137,7 +137,7 @@ fn needs_v3(command: &Command) -> bool {
         Command::ReportDrift { report, alert, .. } => {
             report.has_v3_results() || alert.iter().any(|alert| !alert.segments.is_empty())
         }
-        Command::ScorePairs(_) | Command::FinishGate(_) => true,
+        Command::ScorePairs(_) | Command::FinishGate(_) | Command::Approval(_) => true,
         Command::PutNamespace { regions, .. } => regions.is_some(),
         Command::PutView(view) if view.aggregates.iter().any(Aggregate::needs_v3) => true,
         Command::InstallSchema(view) if view.definition.aggregates.iter().any(Aggregate::needs_v3) => true,

@@ -284,6 +284,7 @@ mod tests {
             started_at: at,
             updated_at: at,
             gate: None,
+            started_by: None,
         };
         let wire = v1::PipelineRun::from(run);
         assert_eq!(

@@ -7,6 +7,7 @@ use super::Operation;
 use crate::access::Action::{Alter, Join, Read, Write};
 use crate::access::{AccessCommand, Action, Object, ObjectKind};
 use crate::alerting::AlertCommand;
+use crate::approval::ApprovalCommand;
 use crate::backup::BackupCommand;
 use crate::catalog::Removable;
 use crate::command::Command;
@@ -193,6 +194,9 @@ fn serving(command: &Command) -> Option<Effect> {
         Command::Rollout(name, RolloutChange::Steer { order, .. }) => {
             alter("steer rollout").on(Deployment, name).detail(order.name())
         }
+        Command::Approval(ApprovalCommand::Approve(name, change)) => alter("approve deployment")
+            .on(Deployment, name)
+            .detail(change.summary()),
         Command::PutMonitor(monitor) => alter("apply monitor")
             .on(Deployment, &monitor.deployment)
             .detail(&monitor.name),

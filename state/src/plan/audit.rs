@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::access::AccessCommand;
+use crate::approval::ApprovalCommand;
 use crate::audit::{
     AGGREGATION_WINDOW_MICROS, AuditBook, AuditRecord, Observation, Operation, Origin, Outcome, SealedRecord,
 };
@@ -301,6 +302,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::PlaceDeployment { name, .. } | Command::Rollout(name, _) | Command::Scale(name, _) => {
             Key::Deployment(name.clone())
         }
+        Command::Approval(ApprovalCommand::Approve(name, _)) => Key::Deployment(name.clone()),
         Command::PutMonitor(monitor) => Key::Monitor(monitor.name.clone()),
         Command::PutPipeline(pipeline) => Key::Pipeline(pipeline.name.clone()),
         Command::Remove(kind, name) => removed_key(*kind, name.clone()),
@@ -337,6 +339,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Suppress(_) => Key::SuppressionList,
         Command::InstallSchema(_)
         | Command::Lifecycle(_)
+        | Command::Approval(_)
         | Command::PushRows { .. }
         | Command::PushTraced(_)
         | Command::PushColumns(_)

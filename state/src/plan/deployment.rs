@@ -2,6 +2,7 @@
 //!
 //! Invariant: the revision increments exactly when the deployment changes, so a reconciling node can tell which state is newer.
 
+mod approval;
 mod ensemble;
 mod outputs;
 mod retrieval;
@@ -10,6 +11,7 @@ mod scaling;
 
 use std::ops::ControlFlow;
 
+use crate::approval::DeploymentChange;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
 use crate::id::NodeId;
 use crate::key::Key;
@@ -27,6 +29,7 @@ use crate::topology::NodeState;
 use crate::version::ClusterVersion;
 use crate::window::format_time_span;
 
+pub(super) use approval::decide as decide_approval;
 pub(super) use rollout::update_rollout;
 pub(super) use scaling::scale;
 
@@ -54,8 +57,12 @@ pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         last_switch: None,
         service_revision: pin_service(draft, existing.as_ref(), spec)?,
         earlier_log_sample: None,
+        approval: None,
     };
-    if let Some(existing) = existing {
+    if let Some(mut existing) = existing {
+        let change = DeploymentChange::Apply(Box::new(spec.clone()));
+        approval::consume(draft, &mut existing, &change, record.service_revision)?;
+        record.approval = existing.approval.take();
         record.revision += existing.revision;
         record.progress = rollout::carry_over(&existing, spec);
         record.earlier_log_sample = LogSample::earlier_share(&existing, spec, draft.now);
@@ -133,7 +140,8 @@ pub(super) fn place(draft: &mut Draft<'_>, name: &str, expected: u64, placement:
 /// Removes a deployment, unless a monitor watches it.
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     let key = Key::Deployment(name.to_owned());
-    draft.require::<DeploymentRecord>(&key, "deployment", name)?;
+    let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
+    approval::consume(draft, &mut record, &DeploymentChange::Remove, None)?;
     check_unmonitored(draft, name)?;
     check_unscheduled(draft, name)?;
     draft.delete(key);

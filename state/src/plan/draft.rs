@@ -5,6 +5,7 @@
 use std::mem::discriminant;
 use std::ops::ControlFlow;
 
+use crate::audit::Origin;
 use crate::change::Change;
 use crate::clock::GroupClock;
 use crate::expiry::Expiry;
@@ -53,6 +54,8 @@ pub(super) struct Draft<'a> {
     pub(super) by: &'a str,
     /// Whether the request came from a client rather than a node's driver.
     pub(super) is_from_client: bool,
+    /// See [`Origin::creators`].
+    pub(super) creators: &'a [String],
     /// The group's new fencing state, if this decision sets it.
     pub(super) fence: Option<bool>,
     /// See [`GroupClock::has_suppressions`].
@@ -75,11 +78,21 @@ impl<'a> Draft<'a> {
             version: clock.version,
             by,
             is_from_client: false,
+            creators: &[],
             fence: None,
             has_suppressions: clock.has_suppressions,
             changes: vec![Change::Put(Key::Clock, clock.into())],
             next_due: Timestamp::MAX,
             erases: false,
+        }
+    }
+
+    /// Takes the sender from a request's origin. Nodes before cluster version 3 only check that it has one.
+    pub(super) fn set_sender(&mut self, origin: Option<&'a Origin>) {
+        self.is_from_client = origin.is_some();
+        if let Some(origin) = origin.filter(|_| self.version >= ClusterVersion::V3) {
+            self.is_from_client = origin.on_behalf_of.is_none();
+            self.creators = &origin.creators;
         }
     }
 

@@ -95,6 +95,8 @@ pub(super) fn start(
         started_at: draft.now,
         updated_at: draft.now,
         gate: None,
+        started_by: (draft.is_from_client && draft.version >= ClusterVersion::V3)
+            .then(|| draft.by.to_owned()),
     };
     draft.put(Key::PipelineRun(name.clone(), number), run);
     draft.put(Key::OpenRun(name.clone(), number), Record::Marker);

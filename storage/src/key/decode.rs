@@ -45,10 +45,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::SCHEMA => Key::Schema(view(reader)?, reader.u32()?),
         tag::SCHEMA_HEAD => Key::SchemaHead(view(reader)?),
         tag::DEAD_LETTER => Key::DeadLetter(view(reader)?, reader.u64()?, reader.u32()?),
-        tag::MODEL => Key::Model(reader.text()?),
-        tag::MODEL_VERSION => Key::ModelVersion(reader.text()?, reader.u64()?),
-        tag::ALIAS => Key::Alias(reader.text()?, reader.text()?),
-        tag::ALIAS_MOVE => Key::AliasMove(reader.text()?, reader.text()?, reader.u64()?),
+        tag @ (tag::MODEL..=tag::ALIAS_MOVE | tag::PROTECTED_ALIAS) => registry(tag, reader)?,
         tag::DATASET => Key::Dataset(reader.text()?, reader.u64()?),
         tag::JOB => Key::Job(reader.text()?),
         tag::DRIFT_WINDOW => Key::DriftWindow(reader.text()?, timestamp(reader)?, version(reader)?),
@@ -115,6 +112,17 @@ fn access(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::SHARE => Key::Share(reader.text()?),
         tag::DELETED_PROJECT => Key::DeletedProject(reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
+    })
+}
+
+fn registry(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    let model = reader.text()?;
+    Ok(match tag {
+        tag::MODEL => Key::Model(model),
+        tag::MODEL_VERSION => Key::ModelVersion(model, reader.u64()?),
+        tag::ALIAS => Key::Alias(model, reader.text()?),
+        tag::ALIAS_MOVE => Key::AliasMove(model, reader.text()?, reader.u64()?),
+        _ => Key::ProtectedAlias(model, reader.text()?),
     })
 }
 

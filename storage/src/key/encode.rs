@@ -45,7 +45,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::SchemaHead(view) => out.u8(tag::SCHEMA_HEAD).u32(view.get()),
         Key::DeadLetter(view, index, row) => entry(out.u8(tag::DEAD_LETTER).u32(view.get()), *index, *row),
         Key::ModelVersion(name, version) => out.u8(tag::MODEL_VERSION).text(name).u64(*version),
-        Key::Alias(model, alias) => out.u8(tag::ALIAS).text(model).text(alias),
+        Key::Alias(model, alias) => out.u8(tag::ALIAS).text(model).text(alias),  Key::ProtectedAlias(model, alias) => out.u8(tag::PROTECTED_ALIAS).text(model).text(alias),
         Key::AliasMove(model, alias, index) => out.u8(tag::ALIAS_MOVE).text(model).text(alias).u64(*index),
         Key::Dataset(name, version) => out.u8(tag::DATASET).text(name).u64(*version),
         Key::DriftWindow(name, start, of) => window(out.u8(tag::DRIFT_WINDOW), name, *start, of),

@@ -49,6 +49,7 @@ pub(crate) async fn check_declaration(
         last_switch: None,
         service_revision,
         earlier_log_sample: None,
+        approval: None,
     };
     let keeps_serving = |it: &&DeploymentRecord| {
         it.spec.model == spec.model && (spec.rollout.is_some() || it.spec.target == spec.target)

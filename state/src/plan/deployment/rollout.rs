@@ -32,6 +32,7 @@ pub(in crate::plan) fn update_rollout(
         let hint = "declare `rollout`, or change the version without one";
         return Err(wrong_state("deployment", name, "without a rollout", hint).into());
     }
+    super::approval::consume_for_rollout(draft, &mut record, change)?;
     let previous = record.progress.take().unwrap_or_default();
     let mut update = RolloutUpdate {
         progress: previous.clone(),
