@@ -178,7 +178,11 @@ pub async fn admit(
         .unzip();
     caller.trace = trace;
     let (deadline, delivery) = (caller.deadline, request.extensions().get::<Delivery>().cloned());
-    let is_allowed = id_error.map_or_else(|| csrf::check(&request, authorizer.is_auth_enabled()), Err);
+    let mut is_allowed = id_error.map_or_else(|| csrf::check(&request, authorizer.is_auth_enabled()), Err);
+    if is_allowed.is_ok() && !call.is_public() {
+        // Before taking a slot, so that tokens with unknown keys cannot delay other requests.
+        is_allowed = authorizer.await_keys(request.headers()).await;
+    }
     let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
         Ok(slot) => {
             let guard = Guard::for_request((authorizer, *port), &call, &mut request, &mut caller).await;

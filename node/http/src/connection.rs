@@ -42,6 +42,8 @@ pub(crate) use limiter::ConnectionLimiter;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The maximum number of concurrent HTTP/2 streams per connection. The client queues further requests.
 const STREAMS_MAX: u32 = 1_024;
+/// The maximum size of an HTTP/2 request's headers. A JWT with many groups exceeds the default of 16 KiB.
+const HEADER_BYTES_MAX: u32 = 72 << 10;
 /// Connections that are idle for this long are closed. Clients reconnect on demand.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -155,6 +157,7 @@ fn http(requests: DeliveryTracker) -> auto::Builder<DeliveryTracker> {
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX)
         .max_local_error_reset_streams(None::<usize>);
     http
 }

@@ -189,6 +189,9 @@ async fn openapi_page() -> Response {
 }
 
 async fn metrics_page(State(admission): State<AdmissionControl>, request: Request) -> Response {
+    if let Err(failure) = admission.authorizer.await_keys(request.headers()).await {
+        return error_response(&failure.into());
+    }
     if let Err(failure) = check_page(
         &admission.authorizer,
         "metrics",
