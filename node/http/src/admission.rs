@@ -178,11 +178,8 @@ pub async fn admit(
         .unzip();
     caller.trace = trace;
     let (deadline, delivery) = (caller.deadline, request.extensions().get::<Delivery>().cloned());
-    let mut is_allowed = id_error.map_or_else(|| csrf::check(&request, authorizer.is_auth_enabled()), Err);
-    if is_allowed.is_ok() && !call.is_public() {
-        // Before taking a slot, so that tokens with unknown keys cannot delay other requests.
-        is_allowed = authorizer.await_keys(request.headers()).await;
-    }
+    let is_allowed = id_error.map_or_else(|| csrf::check(&request, authorizer.is_auth_enabled()), Err);
+    let is_allowed = is_allowed.and(await_keys(authorizer, &call, request.headers()).await);
     let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
         Ok(slot) => {
             let guard = Guard::for_request((authorizer, *port), &call, &mut request, &mut caller).await;
@@ -216,6 +213,14 @@ pub async fn admit(
     }
     tracing::debug!(parent: &span, %code, seconds, "request completed");
     response
+}
+
+/// Waits for the signing key of a request's JWT, if it is new. The request has no slot yet, so it cannot delay others.
+async fn await_keys(authorizer: &Authorizer, call: &Call, headers: &HeaderMap) -> Result<(), Failure> {
+    match call.is_public() {
+        true => Ok(()),
+        false => authorizer.await_keys(headers).await,
+    }
 }
 
 /// Adds the request ID and the staleness to a response.
