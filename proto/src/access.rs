@@ -4,17 +4,20 @@
 //! from the encoded message, so services need no checks of their own.
 //!
 //! Invariants: a call without a row is denied; permission is required for every name that the decoder could read from the
-//! message, including duplicate fields; a request that names no object requires permission on all of them.
+//! message, including duplicate fields; a request that names no object requires permission on all of them in the
+//! cluster, unless its row has another [`Extent`].
 
 mod fields;
 pub mod names;
 mod pii;
 mod table;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::project::Scope;
 
 pub use fields::Malformed;
 pub use pii::{PII_HANDLING, PiiHandling};
@@ -35,12 +38,37 @@ pub struct RequiredPermission {
     pub name: &'static str,
     /// If not empty, the permission is required only when this field is set.
     pub when: &'static str,
+    /// The objects that it is required on if the request names none.
+    pub extent: Extent,
+}
+
+/// The objects on which a request that names none needs a permission.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// All in the cluster.
+    Cluster,
+    /// All in the request's project. The service must not reach beyond it.
+    Project,
+    /// At least one. The service filters its response, or checks the object once it has found it.
+    Some,
+    /// None. The service accepts this permission or an alternative.
+    Service,
 }
 
 impl RequiredPermission {
     /// Whether the permission applies only to the objects that the request names, if any.
     fn is_for_each(&self) -> bool {
         !self.name.is_empty() && self.when == self.name
+    }
+
+    fn object(&self, scope: Option<&Scope>, name: &str) -> Object {
+        match (name, scope) {
+            ("", Some(scope)) if self.extent == Extent::Project => {
+                Object::in_project(self.kind, scope.project())
+            }
+            ("", _) => Object::all(self.kind),
+            (name, _) => Object::named(self.kind, name),
+        }
     }
 }
 
@@ -126,6 +154,18 @@ impl Call {
     /// # Errors
     /// When the message is malformed, in which case the decoder also rejects it.
     pub fn permissions(&self, message: &[u8]) -> Result<Vec<(Action, Object)>, Malformed> {
+        self.permissions_in(None, message)
+    }
+
+    /// Like [`Self::permissions`], for a request that is confined to a project. The message must have stored names.
+    ///
+    /// # Errors
+    /// When the message is malformed.
+    pub fn permissions_in(
+        &self,
+        scope: Option<&Scope>,
+        message: &[u8],
+    ) -> Result<Vec<(Action, Object)>, Malformed> {
         let mut required = Vec::new();
         for (permission, [name, when]) in self.declared_permissions().iter().zip(&self.paths) {
             if !permission.when.is_empty() && fields::values_at(message, when)?.is_empty() {
@@ -144,24 +184,54 @@ impl Call {
             }
             let objects = names
                 .into_iter()
-                .map(|name| object(permission.kind, &String::from_utf8_lossy(name)));
+                .map(|name| permission.object(scope, &String::from_utf8_lossy(name)));
             required.extend(objects.map(|object| (permission.action, object)));
         }
         Ok(required)
     }
 
-    /// The permissions that an HTTP request needs, given the parameters of its route.
+    /// The permissions that an HTTP request needs, given the parameters of its route. The handler must resolve them in the same
+    /// scope.
     pub fn route_permissions<'p>(
         &self,
+        scope: Option<&Scope>,
         parameter: impl Fn(&str) -> Option<&'p str>,
     ) -> Vec<(Action, Object)> {
+        let default = Scope::default();
         let required = |permission: &RequiredPermission| {
             let name = parameter(permission.name).unwrap_or_default();
             // KServe V1 appends the method to the name.
             let name = name.split_once(':').map_or(name, |(name, _)| name);
-            (permission.action, object(permission.kind, name))
+            let stored = scope.unwrap_or(&default).resolve(name);
+            (permission.action, permission.object(scope, &stored))
         };
         self.declared_permissions().iter().map(required).collect()
+    }
+
+    /// Removes the permissions that are left to the service. `holds_some` is whether the caller may perform an action on at least
+    /// one object of a kind.
+    pub fn enforced<'p>(
+        &self,
+        permissions: &'p [(Action, Object)],
+        holds_some: impl Fn(Action, ObjectKind) -> bool,
+    ) -> Cow<'p, [(Action, Object)]> {
+        let is_deferred = |(action, object): &(Action, Object)| {
+            let mut declared = self.declared_permissions().iter();
+            object.name.is_none()
+                && declared.any(|it| {
+                    (it.action, it.kind) == (*action, object.kind)
+                        && (it.extent == Extent::Service
+                            || it.extent == Extent::Some && holds_some(it.action, it.kind))
+                })
+        };
+        match permissions.iter().any(is_deferred) {
+            true => permissions
+                .iter()
+                .filter(|it| !is_deferred(it))
+                .cloned()
+                .collect(),
+            false => Cow::Borrowed(permissions),
+        }
     }
 
     const fn declared_permissions(&self) -> &'static [RequiredPermission] {
@@ -169,13 +239,6 @@ impl Call {
             AccessRequirement::Permissions(permissions) => permissions,
             AccessRequirement::Public | AccessRequirement::Authenticated => &[],
         }
-    }
-}
-
-fn object(kind: ObjectKind, name: &str) -> Object {
-    match name {
-        "" => Object::all(kind),
-        name => Object::named(kind, name),
     }
 }
 

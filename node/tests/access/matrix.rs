@@ -197,7 +197,11 @@ fn expected(call: &Call, kind: &CallerKind) -> AuthOutcome {
     };
     let rules = Rules::default();
     let permissions = call.permissions(&[]).unwrap();
-    let allowed = permissions
+    // No call is executed, so the permissions that a service checks do not apply.
+    let allowed = call
+        .enforced(&permissions, |action, kind| {
+            rules.allows_some(&principal, action, kind)
+        })
         .iter()
         .all(|(action, object)| rules.decide(&principal, *action, object).is_allowed());
     if allowed {

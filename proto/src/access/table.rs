@@ -11,7 +11,7 @@ use covey_state::access::ObjectKind::{
     Service, View,
 };
 
-use super::{AccessRequirement, RequiredPermission};
+use super::{AccessRequirement, Extent, RequiredPermission};
 
 /// A call and its access requirement.
 pub(super) struct Row {
@@ -19,35 +19,51 @@ pub(super) struct Row {
     pub(super) requirement: AccessRequirement,
 }
 
-/// Permission on the object named in this field, or on all objects if it is empty.
+/// Permission on the object named in this field, or on all objects in the cluster if it is empty.
 const fn to(action: Action, kind: ObjectKind, name: &'static str) -> RequiredPermission {
     RequiredPermission {
         action,
         kind,
         name,
         when: "",
+        extent: Extent::Cluster,
     }
 }
 
-/// Permission on all objects of a kind, or on the only one.
+/// Permission on all objects of a kind in the request's project, or on a kind that projects do not own.
 const fn all(action: Action, kind: ObjectKind) -> RequiredPermission {
+    to(action, kind, "").or(Extent::Project)
+}
+
+/// Permission on all objects of a kind in every project.
+const fn everywhere(action: Action, kind: ObjectKind) -> RequiredPermission {
     to(action, kind, "")
+}
+
+/// Permission on the object named in this field. If it names none, the service filters its response or checks the object itself.
+const fn some(action: Action, kind: ObjectKind, name: &'static str) -> RequiredPermission {
+    to(action, kind, name).or(Extent::Some)
+}
+
+/// A permission that the service checks, because it also accepts an alternative.
+const fn by_service(action: Action, kind: ObjectKind) -> RequiredPermission {
+    to(action, kind, "").or(Extent::Service)
 }
 
 /// Permission on each object named in this field, if any.
 const fn each(action: Action, kind: ObjectKind, name: &'static str) -> RequiredPermission {
-    RequiredPermission {
-        action,
-        kind,
-        name,
-        when: name,
-    }
+    to(action, kind, name).when(name)
 }
 
 impl RequiredPermission {
     /// Requires the permission only if this field is set.
     const fn when(self, when: &'static str) -> Self {
         Self { when, ..self }
+    }
+
+    /// Sets the objects that it is required on if the request names none.
+    const fn or(self, extent: Extent) -> Self {
+        Self { extent, ..self }
     }
 }
 
@@ -81,10 +97,33 @@ pub(super) fn rows() -> impl Iterator<Item = &'static Row> {
 /// Permissions for copying a group, which exposes all data, including token verifiers.
 const COPY_GROUP: &[RequiredPermission] = &[
     all(Alter, Cluster),
-    all(Read, View),
+    everywhere(Read, View),
     all(Read, Artifact),
     all(Read, Audit),
     all(Alter, Access),
+];
+
+/// Permissions for a dry run, whose results reveal the stored definitions and those that they refer to.
+const DRY_RUN: &[RequiredPermission] = &[
+    each(Describe, Namespace, "namespaces.name"),
+    each(Describe, Namespace, "entities.namespace"),
+    each(Describe, Entity, "entities.name"),
+    each(Describe, View, "views.name"),
+    each(Describe, Entity, "views.entity"),
+    each(Describe, Service, "services.name"),
+    each(Describe, View, "services.views.view"),
+    each(Describe, Pipeline, "pipelines.name"),
+    each(Describe, Deployment, "pipelines.predict.deployment"),
+    each(Describe, View, "pipelines.predict.entities"),
+    each(Describe, View, "pipelines.predict.into"),
+    each(Describe, Deployment, "deployments.name"),
+    each(Describe, Service, "deployments.ensemble.service"),
+    each(Describe, View, "deployments.retrieval.sources.nearest.view"),
+    each(Describe, Deployment, "monitors.deployment"),
+    each(Describe, Pipeline, "monitors.pipeline"),
+    all(Describe, Cluster).when("alert_rules"),
+    all(Describe, Access).when("roles"),
+    all(Describe, Access).when("bindings"),
 ];
 
 /// Covey's own API, except for experiments, and the Open Inference Protocol. Formatted manually.
@@ -101,7 +140,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/Rebalance", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/SetReplicationFactor", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/VerifyGroup", &[all(Alter, Cluster)]),
-    row("covey.v1.Cluster/ListNamespaces", &[all(Describe, Namespace)]),
+    row("covey.v1.Cluster/ListNamespaces", &[some(Describe, Namespace, "")]),
     row("covey.v1.Cluster/PutNamespace", &[to(Alter, Namespace, "name")]),
     row("covey.v1.Cluster/SplitGroup", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/SplitNamespace", &[to(Alter, Namespace, "name")]),
@@ -112,11 +151,11 @@ const ROWS: &[Row] = &[
     // The response names all of these, and the owners of views and services.
     row("covey.v1.Cluster/GetCosts", &[
         all(Describe, Cluster),
-        all(Describe, View),
-        all(Describe, Service),
-        all(Describe, Dataset),
-        all(Describe, Model),
-        all(Describe, Deployment),
+        everywhere(Describe, View),
+        everywhere(Describe, Service),
+        everywhere(Describe, Dataset),
+        everywhere(Describe, Model),
+        everywhere(Describe, Deployment),
     ]),
     row("covey.v1.Cluster/Examine", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/GetEvidence", &[all(Alter, Cluster)]),
@@ -129,44 +168,11 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/RemoveBackupSchedule", COPY_GROUP),
     row("covey.v1.Cluster/SetFence", &[all(Alter, Cluster)]),
 
-    // Its errors can reveal any definition.
-    row("covey.v1.Definitions/CheckDefinitions", &[
-        all(Describe, Cluster),
-        all(Describe, Namespace),
-        all(Describe, Entity),
-        all(Describe, View),
-        all(Describe, Service),
-        all(Describe, Pipeline),
-        all(Describe, Deployment),
-        all(Describe, Access).when("roles"),
-        all(Describe, Access).when("bindings"),
-    ]),
-    row("covey.v1.Definitions/PlanDefinitions", &[
-        all(Describe, Cluster),
-        all(Describe, Namespace),
-        all(Describe, Entity),
-        all(Describe, View),
-        all(Describe, Service),
-        all(Describe, Pipeline),
-        all(Describe, Deployment),
-        all(Describe, Dataset),
-        all(Describe, Model),
-        all(Describe, Access).when("roles"),
-        all(Describe, Access).when("bindings"),
-    ]),
+    row("covey.v1.Definitions/CheckDefinitions", DRY_RUN),
+    row("covey.v1.Definitions/PlanDefinitions", DRY_RUN),
     // The service omits the objects that the caller may not describe.
     authenticated("covey.v1.Definitions/CheckSettings"),
-    row("covey.v1.Definitions/GetLineage", &[
-        all(Describe, Namespace),
-        all(Describe, Entity),
-        all(Describe, View),
-        all(Describe, Service),
-        all(Describe, Pipeline),
-        all(Describe, Deployment),
-        all(Describe, Dataset),
-        all(Describe, Model),
-        all(Describe, Job),
-    ]),
+    row("covey.v1.Definitions/GetLineage", &[by_service(Describe, View)]),
     row("covey.v1.Definitions/DeleteNamespace", &[to(Alter, Namespace, "name")]),
     row("covey.v1.Definitions/DeleteEntity", &[to(Alter, Entity, "name")]),
     row("covey.v1.Definitions/DeleteView", &[to(Alter, View, "name")]),
@@ -189,10 +195,11 @@ const ROWS: &[Row] = &[
     row("covey.v1.Access/ApplyRoleBinding", &[all(Alter, Access)]),
     row("covey.v1.Access/RemoveRoleBinding", &[all(Alter, Access)]),
     row("covey.v1.Access/ListRoleBindings", &[all(Describe, Access)]),
-    row("covey.v1.Access/CreateToken", &[all(Alter, Access)]),
+    // A project's admin manages the tokens that are limited to it.
+    row("covey.v1.Access/CreateToken", &[by_service(Alter, Access)]),
     row("covey.v1.Access/ClaimCertificate", &[all(Join, Cluster)]),
-    row("covey.v1.Access/RevokeToken", &[all(Alter, Access)]),
-    row("covey.v1.Access/ListTokens", &[all(Describe, Access)]),
+    row("covey.v1.Access/RevokeToken", &[by_service(Alter, Access)]),
+    row("covey.v1.Access/ListTokens", &[by_service(Describe, Access)]),
     row("covey.v1.Access/GetAccessSettings", &[all(Describe, Access)]),
     row("covey.v1.Access/SetAccessSettings", &[all(Alter, Access)]),
     row("covey.v1.Audit/ListAudit", &[all(Read, Audit)]),
@@ -209,7 +216,8 @@ const ROWS: &[Row] = &[
         // A caller that chooses a service's features can read them.
         each(Read, View, "services.views.view"),
     ]),
-    row("covey.v1.Features/GetCatalog", &[all(Describe, Entity), all(Describe, View), all(Describe, Service)]),
+    // Permission to use a service or deployment includes reading the definitions behind it.
+    row("covey.v1.Features/GetCatalog", &[by_service(Describe, View)]),
     row("covey.v1.Features/RemoveService", &[to(Alter, Service, "name")]),
     row("covey.v1.Features/Push", &[to(Write, View, "view")]),
     row("covey.v1.Features/PushStream", &[to(Write, View, "view")]),
@@ -234,7 +242,7 @@ const ROWS: &[Row] = &[
     ]),
     row("covey.v1.Features/VerifyDataset", &[to(Read, Dataset, "name")]),
     row("covey.v1.Features/CheckDataset", &[to(Describe, Dataset, "spec.name")]),
-    row("covey.v1.Features/ListDatasets", &[to(Describe, Dataset, "name")]),
+    row("covey.v1.Features/ListDatasets", &[some(Describe, Dataset, "name")]),
     // Affects every object that holds the entities, and is irreversible.
     row("covey.v1.Features/EraseEntities", &[
         all(Alter, Entity),
@@ -271,36 +279,37 @@ const ROWS: &[Row] = &[
         each(Read, Service, "service"),
         all(Read, Artifact).when("reference"),
     ]),
-    row("covey.v1.Registry/GetVersion", &[to(Describe, Model, "model")]),
+    // A caller that may use a deployment of the model gets the version's signature.
+    row("covey.v1.Registry/GetVersion", &[by_service(Describe, Model)]),
     row("covey.v1.Registry/GetReport", &[to(Describe, Model, "model")]),
-    row("covey.v1.Registry/ListModels", &[all(Describe, Model)]),
-    row("covey.v1.Registry/ListVersions", &[to(Describe, Model, "model")]),
+    row("covey.v1.Registry/ListModels", &[some(Describe, Model, "")]),
+    row("covey.v1.Registry/ListVersions", &[some(Describe, Model, "model")]),
     row("covey.v1.Registry/SetAlias", &[to(Alter, Model, "model")]),
-    // A caller that can remove the protection can bypass the second approver.
-    row("covey.v1.Registry/ProtectAlias", &[to(Alter, Model, "model"), all(Alter, Access)]),
+    // A caller that can remove the protection can bypass the second approver. The project's admin may.
+    row("covey.v1.Registry/ProtectAlias", &[to(Alter, Model, "model"), by_service(Alter, Access)]),
     row("covey.v1.Registry/ApproveAlias", &[to(Alter, Model, "model")]),
     row("covey.v1.Registry/AliasHistory", &[to(Describe, Model, "model")]),
     row("covey.v1.Registry/UploadArtifact", &[all(Write, Artifact)]),
     // The node also checks the object that owns the file, here and wherever a request names a file.
     row("covey.v1.Registry/DownloadArtifact", &[all(Read, Artifact)]),
-    // Exports are written with the nodes' external credentials.
-    row("covey.v1.Registry/ExportOutput", &[all(Read, Artifact), all(Alter, Cluster)]),
+    // Exports are written with the nodes' external credentials. A project may use its own locations.
+    row("covey.v1.Registry/ExportOutput", &[all(Read, Artifact), by_service(Alter, Cluster)]),
 
     row("covey.v1.Training/SubmitJob", &[
-        to(Write, Job, "id"),
+        some(Write, Job, "id"),
         each(Read, Dataset, "spec.dataset"),
         each(Write, Model, "spec.model"),
         to(Alter, Model, "spec.model").when("spec.alias"),
         each(Predict, Deployment, "spec.batch.deployment"),
         all(Read, Artifact).when("spec.batch.file"),
-        to(Run, Job, "id").when("spec.run"),
+        to(Run, Job, "id").or(Extent::Project).when("spec.run"),
     ]),
     row("covey.v1.Training/GetJob", &[to(Describe, Job, "id")]),
     row("covey.v1.Training/WatchJob", &[to(Describe, Job, "id")]),
     row("covey.v1.Training/GetJobLog", &[to(Read, Job, "id")]),
     // The node also checks the PII columns of the dataset.
     row("covey.v1.Training/Evaluate", &[to(Read, Model, "model"), to(Read, Dataset, "dataset")]),
-    row("covey.v1.Training/ListJobs", &[all(Describe, Job)]),
+    row("covey.v1.Training/ListJobs", &[some(Describe, Job, "")]),
     row("covey.v1.Training/CancelJob", &[to(Alter, Job, "id")]),
 
     row("covey.v1.Serving/ApplyDeployment", &[
@@ -314,29 +323,30 @@ const ROWS: &[Row] = &[
         each(Read, Model, "spec.ensemble.fallback.member.model"),
     ]),
     row("covey.v1.Serving/RemoveDeployment", &[to(Alter, Deployment, "name")]),
-    row("covey.v1.Serving/ListDeployments", &[to(Describe, Deployment, "name")]),
+    row("covey.v1.Serving/ListDeployments", &[some(Describe, Deployment, "name")]),
     // The audit log attributes the recorded events to the first permission.
     row("covey.v1.Serving/Predict", &[each(Write, View, "record"), to(Predict, Deployment, "deployment")]),
     row("covey.v1.Serving/Recommend", &[to(Predict, Deployment, "deployment")]),
     row("covey.v1.Serving/RollBack", &[to(Alter, Deployment, "name")]),
     row("covey.v1.Serving/SteerRollout", &[to(Alter, Deployment, "name")]),
 
-    row("covey.v1.Alerting/ApplyAlertRule", &[all(Alter, Cluster)]),
+    // A project manages the rules about its own objects.
+    row("covey.v1.Alerting/ApplyAlertRule", &[by_service(Alter, Cluster)]),
     row("covey.v1.Alerting/ListAlertRules", &[all(Describe, Cluster)]),
-    row("covey.v1.Alerting/SilenceAlertRule", &[all(Alter, Cluster)]),
-    row("covey.v1.Alerting/RemoveAlertRule", &[all(Alter, Cluster)]),
+    row("covey.v1.Alerting/SilenceAlertRule", &[by_service(Alter, Cluster)]),
+    row("covey.v1.Alerting/RemoveAlertRule", &[by_service(Alter, Cluster)]),
     row("covey.v1.Alerting/ReportRecoveryPoint", &[all(Alter, Cluster)]),
 
-    // Sources are read with the nodes' external credentials.
-    row("covey.v1.Sources/ApplySource", &[to(Write, View, "source.view"), all(Alter, Cluster)]),
-    row("covey.v1.Sources/ListSources", &[all(Describe, View)]),
-    row("covey.v1.Sources/GetSource", &[all(Describe, View)]),
-    row("covey.v1.Sources/RemoveSource", &[all(Alter, Cluster)]),
+    // Sources are read with the nodes' external credentials. A project may use its own locations.
+    row("covey.v1.Sources/ApplySource", &[to(Write, View, "source.view"), by_service(Alter, Cluster)]),
+    row("covey.v1.Sources/ListSources", &[some(Describe, View, "")]),
+    row("covey.v1.Sources/GetSource", &[some(Describe, View, "")]),
+    row("covey.v1.Sources/RemoveSource", &[by_service(Alter, Cluster)]),
 
-    row("arrow.flight.protocol.FlightService/ListFlights", &[all(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/ListFlights", &[everywhere(Describe, View)]),
     // For a command, the node also checks the object that it names.
-    row("arrow.flight.protocol.FlightService/GetFlightInfo", &[all(Describe, View)]),
-    row("arrow.flight.protocol.FlightService/GetSchema", &[all(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/GetFlightInfo", &[everywhere(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/GetSchema", &[everywhere(Describe, View)]),
     row("arrow.flight.protocol.FlightService/DoGet", &[
         each(Read, View, "ticket.view"),
         each(Read, Deployment, "ticket.predictions"),
@@ -359,11 +369,11 @@ const ROWS: &[Row] = &[
     ]),
     row("covey.v1.Monitoring/RemoveMonitor", &[to(Alter, Deployment, "deployment")]),
     row("covey.v1.Monitoring/RemovePipeline", &[to(Alter, Pipeline, "name")]),
-    row("covey.v1.Monitoring/ListMonitors", &[all(Describe, Deployment)]),
-    row("covey.v1.Monitoring/ListDrift", &[to(Describe, Deployment, "deployment")]),
-    row("covey.v1.Monitoring/ListAlerts", &[to(Describe, Deployment, "deployment")]),
+    row("covey.v1.Monitoring/ListMonitors", &[some(Describe, Deployment, "")]),
+    row("covey.v1.Monitoring/ListDrift", &[some(Describe, Deployment, "deployment")]),
+    row("covey.v1.Monitoring/ListAlerts", &[some(Describe, Deployment, "deployment")]),
     row("covey.v1.Monitoring/GetDriftDistribution", &[to(Read, Deployment, "deployment")]),
-    row("covey.v1.Monitoring/FlushDrift", &[to(Write, Deployment, "deployment")]),
+    row("covey.v1.Monitoring/FlushDrift", &[some(Write, Deployment, "deployment")]),
     row("covey.v1.Monitoring/RecordLabels", &[to(Write, Deployment, "deployment")]),
     row("covey.v1.Monitoring/GetPerformance", &[
         to(Describe, Deployment, "deployment"),
@@ -382,9 +392,9 @@ const ROWS: &[Row] = &[
         each(Write, View, "pipeline.predict.into"),
         all(Run, Job).when("pipeline.run"),
     ]),
-    row("covey.v1.Monitoring/ListPipelines", &[all(Describe, Pipeline)]),
+    row("covey.v1.Monitoring/ListPipelines", &[some(Describe, Pipeline, "")]),
     row("covey.v1.Monitoring/StartPipeline", &[to(Write, Pipeline, "name")]),
-    row("covey.v1.Monitoring/ListPipelineRuns", &[to(Describe, Pipeline, "pipeline")]),
+    row("covey.v1.Monitoring/ListPipelineRuns", &[some(Describe, Pipeline, "pipeline")]),
 
     public("inference.GRPCInferenceService/ServerLive"),
     public("inference.GRPCInferenceService/ServerReady"),
@@ -394,11 +404,19 @@ const ROWS: &[Row] = &[
     row("inference.GRPCInferenceService/ModelInfer", &[to(Predict, Deployment, "model_name")]),
     row("inference.GRPCInferenceService/ModelStreamInfer", &[to(Predict, Deployment, "model_name")]),
     row("inference.GRPCInferenceService/ModelConfig", &[to(Describe, Deployment, "name")]),
-    row("inference.GRPCInferenceService/ModelStatistics", &[to(Describe, Deployment, "name")]),
-    row("inference.GRPCInferenceService/RepositoryIndex", &[all(Describe, Deployment)]),
-    // The clients name the model in different fields, so these need permission on all models.
-    row("inference.GRPCInferenceService/RepositoryModelLoad", &[all(Alter, Deployment), all(Read, Model)]),
-    row("inference.GRPCInferenceService/RepositoryModelUnload", &[all(Alter, Deployment)]),
+    row("inference.GRPCInferenceService/ModelStatistics", &[some(Describe, Deployment, "name")]),
+    row("inference.GRPCInferenceService/RepositoryIndex", &[some(Describe, Deployment, "")]),
+    // The clients name the model in different fields. The service requires exactly one of them.
+    row("inference.GRPCInferenceService/RepositoryModelLoad", &[
+        each(Alter, Deployment, "model_name"),
+        each(Alter, Deployment, "repository_name"),
+        each(Read, Model, "model_name"),
+        each(Read, Model, "repository_name"),
+    ]),
+    row("inference.GRPCInferenceService/RepositoryModelUnload", &[
+        each(Alter, Deployment, "model_name"),
+        each(Alter, Deployment, "repository_name"),
+    ]),
     authenticated("inference.GRPCInferenceService/SystemSharedMemoryStatus"),
     authenticated("inference.GRPCInferenceService/SystemSharedMemoryRegister"),
     authenticated("inference.GRPCInferenceService/SystemSharedMemoryUnregister"),
@@ -422,15 +440,15 @@ const ROWS: &[Row] = &[
     public("v2"),
     public("v2/health/live"),
     public("v2/health/ready"),
-    row("v2/models", &[all(Describe, Deployment)]),
-    row("v2/models/stats", &[all(Describe, Deployment)]),
+    row("v2/models", &[everywhere(Describe, Deployment)]),
+    row("v2/models/stats", &[everywhere(Describe, Deployment)]),
     row("v2/models/{model}", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/ready", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/config", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/stats", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/infer", &[to(Predict, Deployment, "model")]),
     row("v2/models/{model}/trace/setting", &[to(Describe, Deployment, "model")]),
-    row("v2/repository/index", &[all(Describe, Deployment)]),
+    row("v2/repository/index", &[everywhere(Describe, Deployment)]),
     row("v2/repository/models/{model}/load", &[to(Alter, Deployment, "model"), to(Read, Model, "model")]),
     row("v2/repository/models/{model}/unload", &[to(Alter, Deployment, "model")]),
     authenticated("v2/trace/setting"),
@@ -445,7 +463,7 @@ const ROWS: &[Row] = &[
     authenticated("v2/cudasharedmemory/region/{region}/status"),
     authenticated("v2/cudasharedmemory/region/{region}/register"),
     authenticated("v2/cudasharedmemory/region/{region}/unregister"),
-    row("v1/models", &[all(Describe, Deployment)]),
+    row("v1/models", &[everywhere(Describe, Deployment)]),
     // Checks readiness or predicts, depending on the method suffix after the name.
     row("v1/models/{call}", &[to(Predict, Deployment, "call")]),
     authenticated("v1/{*path}"),

@@ -160,7 +160,7 @@ fn duplicate_field_requires_permission_on_both_values() {
 fn a_route_takes_the_name_from_its_parameter() {
     let permissions = |route: &str, value: &'static str| {
         let call = call(route).expect("the tests name known routes");
-        let permissions = call.route_permissions(|_| Some(value));
+        let permissions = call.route_permissions(None, |_| Some(value));
         permissions
             .iter()
             .map(|(action, object)| format!("{action} {object}"))
@@ -176,8 +176,60 @@ fn a_route_takes_the_name_from_its_parameter() {
 }
 
 #[test]
+fn unnamed_object_is_confined_to_the_project_only_where_the_effect_is() {
+    let risk = Scope::new("risk");
+    let first = |name: &str, kind| {
+        let permissions = call(name).unwrap().permissions_in(Some(&risk), &[]).unwrap();
+        let mut objects = permissions.into_iter().map(|(_, object)| object);
+        objects.find(|object| object.kind == kind).unwrap().to_string()
+    };
+    assert_eq!(
+        first("covey.v1.Features/EraseEntities", ObjectKind::View),
+        "view/risk.*"
+    );
+    for name in [
+        "covey.v1.Cluster/BackupGroup",
+        "covey.v1.Cluster/GetCosts",
+        "covey.v1.Features/Push",
+    ] {
+        assert_eq!(first(name, ObjectKind::View), "view/*", "{name}");
+    }
+    let infer = call("v1/models/{call}").unwrap();
+    let permissions = infer.route_permissions(Some(&risk), |_| Some("fraud:predict"));
+    assert_eq!(permissions[0].1.to_string(), "deployment/risk.fraud");
+}
+
+#[test]
+fn list_is_left_to_the_service_unless_it_names_an_object_or_nothing_is_visible() {
+    let enforced = |name: &str, holds_some: bool| {
+        let (call, name) = (call("covey.v1.Serving/ListDeployments").unwrap(), name.to_owned());
+        let permissions = call.permissions(&v1::ListDeploymentsRequest { name }.encode_to_vec());
+        call.enforced(&permissions.unwrap(), |_, _| holds_some).len()
+    };
+    assert_eq!(
+        [enforced("", true), enforced("", false), enforced("fraud", true)],
+        [0, 1, 1]
+    );
+}
+
+#[test]
+fn no_permission_is_both_enforced_and_left_to_the_service() {
+    for (name, call) in calls() {
+        let declared = call.declared_permissions();
+        for deferred in declared
+            .iter()
+            .filter(|it| matches!(it.extent, Extent::Some | Extent::Service))
+        {
+            let is_same = |it: &&RequiredPermission| (it.action, it.kind) == (deferred.action, deferred.kind);
+            let same = declared.iter().filter(is_same).filter(|it| !it.is_for_each());
+            assert_eq!(same.count(), 1, "{name}");
+        }
+    }
+}
+
+#[test]
 fn route_permissions_can_differ_by_method() {
-    let needed = |name: &str| call(name).map(|call| format!("{:?}", call.route_permissions(|_| None)));
+    let needed = |name: &str| call(name).map(|call| format!("{:?}", call.route_permissions(None, |_| None)));
     let route = "api/2.0/mlflow-artifacts/artifacts/{*path}";
     let [get, put, other] = ["GET ", "PUT ", ""].map(|method| needed(&format!("{method}{route}")).unwrap());
     assert!(get.contains("Read") && put.contains("Write") && other.contains("Alter"));

@@ -270,6 +270,39 @@ impl Rules {
             && self.allowing_role(principal, &permission).is_some()
     }
 
+    /// Whether a principal's roles list an action on a kind, for any names and in any project.
+    pub fn allows_some(&self, principal: &Principal, action: Action, kind: ObjectKind) -> bool {
+        let roles = self.roles_of(principal).filter_map(|held| self.role(held.role));
+        let mut grants = roles.flat_map(|role| &role.grants);
+        (principal.method != Method::Job || is_allowed_for_jobs(action, &Object::all(kind)))
+            && grants.any(|grant| grant.covers(action, kind))
+    }
+
+    /// Whether a principal has a role that is limited to a project.
+    pub fn is_limited(&self, principal: &Principal) -> bool {
+        self.roles_of(principal).any(|held| held.project.is_some())
+    }
+
+    /// Whether a principal has a role, held cluster-wide or in `project`, that lists an action on a kind that projects do not own.
+    /// With `alter access`, it is an admin of the project.
+    pub fn lists_in(
+        &self,
+        principal: &Principal,
+        project: Option<&str>,
+        action: Action,
+        kind: ObjectKind,
+    ) -> bool {
+        let object = Object::all(kind);
+        let held = self
+            .roles_in(principal, None)
+            .chain(self.roles_in(principal, project));
+        let mut grants = held
+            .filter_map(|held| self.role(held.role))
+            .flat_map(|role| &role.grants);
+        (principal.method != Method::Job || is_allowed_for_jobs(action, &object))
+            && grants.any(|grant| grant.permits(action, &object))
+    }
+
     /// A principal's limits: the most permissive among its roles.
     pub fn limits(&self, principal: &Principal) -> Limits {
         if !self.has_limits {

@@ -171,7 +171,10 @@ fn remove_binding(draft: &mut Draft<'_>, name: &str) -> PlanResult {
 }
 
 fn create_token(draft: &mut Draft<'_>, spec: &TokenSpec) -> PlanResult {
-    check_name("name", &spec.name)?;
+    // The tokens that a project's admin creates are qualified, so that their names collide with no others.
+    let qualified = spec.name.split_once(crate::project::SEPARATOR);
+    let own = qualified.filter(|(project, _)| spec.project.as_deref() == Some(*project));
+    check_name("name", own.map_or(spec.name.as_str(), |(_, local)| local))?;
     check_role(draft, &spec.role)?;
     check_project(draft, &spec.role, spec.project.as_deref())?;
     let lifetime = spec.expires_at.micros().saturating_sub(draft.now.micros());
