@@ -224,6 +224,18 @@ pub struct RequestFeature {
     /// Its type.
     #[n(1)]
     pub data_type: DataType,
+    /// Whether it contains PII. Its stored values then require read permission on `column/SERVICE__NAME`.
+    #[n(2)]
+    #[cbor(skip_if = "is_unmarked")]
+    #[serde(skip)]
+    pub pii: bool,
+}
+
+impl RequestFeature {
+    /// Whether it needs cluster version 3.
+    pub(crate) fn needs_v3(&self) -> bool {
+        self.pii || self.data_type.is_sequence()
+    }
 }
 
 /// Features taken from one view.

@@ -1,5 +1,7 @@
 //! Deployments: the desired state of serving, which every node reconciles into running replicas.
 
+use std::collections::BTreeSet;
+
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -118,6 +120,20 @@ impl Deployment {
             Target::Version(_) => None,
         });
         aliases.collect()
+    }
+
+    /// The names of all its models, including the fallback.
+    pub fn model_names(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::from([self.model.as_str()]);
+        if let Some(ensemble) = &self.ensemble {
+            let members = ensemble.members().into_iter().map(|(_, member)| member);
+            names.extend(
+                members
+                    .chain(ensemble.fallback_member())
+                    .map(|it| it.model.as_str()),
+            );
+        }
+        names
     }
 
     /// Whether its primary model or any ensemble member tracks this alias.

@@ -159,7 +159,8 @@ pub enum Key {
     AlertRule(String),
     /// Data: the count of a caller's rows that expire on one day: [`crate::access::Method::account`], end of that day.
     StoredRows(String, Timestamp),
-    /// Control: records that a transformation (first name) was derived from a feature (second name).
+    /// Control: records that a transformation (first name) was derived from a feature (second name). With the first name
+    /// `OBJECT/LIST`, it keeps a part of the [lineage](crate::lineage) of a service or deployment.
     Derived(String, String),
     /// Data: a source.
     Source(String),
@@ -207,6 +208,8 @@ pub enum Key {
     DeletedProject(String),
     /// Control: marks an alias as protected: model, alias. See [`crate::approval`].
     ProtectedAlias(String, String),
+    /// Data: the merged provenance of a model's deleted versions, whose predictions may still be logged.
+    DeletedVersions(String),
 }
 
 impl Key {
@@ -291,7 +294,7 @@ impl Key {
             | Self::SourceMark(name, _)
             | Self::StoredRows(name, _)
             | Self::Project(name) | Self::Share(name) | Self::DeletedProject(name)
-            | Self::PairSet(name) | Self::ScorePair(name, _)
+            | Self::PairSet(name) | Self::ScorePair(name, _) | Self::DeletedVersions(name)
             | Self::Revision(name, _) | Self::LastNumber(name) => Some(name),
             Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::Cluster
             | Self::Node(_) | Self::Placement(_) | Self::Schema(..) | Self::SchemaHead(_)

@@ -39,6 +39,7 @@ pub mod job;
 pub mod key;
 pub mod labels;
 pub mod lifecycle;
+pub mod lineage;
 pub mod load;
 pub mod monitor;
 pub mod namespace;

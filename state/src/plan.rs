@@ -23,6 +23,7 @@ mod fence;
 mod field;
 mod job;
 mod lifecycle;
+mod lineage;
 mod load;
 mod namespace;
 mod notes;

@@ -20,6 +20,7 @@ use crate::deployment::DeploymentRecord;
 use crate::event::{Event, Replacement};
 use crate::id::Timestamp;
 use crate::job::Job;
+use crate::lineage::Provenance;
 use crate::monitor::{
     Alert, DriftBook, DriftReport, DriftWindow, FlushMark, Monitor, Outcome, PredictionRecord,
 };
@@ -283,6 +284,9 @@ pub enum Record {
     /// See [`crate::Key::Share`].
     #[n(172)]
     Share(#[n(0)] Box<Share>),
+    /// See [`crate::Key::DeletedVersions`].
+    #[n(173)]
+    Provenance(#[n(0)] Box<Provenance>),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -390,6 +394,7 @@ kinds! {
     Source(SourceRecord);
     AlertRule(AlertRuleState);
     Revision(ServiceRevision);
+    Provenance(Provenance);
     Shard(ShardState);
     SlotTable(SlotTable);
     Project(Project);

@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, Timestamp};
+use crate::lineage::TrainingLineage;
 
 /// A registered model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -147,6 +148,10 @@ pub struct Lineage {
     /// The schema version of each view its features came from.
     #[n(2)]
     pub view_versions: BTreeMap<String, u32>,
+    /// What it records about that dataset; `None` before cluster version 3.
+    #[n(3)]
+    #[serde(skip)]
+    pub training: Option<Box<TrainingLineage>>,
 }
 
 /// The content of a new version.
@@ -190,6 +195,14 @@ pub struct VersionSpec {
     #[n(10)]
     #[serde(skip)]
     pub verification: Option<Box<Verification>>,
+}
+
+impl VersionSpec {
+    /// Whether it needs cluster version 3.
+    pub(crate) const fn needs_v3(&self) -> bool {
+        let is_pinned = self.service_revision.is_some() || self.inputs_digest.is_some();
+        is_pinned || self.verification.is_some() || self.lineage.training.is_some()
+    }
 }
 
 /// The result of comparing an imported model with the outputs of its original.

@@ -13,7 +13,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessCommand, ObjectKind};
-use crate::catalog::{FeatureView, ViewSelection};
+use crate::catalog::{FeatureView, RequestFeature, ViewSelection};
 use crate::command::Command;
 use crate::dataset::Spine;
 use crate::erasure::Erasure;
@@ -168,7 +168,7 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutDeployment(spec) if spec.log_sample.is_some() => true,
         Command::Backup(_) | Command::Split(_) | Command::Suppress(_) => true,
         Command::PutDeployment(spec) if !spec.outputs.is_empty() => true,
-        Command::PutService(service) if service.request.iter().any(|it| it.data_type.is_sequence()) => true,
+        Command::PutService(service) if service.request.iter().any(RequestFeature::needs_v3) => true,
         Command::PutDeployment(spec) if spec.labels.is_some() => true,
         Command::PutDeployment(spec) if spec.retrieval.is_some() => true,
         Command::PutDeployment(spec) if spec.max_staleness_micros.is_some() => true,
@@ -194,9 +194,7 @@ fn needs_v3(command: &Command) -> bool {
         Command::PushColumns(_) | Command::PushTraced(_) | Command::UpdateLetters(_) => true,
         Command::Source(command) => command.needs_v3(),
         Command::PutDataset(manifest) => manifest.service_revision.is_some() || manifest.spec.keep_ties,
-        Command::CreateVersion { spec, .. } => {
-            spec.service_revision.is_some() || spec.inputs_digest.is_some() || spec.verification.is_some()
-        }
+        Command::CreateVersion { spec, .. } => spec.needs_v3(),
         _ => false,
     }
 }

@@ -112,6 +112,7 @@ mod tag {
     pub(super) const SHARE: u8 = 135;
     pub(super) const DELETED_PROJECT: u8 = 136;
     pub(super) const PROTECTED_ALIAS: u8 = 137;
+    pub(super) const DELETED_VERSIONS: u8 = 138;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -234,6 +235,7 @@ mod tests {
             Key::Share(text("risk.cards")),
             Key::DeletedProject(text("ads")),
             Key::ProtectedAlias(text("fraud"), text("champion")),
+            Key::DeletedVersions(text("fraud")),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -246,6 +246,7 @@ pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
     lookups::check_service(draft, service)?;
     let service = &transformations::round_constants(draft, service)?;
     transformations::declare(draft, service)?;
+    super::lineage::keep_marks(draft, service)?;
     let key = Key::Service(service.name.clone());
     if draft.get::<FeatureService>(&key)?.as_ref() != Some(service) {
         draft.put(key, service.clone());

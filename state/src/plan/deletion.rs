@@ -109,6 +109,11 @@ fn delete_model(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
         let hint = "unprotect it before deleting the model";
         return Err(wrong_state("alias", &format!("{name}@{alias}"), "protected", hint).into());
     }
+    let versions = draft.list(&Key::ModelVersion(owned(), 0))?.into_iter();
+    let versions: Vec<ModelVersion> = versions
+        .filter_map(|(_, it)| ModelVersion::try_from(it).ok())
+        .collect();
+    super::lineage::keep_versions(draft, name, &versions)?;
     for from in [
         Key::Model(owned()),
         Key::ModelVersion(owned(), 0),
@@ -128,7 +133,8 @@ fn delete_model(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
 fn delete_version(draft: &mut Draft<'_>, name: &str, number: u64) -> Result<(), PlanError> {
     let mut model: Model = draft.require(&Key::Model(name.to_owned()), "model", name)?;
     let key = Key::ModelVersion(name.to_owned(), number);
-    draft.require::<ModelVersion>(&key, "model version", &format!("{name}@{number}"))?;
+    let version: ModelVersion = draft.require(&key, "model version", &format!("{name}@{number}"))?;
+    super::lineage::keep_versions(draft, name, &[version])?;
     let versions = draft.list(&Key::ModelVersion(name.to_owned(), 0))?;
     let newest = versions.iter().rev().find_map(|(key, _)| match key {
         Key::ModelVersion(_, other) if *other != number => Some(*other),

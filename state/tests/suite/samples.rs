@@ -167,6 +167,7 @@ pub(crate) fn service() -> FeatureService {
         request: vec![RequestFeature {
             name: "basket".to_owned(),
             data_type: DataType::Float64,
+            pii: false,
         }],
         annotations: Default::default(),
         transformations: Vec::new(),

@@ -84,7 +84,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::STORED_ROWS => Key::StoredRows(reader.text()?, timestamp(reader)?),
         tag::DERIVED => Key::Derived(reader.text()?, reader.text()?),
         tag::RETIRED => Key::Retired(view(reader)?),
-        tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
+        tag @ (tag::REVISION..=tag::OMISSIONS | tag::DELETED_VERSIONS) => lifecycle(tag, reader)?,
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
         tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
         tag @ (tag::COLUMNAR | tag::SHARD..=tag::SUPPRESSION) => layout(tag, reader)?,
@@ -154,6 +154,7 @@ fn lifecycle(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::BACKFILL => Key::Backfill(view(reader)?),
         tag::OMISSIONS => Key::Omissions(view(reader)?),
         tag::LAST_NUMBER => Key::LastNumber(reader.text()?),
+        tag::DELETED_VERSIONS => Key::DeletedVersions(reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }

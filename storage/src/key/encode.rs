@@ -83,7 +83,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::RunIndex(kind, of, by, run) => indexed(out.u8(tag::RUN_INDEX), (*kind, *of), by).text(run),
         Key::Notes(model, version) => out.u8(tag::NOTES).text(model).u64(*version),  Key::AlertRule(name) => out.u8(tag::ALERT_RULE).text(name),
         Key::StoredRows(account, until) => out.u8(tag::STORED_ROWS).text(account).i64(until.micros()),
-        Key::Derived(name, input) => out.u8(tag::DERIVED).text(name).text(input),
+        Key::Derived(name, input) => out.u8(tag::DERIVED).text(name).text(input), Key::DeletedVersions(model) => out.u8(tag::DELETED_VERSIONS).text(model),
         Key::SourceMark(name, of) => out.u8(tag::SOURCE_MARK).text(name).text(of),
         Key::Retired(view) => out.u8(tag::RETIRED).u32(view.get()), Key::Receipt(at, id) => out.u8(tag::RECEIPT).i64(at.micros()).bytes(id.as_bytes()),
         Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number), Key::DeletedProject(name) => out.u8(tag::DELETED_PROJECT).text(name),
