@@ -9,6 +9,7 @@ mod push;
 mod rows;
 mod search;
 mod show;
+mod suppression;
 mod usage;
 
 pub(crate) use push::Push;
@@ -109,6 +110,14 @@ pub enum Feature {
         any training sets that contain them. This cannot be undone. The output lists the data that was\n\
         erased and the locations that were not searched. Data ingested later is stored as usual.")]
     Erase(erase::Erase),
+    /// Manage the suppression list, which keeps the rows of erased entities from returning
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+            covey feature suppression export erased.list\n  \
+            covey feature suppression remove --entity card_id=4711"
+    )]
+    Suppression(suppression::Suppression),
     /// Manage feature services
     #[command(
         subcommand,
@@ -148,6 +157,7 @@ impl Feature {
             Self::Push(push) => return push.run(&client, access.output).await,
             Self::Get(get) => return get.run(&client, access.output).await,
             Self::Erase(erase) => return erase.run(&client, access.output).await,
+            Self::Suppression(command) => return command.run(&client, access.output).await,
             Self::Nearest(nearest) => return nearest.run(&client, access.output).await,
             Self::Index(index) => return index.run(&client, access.output).await,
             Self::Search { words } => search::find(&catalog(&client).await?, &words).print(access.output),

@@ -3,11 +3,13 @@
 use std::path::Path;
 
 use covey_cli::access::Access;
+use covey_cli::suppression_list::{self, ListFiles};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_runtime::config::{Config, Options};
+use covey_state::suppression::ListFile;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::run::mirror::{Mirror, MirrorStatus};
@@ -37,6 +39,8 @@ pub(super) enum MirrorCommand {
         #[arg(long)]
         accept_loss: bool,
         #[command(flatten)]
+        lists: ListFiles,
+        #[command(flatten)]
         options: Options,
     },
     /// Make a cluster reject all writes after a failover. Reads and predictions continue
@@ -60,11 +64,16 @@ impl MirrorCommand {
                 &options.with_file().map_err(tonic::Status::from)?.data_dir(),
                 access.output,
             ),
-            Self::Promote { accept_loss, options } => {
+            Self::Promote {
+                accept_loss,
+                lists,
+                options,
+            } => {
                 promote(
                     Config::resolve(options).map_err(tonic::Status::from)?,
                     access,
                     accept_loss,
+                    lists.read()?,
                 )
                 .await
             }
@@ -122,7 +131,7 @@ fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(), CliError> {
+async fn promote(config: Config, access: &Access, accept_loss: bool, list: ListFile) -> Result<(), CliError> {
     let data_dir = config.data_dir.display().to_string();
     read_mirror_state(&config.data_dir)?;
     let mut mirror = Mirror::open(config).await.map_err(to_cli_error)?;
@@ -144,13 +153,13 @@ async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(
             return Err(error.with_hint(next));
         }
     };
-    let (identity, as_of) = mirror.promote().map_err(to_cli_error)?;
-    Card::default()
+    let (identity, as_of, imported) = mirror.promote(list).await.map_err(to_cli_error)?;
+    let card = Card::default()
         .with("cluster", identity.cluster_id.to_string())
         .with("node", identity.node_id.to_string())
         .with("as of", format_timestamp(as_of.micros()))
-        .with("complete", is_complete)
-        .print(access.output);
+        .with("complete", is_complete);
+    suppression_list::print(card, imported.as_ref(), access.output);
     print_notice(&format!(
         "next: covey start --data-dir {data_dir}, with the same options"
     ));

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use covey_backup::RestorePoint;
 use covey_backup::encryption::Keys;
+use covey_cli::suppression_list::{self, ListFiles};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_files::{format_timestamp, parse_timestamp};
@@ -17,7 +18,8 @@ use crate::run;
 #[command(after_help = "Examples:\n  \
     covey restore /backups/fraud --data-dir new                                restore the latest backup\n  \
     covey restore /backups/fraud/2026-12-20T21-40-16Z --data-dir new\n  \
-    covey restore /backups/fraud --as-of 2026-12-20T14:05:00Z --data-dir new   point-in-time recovery\n\n\
+    covey restore /backups/fraud --as-of 2026-12-20T14:05:00Z --data-dir new   point-in-time recovery\n  \
+    covey restore /backups/fraud --suppression-list erased.list --data-dir new\n\n\
     The result is a single-node cluster, which new nodes can join as usual. It has a new cluster ID,\n\
     so members of the original cluster cannot participate. Stop the original cluster first if clients\n\
     could still write to it.")]
@@ -27,6 +29,11 @@ pub(super) struct Restore {
     /// Restore the cluster to this point in time, which must fall between two backups in the directory
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     as_of: Option<Timestamp>,
+    #[command(flatten)]
+    lists: ListFiles,
+    /// Do not apply the erasures that a newer backup in the same directory records, for example to undo one
+    #[arg(long)]
+    ignore_newer_erasures: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -41,19 +48,24 @@ impl Restore {
             None => RestorePoint::from_backup(&self.backup, keys)?,
         };
         let data_dir = config.data_dir.display().to_string();
-        let identity = run::restore(&config, &point).await.map_err(|error| {
+        let erasures = run::Erasures {
+            list: self.lists.read()?,
+            follows_newer_backups: !self.ignore_newer_erasures,
+        };
+        let restored = run::restore(&config, &point, erasures).await.map_err(|error| {
             CliError::rejected(
                 format!("{error:#}"),
                 "fix the error and repeat the command, or choose another --data-dir",
             )
         })?;
-        Card::default()
+        let card = Card::default()
             .with("backup", point.base.name.clone())
             .with("as of", point.at.map(|at| format_timestamp(at.micros())))
-            .with("cluster", identity.cluster_id.to_string())
-            .with("node", identity.node_id.to_string())
-            .with("data dir", data_dir.clone())
-            .print(output);
+            .with("cluster", restored.identity.cluster_id.to_string())
+            .with("node", restored.identity.node_id.to_string())
+            .with("data dir", data_dir.clone());
+        suppression_list::print(card, restored.imported.as_ref(), output);
+        restored.notices.iter().for_each(|line| print_notice(line));
         point.missing_files().for_each(|line| print_notice(&line));
         print_notice(&format!(
             "next: covey start --data-dir {data_dir}, with the same options"

@@ -19,12 +19,13 @@ use covey_proto::v1;
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
+use covey_state::suppression::ListFile;
 use covey_state::{GroupId, Timestamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::node::NodeStores;
-use super::{encryption, restore, restore_splits, telemetry};
+use super::{encryption, restore, restore_splits, restore_suppression, telemetry};
 pub(crate) use status::MirrorStatus;
 
 /// How often a mirror that has caught up polls for new entries.
@@ -132,9 +133,26 @@ impl Mirror {
         Ok(())
     }
 
-    /// Promotes the mirror to the only node of a new cluster. Returns its identity and the time up to which its data is complete.
-    pub(crate) fn promote(mut self) -> anyhow::Result<(Identity, Timestamp)> {
+    /// Promotes the mirror to the only node of a new cluster. Returns its identity, the time up to which its data is complete, and
+    /// the result of applying the suppression list.
+    pub(crate) async fn promote(
+        mut self,
+        list: ListFile,
+    ) -> anyhow::Result<(Identity, Timestamp, Option<v1::ImportSuppressionListReply>)> {
         let as_of = self.complete_as_of()?;
+        // An interrupted promotion that stored the identity may have written to the logs since.
+        let mut identity = match self.data.identity()? {
+            Some(identity) => identity,
+            None => self.reset(as_of)?,
+        };
+        let imported = restore_suppression::apply(&self.config, &mut identity, self.stores, list).await?;
+        self.data.store(&identity)?;
+        MirrorStatus::remove(&self.config.data_dir)?;
+        Ok((identity, as_of, imported))
+    }
+
+    /// Makes this node the only member of all groups, and stores its identity.
+    fn reset(&mut self, as_of: Timestamp) -> anyhow::Result<Identity> {
         self.status.is_promoted = true;
         self.status.write(&self.config.data_dir)?;
         restore_splits::reconcile(&self.stores)?;
@@ -155,8 +173,7 @@ impl Mirror {
             Some(as_of),
         )?;
         self.data.store(&identity)?;
-        MirrorStatus::remove(&self.config.data_dir)?;
-        Ok((identity, as_of))
+        Ok(identity)
     }
 
     fn complete_as_of(&self) -> anyhow::Result<Timestamp> {

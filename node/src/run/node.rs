@@ -1,5 +1,7 @@
 //! A running node. Its components are started in order and stopped in reverse.
 
+pub(super) mod offline;
+
 use std::sync::Arc;
 use std::time::Duration;
 

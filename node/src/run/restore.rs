@@ -4,7 +4,8 @@
 //! 2. The artifacts and all group states are written and verified against the backup, and its logs advance the states to one
 //!    point in time.
 //! 3. The control group describes a cluster with a new id, in which this node holds every group alone; the logs begin after the states.
-//! 4. The identity is written, and the marker removed.
+//! 4. The entities on the suppression lists are erased.
+//! 5. The identity is written, and the marker removed.
 //!
 //! The new id keeps nodes of the old cluster from participating if they come back.
 
@@ -19,6 +20,7 @@ use covey_cluster::Peer;
 use covey_cluster::replay::replay;
 use covey_cluster::restore::reinitialize;
 use covey_membership::node_spec;
+use covey_proto::v1;
 use covey_runtime::config::Config;
 use covey_runtime::control::ControlState;
 use covey_runtime::identity::{DataDir, Identity};
@@ -31,6 +33,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::node::NodeStores;
+use super::restore_suppression::{self, Erasures};
 use super::{encryption, restore_splits};
 
 /// What a restore writes, besides the identity.
@@ -38,8 +41,22 @@ pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"]
 /// The staging directory for a group's files, which the next start cleans up.
 pub(super) const STAGING: &str = "snapshots/restored";
 
-/// Restores a backup into the data directory of `config`, and returns the identity of its node.
-pub(crate) async fn restore(config: &Config, restore_point: &RestorePoint) -> anyhow::Result<Identity> {
+/// The result of a restore.
+pub(crate) struct Restored {
+    /// The identity of the new node.
+    pub(crate) identity: Identity,
+    /// The result of applying suppression lists, if they had a new entry.
+    pub(crate) imported: Option<v1::ImportSuppressionListReply>,
+    /// Messages for the operator.
+    pub(crate) notices: Vec<String>,
+}
+
+/// Restores a backup into the data directory of `config`.
+pub(crate) async fn restore(
+    config: &Config,
+    restore_point: &RestorePoint,
+    mut erasures: Erasures,
+) -> anyhow::Result<Restored> {
     let version = ClusterVersion::new(restore_point.base.manifest.cluster_version);
     if version > ClusterVersion::CURRENT {
         bail!(
@@ -60,12 +77,25 @@ pub(crate) async fn restore(config: &Config, restore_point: &RestorePoint) -> an
     }
     let encryption = encryption::unlock(config, &data).await?;
     let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
-    let (config, restore_point) = (config.clone(), restore_point.clone());
-    let restored =
-        tokio::task::spawn_blocking(move || restore_stores(&config, &restore_point, &stores, &encryption));
-    let identity = restored.await??;
+    let (settings, point) = (config.clone(), restore_point.clone());
+    let restored = tokio::task::spawn_blocking(move || {
+        let identity = restore_stores(&settings, &point, &stores, &encryption)?;
+        let notices = match erasures.follows_newer_backups {
+            true => {
+                restore_suppression::add_newer_backup((&settings, &encryption), &point, &mut erasures.list)
+            }
+            false => Vec::new(),
+        };
+        anyhow::Ok((identity, stores, erasures.list, notices))
+    });
+    let (mut identity, stores, list, notices) = restored.await??;
+    let imported = restore_suppression::apply(config, &mut identity, stores, list).await?;
     data.end_restore(&identity)?;
-    Ok(identity)
+    Ok(Restored {
+        identity,
+        imported,
+        notices,
+    })
 }
 
 fn restore_stores(
@@ -186,7 +216,7 @@ pub(super) fn reset_to_single_node(
 }
 
 /// Copies a group's files to the staging directory, using this node's encryption.
-fn stage(
+pub(super) fn stage(
     (backup, group, group_backup): (&Backup, u64, &Group),
     staging: &Path,
     encryption: &Encryption,

@@ -57,6 +57,18 @@ impl RestorePoint {
         })
     }
 
+    /// The backups in the same directory that are newer than the base, oldest first.
+    pub fn newer_backups(&self) -> Result<Vec<Backup>, BackupError> {
+        let mut all = Backup::all_in(&self.base.store, &self.base.root)?;
+        all.retain(|backup| backup.name > self.base.name);
+        Ok(all)
+    }
+
+    /// Gives another backup the keys of this restore.
+    pub fn unlock(&self, backup: Backup) -> Result<Backup, BackupError> {
+        backup.with_keys(self.base.keys.clone())
+    }
+
     /// One line for each artifact that a restore lacks because the cluster had lost it.
     pub fn missing_files(&self) -> impl Iterator<Item = String> {
         let manifests = [&self.base]

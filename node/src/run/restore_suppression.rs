@@ -1,0 +1,137 @@
+//! Applies suppression lists to a restored backup or a promoted mirror (ADR 0069).
+//!
+//! Invariant: the caller keeps the directory from starting until this has succeeded, so erased data is never served.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use covey_backup::{Backup, RestorePoint};
+use covey_membership::upgrade;
+use covey_ops::erasure::suppression;
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::config::Config;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::identity::Identity;
+use covey_runtime::memory::PoolSizes;
+use covey_state::suppression::{ListFile, Suppression};
+use covey_state::{ClusterVersion, Digest, GroupId};
+use covey_storage::{Encryption, StateDb};
+use tokio::time::Instant;
+
+use super::node::{NodeStores, offline};
+use super::{restore, settings};
+
+/// How long erasing the listed entities may take.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
+/// The temporary store for the control group of a newer backup.
+const NEWER_STATE: &str = "snapshots/newer";
+
+/// The erasures that a restore applies.
+pub(crate) struct Erasures {
+    /// The operator's lists.
+    pub(crate) list: ListFile,
+    /// Whether to add the list of the cluster's newest backup in the same directory.
+    pub(crate) follows_newer_backups: bool,
+}
+
+/// Adds the list of the newest backup that follows the restore point. Returns notices for the operator. Blocks.
+pub(super) fn add_newer_backup(
+    (config, encryption): (&Config, &Encryption),
+    point: &RestorePoint,
+    list: &mut ListFile,
+) -> Vec<String> {
+    let unapplied = |what: String| {
+        format!("warning: {what}; entities that were erased since return, unless --suppression-list has them")
+    };
+    let mut newer = match point.newer_backups() {
+        Ok(newer) => newer,
+        Err(error) => return vec![unapplied(format!("cannot look for newer backups: {error}"))],
+    };
+    newer.retain(|backup| ClusterVersion::new(backup.manifest.cluster_version) >= ClusterVersion::V3);
+    let ((id, name), mut notices) = (&point.base.manifest.cluster, Vec::new());
+    let is_own = |backup: &&Backup| backup.manifest.cluster.0 == *id;
+    // A cluster keeps its name in a restore, but not its id.
+    let is_namesake = |backup: &&Backup| !is_own(backup) && backup.manifest.cluster.1 == *name;
+    if let Some(backup) = newer.iter().rfind(is_namesake) {
+        notices.push(unapplied(format!(
+            "the newer backup `{}` has another cluster ID",
+            backup.name
+        )));
+    }
+    let Some(backup) = newer.iter().rfind(is_own) else {
+        return notices;
+    };
+    match read_list((config, encryption), point, backup) {
+        Ok(found) if found.entries.is_empty() => {}
+        Ok(found) => {
+            list.merge(found);
+            notices.push(format!(
+                "applied the suppression list of the newer backup `{}`; --ignore-newer-erasures restores without it",
+                backup.name
+            ));
+        }
+        Err(error) => {
+            notices.push(unapplied(format!(
+                "cannot read the newer backup `{}`: {error:#}",
+                backup.name
+            )));
+        }
+    }
+    notices
+}
+
+/// The suppression list in a backup's control group.
+fn read_list(
+    (config, encryption): (&Config, &Encryption),
+    point: &RestorePoint,
+    backup: &Backup,
+) -> anyhow::Result<ListFile> {
+    let (backup, group) = (point.unlock(backup.clone())?, GroupId::CONTROL);
+    let files = backup.manifest.groups.get(&group.get());
+    let files = files.ok_or_else(|| anyhow!("it has no control group"))?;
+    let directory = config.store_path(NEWER_STATE);
+    let read = || {
+        let staging = directory.join("staged");
+        let manifest = restore::stage((&backup, group.get(), files), &staging, encryption)?;
+        let settings = settings::state_config(&PoolSizes::from_total(config.memory), encryption);
+        let statedb = StateDb::open(&directory.join("state"), settings)?;
+        statedb.group(group).install(&manifest, &staging)?;
+        let list = ListFile::read(&statedb.group(group).read())?;
+        anyhow::Ok(list)
+    };
+    let list = read();
+    fs::remove_dir_all(&directory).with_context(|| format!("cannot remove `{}`", directory.display()))?;
+    list
+}
+
+/// Imports a list into the stores of a single-node cluster, which it raises to the current cluster version. Returns `None` if
+/// they have applied every entry already.
+pub(super) async fn apply(
+    config: &Config,
+    identity: &mut Identity,
+    stores: NodeStores,
+    list: ListFile,
+) -> anyhow::Result<Option<v1::ImportSuppressionListReply>> {
+    let known = ListFile::read(&stores.statedb.group(GroupId::CONTROL).read())?.entries;
+    let is_new = |(hash, entry): (&Digest, &Suppression)| {
+        let stored = known.get(hash);
+        entry.supersedes(stored) || stored.is_some_and(|stored| stored.is_pending)
+    };
+    if !list.entries.iter().any(is_new) {
+        return Ok(None);
+    }
+    let import = async move |context: &Context| {
+        let caller = Caller::internal("restore").restart(Instant::now() + IMPORT_TIMEOUT);
+        upgrade::finalize(context, &caller).await?;
+        let is_raised = |catalog: &ControlState| catalog.version() >= ClusterVersion::CURRENT;
+        context.control.wait_for(is_raised, caller.deadline).await?;
+        anyhow::Ok(suppression::import(context, &caller, list).await?)
+    };
+    let imported = offline::run(config, identity, stores, import).await;
+    let reply = imported.context("cannot apply the suppression list")?;
+    identity.cluster_version = ClusterVersion::CURRENT;
+    Ok(Some(reply))
+}
