@@ -183,7 +183,7 @@ impl Coordinator {
         let is_missing = |partition: &u64| !self.checkpoint.partitions.contains_key(partition);
         let slots = self.task.slots(context.compute.slots());
         let missing = parts.saturating_sub(self.checkpoint.partitions.len() as u64);
-        let share = missing.div_ceil(nodes(context).len().max(1) as u64);
+        let share = missing.div_ceil(nodes(context, job).len().max(1) as u64);
         let mut scheduler = PartitionScheduler::new((0..parts).filter(is_missing), slots)
             .with_run_length(share.min(self.task.run_length_max(context)));
         let mut in_flight: SelectAll<BoxStream<'static, PartitionResult>> = SelectAll::new();
@@ -191,7 +191,7 @@ impl Coordinator {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut claim_lost = std::pin::pin!(watched.revoked());
         while (self.checkpoint.partitions.len() as u64) < parts {
-            let nodes = nodes(context);
+            let nodes = nodes(context, job);
             while let Some((node, run)) = scheduler.assign(&nodes, Instant::now()) {
                 in_flight.push(start_run(context, job, node, run));
             }
@@ -313,11 +313,11 @@ fn is_permanent(error: &Failure) -> bool {
     is_job_error && !error.is_transient()
 }
 
-/// The nodes that take part, this one first.
-fn nodes(context: &Context) -> Vec<NodeId> {
+/// The nodes in a job's regions that take part, this one first.
+fn nodes(context: &Context, job: &str) -> Vec<NodeId> {
     let catalog = context.control.current();
     let active = catalog.nodes.values();
-    let active = active.filter(|node| node.accepts_data());
+    let active = active.filter(|node| node.accepts_data() && catalog.regions_of(job).admits(&node.region));
     let mut active: Vec<NodeId> = active.map(|node| node.id).collect();
     active.sort_by_key(|node| *node != context.groups.node());
     active

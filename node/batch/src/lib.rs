@@ -38,6 +38,7 @@ use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery};
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
 use covey_state::registry::{FeatureKind, ModelVersion, component};
+use covey_state::residency::Flow;
 use covey_state::{ClusterVersion, Command, DataType, Rejection};
 
 use inputs::InputColumns;
@@ -84,7 +85,11 @@ pub async fn submit(
             with_dataset(batch, dataset)
         }
     };
-    let file = RowFile::open(context, &batch.file).await?;
+    // The job's home must be allowed to hold the training set before this node caches any of it for the job.
+    let flows = Flow::of_job(id, &spec);
+    context.groups.await_qualifier(caller, id).await?;
+    context.groups.check_flows(caller, flows).await?;
+    let file = RowFile::open(context, id, &batch.file).await?;
     let (selection, pinned) = pin_models(context, caller, &batch.deployment, policy).await?;
     let set = (spec.dataset.as_str(), spec.dataset_version);
     // The job keeps `raw` as requested, so that a repeated request matches it.

@@ -67,7 +67,7 @@ impl LoadedJob {
         };
         let pinned = PinnedDeployment::load(context, &caller, &selection).await;
         let pinned = pinned.map_err(external::map_node_rejection)?;
-        let file = RowFile::open(context, &batch.file).await?;
+        let file = RowFile::open(context, &job.id, &batch.file).await?;
         // Loading the model may have used up the first deadline.
         let caller = Caller::internal(NAME);
         let set = (job.spec.dataset.as_str(), job.spec.dataset_version);

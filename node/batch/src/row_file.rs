@@ -32,12 +32,12 @@ pub(super) struct RowFile {
 
 impl RowFile {
     /// Reads the footer of a multipart file. A node fetches only the rows of its own partitions.
-    pub(super) async fn open(context: &Context, parts: &[Artifact]) -> Result<Self, Failure> {
+    pub(super) async fn open(context: &Context, job: &str, parts: &[Artifact]) -> Result<Self, Failure> {
         if parts.is_empty() {
             let reason = "name a training set, or upload a file of rows";
             return Err(Failure::invalid("batch.file", reason));
         }
-        let file = context.artifacts.open_lazy(parts)?;
+        let file = context.artifacts.of(job).open_lazy(parts)?;
         file.fetch_footer().await?;
         let open = move || covey_files::read_parquet_metadata(&file).map(|head| Self { file, head });
         let opened = context.compute.run(open).await;

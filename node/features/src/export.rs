@@ -51,6 +51,7 @@ impl Export {
         caller: &Caller,
         location: &str,
     ) -> Result<mpsc::Receiver<Progress>, Failure> {
+        ctx.groups.require_inside(self.id.name())?;
         let location = allowed(ctx, location)?;
         let (shown, claim) = (location.to_string(), self.artifact.digest.to_string());
         let open = tokio::task::spawn_blocking(move || Target::open(location, &claim));

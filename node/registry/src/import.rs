@@ -182,7 +182,13 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
     if let Some(reference) = &import.reference {
         let files = (artifacts[0].digest, reference);
         let profile = profile(context, caller, (scorer, &signature, has_vectors), files).await?;
-        artifacts.push(context.artifacts.store(PROFILE_FILE, profile).await?);
+        artifacts.push(
+            context
+                .artifacts
+                .of(&import.model)
+                .store(PROFILE_FILE, profile)
+                .await?,
+        );
     }
     let profile = artifacts.get(1).map(|profile| profile.digest);
     artifacts.extend(files);

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use covey_runtime::artifacts::Artifacts;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -97,11 +98,14 @@ pub async fn prepare_mlflow(
 ) -> Result<VersionSpec, Failure> {
     let mut logged = std::mem::take(&mut import.files);
     let invocation = worker(context, &["convert", CONVERTED_DIR])?;
-    let workdir = workdir(context, &logged.iter().collect::<Vec<_>>()).await?;
+    let workdir = workdir(context, &import.model, &logged.iter().collect::<Vec<_>>()).await?;
     let what = format!("converting model `{}`", import.model);
     let ended = tokio::time::timeout_at(caller.deadline, run_to_end(&what, &invocation, &workdir)).await;
     let ended = ended.map_err(|_| Failure::DeadlineExceeded { what: what.clone() })??;
-    let directory = workdir.files().join(CONVERTED_DIR);
+    let (directory, artifacts) = (
+        workdir.files().join(CONVERTED_DIR),
+        context.artifacts.of(&import.model),
+    );
     let result = tokio::fs::read(directory.join("result.json")).await;
     let result = result.map_err(|_| Failure::invalid("model", format!("the conversion failed; {ended}")))?;
     let converted: Converted =
@@ -110,12 +114,12 @@ pub async fn prepare_mlflow(
         import.inputs = converted.inputs;
     }
     import.expected = Some(ExpectedOutputs {
-        file: store(context, &directory, &converted.expected).await?,
+        file: store(&artifacts, &directory, &converted.expected).await?,
         relative_tolerance: converted.relative_tolerance,
         absolute_tolerance: converted.absolute_tolerance,
     });
     if let Some(native) = &converted.native {
-        import.file = store(context, &directory, native).await?;
+        import.file = store(&artifacts, &directory, native).await?;
         match prepare(context, caller, import.clone()).await {
             Ok(mut spec) => {
                 append_missing(&mut spec.artifacts, logged);
@@ -127,9 +131,9 @@ pub async fn prepare_mlflow(
             Err(failure) => return Err(failure),
         }
     }
-    import.file = store(context, &directory, Path::new(DESCRIPTION_FILE)).await?;
+    import.file = store(&artifacts, &directory, Path::new(DESCRIPTION_FILE)).await?;
     for path in &converted.python {
-        import.files.push(store(context, &directory, path).await?);
+        import.files.push(store(&artifacts, &directory, path).await?);
     }
     // A downloaded version that is registered again contains the files of its first conversion.
     logged.retain(|file| {
@@ -144,10 +148,10 @@ fn append_missing(files: &mut Vec<Artifact>, mut more: Vec<Artifact>) {
     files.extend(more);
 }
 
-async fn store(context: &Context, directory: &Path, file: &Path) -> Result<Artifact, Failure> {
+async fn store(artifacts: &Artifacts, directory: &Path, file: &Path) -> Result<Artifact, Failure> {
     let name = file.display().to_string();
     let content = tokio::fs::read(directory.join(file)).await;
     let content =
         content.map_err(|error| Failure::internal(format!("reading the converted `{name}`"), error))?;
-    context.artifacts.store(&name, content.into()).await
+    artifacts.store(&name, content.into()).await
 }

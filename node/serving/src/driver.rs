@@ -2,7 +2,8 @@
 //! nodes.
 //!
 //! Invariants: the driver proposes only placements from `place`, for the revision that it has read. A node that is not active, or
-//! that has not responded for a few seconds, loses its replicas to other nodes.
+//! that has not responded for a few seconds, loses its replicas to other nodes. Replicas run only in the regions of their
+//! project's home.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -209,12 +210,16 @@ fn placement_changes(catalog: &ControlState, live: &Eligible) -> Vec<(String, u6
         for node in &record.placement {
             loads.entry(*node).and_modify(|load| load.replicas -= 1);
         }
-        let placement = placement::place(record.replicas() as usize, &loads, &record.placement);
+        let is_inside = |node: &NodeId| catalog.is_inside(*node, catalog.regions_of(name));
+        let mut eligible = loads.clone();
+        eligible.retain(|node, _| is_inside(node));
+        let placement = placement::place(record.replicas() as usize, &eligible, &record.placement);
         for node in &placement {
             loads.entry(*node).and_modify(|load| load.replicas += 1);
         }
-        // If no node responds, removing the replicas would have no benefit.
-        let is_useful = !placement.is_empty() || record.replicas() == 0;
+        // If no node responds, removing the replicas would have no benefit, unless they are outside their regions.
+        let is_useful =
+            !placement.is_empty() || record.replicas() == 0 || !record.placement.iter().all(is_inside);
         if is_useful && !placement::is_same(&placement, &record.placement) {
             changes.push((name.clone(), record.revision, placement));
         }

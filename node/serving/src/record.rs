@@ -14,12 +14,16 @@ use covey_proto::v1;
 use covey_registry::registry;
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::to_timestamps;
 use covey_state::deployment::DeploymentRecord;
+use covey_state::graph::Kind;
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::ServedRows;
 use covey_state::receipt::{RESULT_BYTES_MAX, Receipt, digest};
+use covey_state::residency::Flow;
+use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId, StateReader as _, Value};
 use futures::future::join;
 use tokio::time::Instant;
@@ -61,6 +65,7 @@ pub(super) async fn predict(
     let record = catalog.deployments.get(&query.deployment);
     let record = record.ok_or_else(|| context.control.missing("deployment", &query.deployment))?;
     check_options(query, record, catalog.version())?;
+    check_regions(context, caller, &catalog, (&query.deployment, destination)).await?;
     if record.spec.log_predictions {
         let tally = replica_table.tally(&query.deployment);
         tally
@@ -83,7 +88,10 @@ pub(super) async fn predict(
         replica_table: replica_table.clone(),
         caller: caller.clone(),
         deployment: query.deployment.clone(),
-        group: context.groups.group_of_name(destination),
+        group: context
+            .groups
+            .home(&query.deployment)
+            .root_of_slot(slot_of(destination.as_bytes())),
         receipt_id: RequestId::Unique(digest(&(destination, &request_id, "receipt")), 0),
         request_id,
         events: digest(&(columns, &query.ids, &query.deployment)),
@@ -113,6 +121,35 @@ pub(super) async fn predict(
         key_digests: Vec::new(),
         ..reply
     })
+}
+
+/// Rejects a destination whose regions differ from the deployment's, because both store the request's events.
+async fn check_regions(
+    context: &Context,
+    caller: &Caller,
+    catalog: &ControlState,
+    (deployment, destination): (&str, &str),
+) -> Result<(), Failure> {
+    if catalog.restricted().next().is_none() {
+        return Ok(());
+    }
+    // All views of a stream have the same regions.
+    let in_stream = || {
+        catalog
+            .views
+            .values()
+            .find(|view| view.definition.is_fed_by(destination))
+    };
+    let view = catalog.views.get(destination).or_else(in_stream);
+    let regions = view.map(|view| catalog.regions_of_group(GroupId::new(view.span.first)));
+    if regions == Some(catalog.regions_of(deployment)) {
+        return Ok(());
+    }
+    let flows = Flow::between(
+        &Kind::View.named(destination),
+        &Kind::Deployment.named(deployment),
+    );
+    Box::pin(context.groups.check_flows(caller, flows)).await
 }
 
 /// Rejects requests that cannot record events.

@@ -8,6 +8,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::output::CommandOutput;
+use covey_state::slot::Span;
 use covey_state::tracking::{Experiment, ExperimentChange, TrackingCommand};
 use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
 
@@ -176,11 +177,53 @@ pub(super) async fn deletion_time(
     }
 }
 
-/// Rejects an experiment that is deleted or does not exist.
-pub(super) async fn check_active(context: &Context, caller: &Caller, id: u64) -> Result<(), Failure> {
+/// The groups that store the runs of the experiment with this name.
+pub(super) async fn home(context: &Context, caller: &Caller, name: &str) -> Result<Span, Failure> {
+    let control = context.control.current();
+    // The project is older than its experiments, so it is in the local replica from which this one was read.
+    if control.unknown_qualifier(name).is_some() {
+        let index = applied_index(context);
+        context
+            .control
+            .wait_for(move |catalog| catalog.index >= index, caller.deadline)
+            .await?;
+    }
+    Ok(context.groups.home(name))
+}
+
+/// The groups that store the runs of these experiments, in ascending order.
+pub(super) async fn groups_of(
+    context: &Context,
+    caller: &Caller,
+    ids: &[u64],
+) -> Result<Vec<GroupId>, Failure> {
+    let catalog = context.control.current();
+    if catalog.homes().len() <= 1 && catalog.index >= applied_index(context) {
+        return Ok(context.groups.data_groups().collect());
+    }
+    let mut groups = BTreeSet::new();
+    for id in ids {
+        let name = experiment(context, caller, *id).await?.name;
+        groups.extend(home(context, caller, &name).await?.roots());
+    }
+    Ok(groups.into_iter().collect())
+}
+
+/// The last entry of the control group that this node has applied. Its catalog follows shortly.
+fn applied_index(context: &Context) -> u64 {
+    let applied = context.groups.applied(GroupId::CONTROL);
+    applied.map_or(0, |applied| *applied.borrow())
+}
+
+/// The experiment, unless it is deleted or does not exist.
+pub(super) async fn require_active(
+    context: &Context,
+    caller: &Caller,
+    id: u64,
+) -> Result<Experiment, Failure> {
     let experiment = experiment(context, caller, id).await?;
     match experiment.deleted_at {
-        None => Ok(()),
+        None => Ok(experiment),
         Some(_) => Err(Failure::Rejected(Rejection::WrongState {
             kind: KIND.to_owned(),
             name: experiment.name,

@@ -27,7 +27,7 @@ pub async fn put_file(
 /// The file at a path. Its content is read with `context.artifacts.chunks`.
 pub async fn file(context: &Context, caller: &Caller, run: &str, path: &str) -> Result<RunFile, Failure> {
     let (group, key) = (
-        context.groups.group_of_name(run),
+        context.groups.group_of_run(run),
         Key::RunFile(run.to_owned(), path.to_owned()),
     );
     match context
@@ -55,7 +55,7 @@ pub async fn files(
             None => Ok(None),
         }
     };
-    let found = group::read(context, caller, context.groups.group_of_name(run), query).await?;
+    let found = group::read(context, caller, context.groups.group_of_run(run), query).await?;
     found.ok_or_else(|| Failure::not_found("run", run))
 }
 

@@ -1,7 +1,9 @@
 //! Experiments and runs, for Covey's own API and the MLflow API.
 //!
-//! Experiments are stored in the control group. A run is stored in the data group of its id, and a search queries all data
-//! groups. Every write is idempotent: a parameter is written once, a tag is set, and a metric point is stored once.
+//! Experiments are stored in the control group. A run is stored in the data group of its id, in the home of its
+//! experiment's project, and a search queries the groups of that home.
+//!
+//! Every write is idempotent: a parameter is written once, a tag is set, and a metric point is stored once.
 
 mod experiments;
 mod files;
@@ -47,10 +49,17 @@ fn short_id(digest: Digest, kind: RunKind) -> String {
     }
 }
 
-/// Creates a run or model in an active experiment. An existing run with this id is returned unchanged.
-pub async fn create_run(context: &Context, caller: &Caller, spec: RunSpec) -> Result<RunContent, Failure> {
-    experiments::check_active(context, caller, spec.experiment).await?;
-    let (id, group) = (spec.id.clone(), context.groups.group_of_name(&spec.id));
+/// Creates a run or model in an active experiment. An existing run with this id is returned unchanged. Outside the namespace
+/// `default`, the id of the result has a suffix.
+pub async fn create_run(
+    context: &Context,
+    caller: &Caller,
+    mut spec: RunSpec,
+) -> Result<RunContent, Failure> {
+    let experiment = experiments::require_active(context, caller, spec.experiment).await?;
+    let home = experiments::home(context, caller, &experiment.name).await?;
+    spec.id = context.groups.run_id_in(home, &spec.id);
+    let (id, group) = (spec.id.clone(), context.groups.group_of_run(&spec.id));
     let create = Command::Track(TrackingCommand::CreateRun(spec));
     let created = context.groups.propose_unique(caller, group, create).await?;
     let (run_id, written) = (id.clone(), Consistency::AtLeast(created.position.index));
@@ -62,7 +71,7 @@ pub async fn create_run(context: &Context, caller: &Caller, spec: RunSpec) -> Re
 /// A run or a model with its parameters, tags, newest metrics, datasets and models. `deleted_at` is also set if its experiment is
 /// deleted.
 pub async fn run(context: &Context, caller: &Caller, id: &str) -> Result<RunContent, Failure> {
-    let (group, run_id) = (context.groups.group_of_name(id), id.to_owned());
+    let (group, run_id) = (context.groups.group_of_run(id), id.to_owned());
     let found = group::read(context, caller, group, move |view| content(view, &run_id)).await?;
     let mut found = found.ok_or_else(|| Failure::not_found("run", id))?;
     let deleted = experiments::deletion_time(context, caller, found.run.experiment).await?;
@@ -124,7 +133,7 @@ async fn propose(
     run: &str,
     command: TrackingCommand,
 ) -> Result<(), Failure> {
-    let group = context.groups.group_of_name(run);
+    let group = context.groups.group_of_run(run);
     let proposal = context
         .groups
         .propose_unique(caller, group, Command::Track(command));

@@ -84,7 +84,8 @@ async fn gather(
     (search, scope): (&Search, Vec<(u64, Lifecycle)>),
     (after, limit): (Option<&RunSortKey>, usize),
 ) -> Result<(Vec<RunSortKey>, bool), Failure> {
-    let groups: Vec<GroupId> = context.groups.data_groups().collect();
+    let ids: Vec<u64> = scope.iter().map(|(id, _)| *id).collect();
+    let groups = experiments::groups_of(context, caller, &ids).await?;
     // Matches are spread unevenly, so request two standard deviations above each group's share. Few then need a second request.
     let mean = limit.div_ceil(groups.len().max(1));
     let share = limit.min(mean + 2 * mean.isqrt() + 1);
@@ -116,7 +117,7 @@ async fn read_runs(
 ) -> Result<Vec<RunContent>, Failure> {
     let mut by_group: BTreeMap<GroupId, Vec<(usize, String)>> = BTreeMap::new();
     for (position, hit) in hits.iter().enumerate() {
-        let group = context.groups.group_of_name(&hit.run);
+        let group = context.groups.group_of_run(&hit.run);
         by_group
             .entry(group)
             .or_default()
@@ -165,7 +166,7 @@ pub async fn history(
             None => Ok(None),
         }
     };
-    let found = group::read(context, caller, context.groups.group_of_name(run), query).await?;
+    let found = group::read(context, caller, context.groups.group_of_run(run), query).await?;
     let mut items = found.ok_or_else(|| Failure::not_found("run", run))?;
     let has_more = items.len() > limit;
     items.truncate(limit);

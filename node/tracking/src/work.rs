@@ -14,6 +14,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::{LedGroups, same_kind};
 use covey_state::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
+use covey_state::project::qualify;
 use covey_state::tracking::SOFT_DELETE_RETENTION_MICROS;
 use covey_state::{ClusterVersion, GroupId, Key, Rejection, Timestamp};
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::{ExperimentOptions, create_experiment, experiment_named};
 use tracked_run::TrackedRun;
 
-/// The experiment for Covey's own jobs.
+/// Each project's experiment for Covey's own jobs.
 pub const EXPERIMENT: &str = "Covey";
 /// How often this node looks for changes in the groups that it leads.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,21 +69,35 @@ async fn sync_group(
     }
     let records = context
         .groups
-        .get_many(&caller, group, keys, Consistency::Local)
+        .get_many(&caller, group, keys.clone(), Consistency::Local)
         .await?;
-    let mut experiment = None;
-    for record in records.into_iter().flatten() {
-        let Some(tracked) = TrackedRun::from_record(&record) else {
+    let (catalog, mut experiments) = (context.control.current(), BTreeMap::new());
+    for (key, record) in keys.iter().zip(records) {
+        let (Some(name), Some(tracked)) = (key.name(), record.as_ref().and_then(TrackedRun::from_record))
+        else {
             continue;
         };
+        let tracked = tracked.in_home_of(context, name);
         let existing = tracked.fetch_run(context, &caller).await?;
         if tracked.is_synced(existing.as_ref()) {
             continue;
         }
-        let id = match experiment {
-            Some(id) => id,
-            None => *experiment.insert(ensure_experiment(context, &caller).await?),
+        let experiment = match catalog.qualifier(name) {
+            Some(project) => qualify(&project.name, EXPERIMENT),
+            // The jobs of a deleted project outlive it.
+            None if catalog
+                .unknown_qualifier(name)
+                .is_some_and(|it| catalog.access.rules.is_deleted_project(it)) =>
+            {
+                continue;
+            }
+            None => EXPERIMENT.to_owned(),
         };
+        let id = match experiments.get(&experiment).copied() {
+            Some(id) => id,
+            None => ensure_experiment(context, &caller, &experiment).await?,
+        };
+        experiments.insert(experiment, id);
         let logged = existing.map_or(0, |run| run.counts.points);
         match tracked.write(context, id, logged).await {
             // Continue with the other jobs.
@@ -139,12 +154,12 @@ async fn ended_since(
     Ok((found, last))
 }
 
-/// The id of the experiment for Covey's own jobs.
-async fn ensure_experiment(context: &Context, caller: &Caller) -> Result<u64, Failure> {
-    match create_experiment(context, caller, EXPERIMENT, ExperimentOptions::default()).await {
+/// The id of the experiment with this name, which is created if necessary.
+async fn ensure_experiment(context: &Context, caller: &Caller, name: &str) -> Result<u64, Failure> {
+    match create_experiment(context, caller, name, ExperimentOptions::default()).await {
         Ok(experiment) => Ok(experiment.id),
         Err(Failure::Rejected(Rejection::Exists { .. })) => {
-            Ok(experiment_named(context, caller, EXPERIMENT).await?.id)
+            Ok(experiment_named(context, caller, name).await?.id)
         }
         Err(failure) => Err(failure),
     }

@@ -23,7 +23,8 @@ use covey_state::custom_job::{Network, Program, is_claimable};
 use covey_state::job::{Job, JobSpec};
 use covey_state::project::DEFAULT_PROJECT;
 use covey_state::{Command, Key, Record, Rejection};
-use tokio::time::{MissedTickBehavior, interval};
+use futures::future::join_all;
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::Claim;
 
@@ -31,6 +32,8 @@ pub use token::{name as token_name, revoke_all as revoke_tokens};
 
 /// How often an idle node polls for jobs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a poll waits for a group's open jobs.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The caller name for the node's own requests in the log.
 const RUNNER: &str = "job runner";
 
@@ -198,13 +201,21 @@ pub async fn run_jobs(context: Context) {
 /// Claims the oldest unclaimed job that this node can run, if any.
 async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
-    let mut open = Vec::new();
+    let (catalog, mut scans) = (context.control.current(), Vec::new());
+    let scanner = caller.clone().with_deadline(Instant::now() + SCAN_TIMEOUT);
     for group in groups.data_groups() {
-        let from = Key::OpenJob(String::new());
-        for entry in groups
-            .scan_all(&caller, group, from, same_kind, Consistency::Local)
-            .await?
-        {
+        if catalog.is_inside(groups.node(), catalog.regions_of_group(group)) {
+            let from = Key::OpenJob(String::new());
+            let scan = groups.scan_all(&scanner, group, from, same_kind, Consistency::Local);
+            scans.push(async move { (group, scan.await) });
+        }
+    }
+    let mut open = Vec::new();
+    for (group, entries) in join_all(scans).await {
+        // An unavailable group must not hold up the jobs of the others.
+        let entries =
+            entries.inspect_err(|error| tracing::debug!(%group, error = chain(error), "cannot list jobs"));
+        for entry in entries.unwrap_or_default() {
             if let (Key::OpenJob(id), Record::Time(submitted_at)) = entry {
                 open.push((submitted_at, id, group));
             }

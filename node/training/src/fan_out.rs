@@ -49,7 +49,7 @@ pub(super) async fn gather(
         if missing.is_empty() {
             break;
         }
-        let assignments = assign_partitions(&workers(context, &excluded), &missing);
+        let assignments = assign_partitions(&workers(context, job, &excluded), &missing);
         let mut progressed = false;
         let requests = assignments
             .into_iter()
@@ -84,14 +84,14 @@ pub(super) async fn gather(
     })
 }
 
-/// The nodes for the next round: all active ones except the skipped ones; if none is left, all active ones again. This node comes
-/// first, so that the trainings of many jobs are distributed like their coordinators.
-pub(super) fn workers(context: &Context, excluded: &[NodeId]) -> Vec<NodeId> {
+/// The nodes for the next round: all active ones in the regions of the job or dataset `name`, except the skipped ones; if none is
+/// left, all of them again. This node comes first, so that the trainings of many jobs are distributed like their coordinators.
+pub(super) fn workers(context: &Context, name: &str, excluded: &[NodeId]) -> Vec<NodeId> {
     let catalog = context.control.current();
     let mut active: Vec<NodeId> = catalog
         .nodes
         .values()
-        .filter(|node| node.accepts_data())
+        .filter(|node| node.accepts_data() && catalog.regions_of(name).admits(&node.region))
         .map(|node| node.id)
         .collect();
     active.sort_by_key(|node| *node != context.groups.node());

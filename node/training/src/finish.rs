@@ -52,11 +52,9 @@ pub(super) async fn register(
     let model = Bytes::from(trained.artifact.to_bytes().map_err(failed)?);
     let profile = serde_json::to_vec(&metadata.profile)
         .map_err(|error| Failure::internal("writing the profile", error))?;
-    let model = context.artifacts.store(MODEL_FILE, model).await?;
-    let profile = context
-        .artifacts
-        .store(PROFILE_FILE, Bytes::from(profile))
-        .await?;
+    let files = context.artifacts.of(&job.spec.model);
+    let model = files.store(MODEL_FILE, model).await?;
+    let profile = files.store(PROFILE_FILE, Bytes::from(profile)).await?;
     let mut artifacts = vec![model, profile.clone()];
     let mut metrics = metrics(trained);
     for (name, value) in &metadata.holdout {
@@ -66,12 +64,12 @@ pub(super) async fn register(
         report.report.set_test_metrics(metadata.holdout);
         let report = serde_json::to_vec(&report);
         let report = report.map_err(|error| Failure::internal("writing the report", error))?;
-        artifacts.push(context.artifacts.store(report::FILE, Bytes::from(report)).await?);
+        artifacts.push(files.store(report::FILE, Bytes::from(report)).await?);
     }
     if let Some(search) = metadata.search {
         let trials = serde_json::to_vec(search);
         let trials = trials.map_err(|error| Failure::internal("writing the trials", error))?;
-        artifacts.push(context.artifacts.store(TRIALS_FILE, Bytes::from(trials)).await?);
+        artifacts.push(files.store(TRIALS_FILE, Bytes::from(trials)).await?);
         let chosen = search.best().into_iter().flat_map(|trial| &trial.parameters);
         metrics.extend(chosen.map(|(name, value)| (format!("{CHOSEN}{name}"), *value)));
     }

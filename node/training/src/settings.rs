@@ -104,7 +104,7 @@ pub(super) fn check_memory(
     let Algorithm::GrownTrees { settings, .. } = algorithm.base() else {
         return Ok(());
     };
-    let nodes = fan_out::workers(context, &[]).len().max(1) as u64;
+    let nodes = fan_out::workers(context, &dataset.spec.name, &[]).len().max(1) as u64;
     let needed = RowBytes::new(settings, features)
         .others
         .saturating_mul(dataset.rows)

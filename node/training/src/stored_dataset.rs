@@ -25,6 +25,7 @@ impl StoredDataset {
     pub(super) async fn open(context: &Context, dataset: &DatasetManifest) -> Result<Self, Failure> {
         let artifact = context
             .artifacts
+            .of(&dataset.spec.name)
             .open_lazy(std::slice::from_ref(&dataset.artifact))?;
         let end = dataset.artifact.bytes;
         artifact.fetch(end.saturating_sub(FOOTER_BYTES)..end).await?;

@@ -108,7 +108,12 @@ impl<'a> TreeWorkerPool<'a> {
         let assigned: BTreeSet<NodeId> = self.workers.iter().map(|worker| worker.node).collect();
         let has_capacity = assigned.len() < self.order.partitions();
         let is_new = |node: &NodeId| !assigned.contains(node) && !self.excluded.contains(node);
-        if has_capacity && !assigned.is_empty() && workers(self.context, &[]).iter().any(is_new) {
+        if has_capacity
+            && !assigned.is_empty()
+            && workers(self.context, &self.initial_request.job, &[])
+                .iter()
+                .any(is_new)
+        {
             self.workers.clear();
         }
     }
@@ -190,7 +195,7 @@ impl<'a> TreeWorkerPool<'a> {
         commands: Vec<TreeOrder>,
         partitions: &[usize],
     ) -> Result<Option<Failure>, Failure> {
-        let nodes = workers(self.context, &self.excluded);
+        let nodes = workers(self.context, &self.initial_request.job, &self.excluded);
         let is_local_only = nodes.iter().all(|node| *node == self.context.groups.node());
         let commands = TreeCommands::new(commands, is_local_only)?;
         let this = &*self;

@@ -32,10 +32,10 @@ impl Flow {
                 stream.flat_map(|stream| Self::between(&stream, &own)).collect()
             }
             Record::Source(it) => of_source(&it.source),
-            Record::Dataset(it) if it.erased_at.is_none() => of_dataset(&it.spec, it.service_revision),
-            Record::Job(job) if !job.state.is_final() => of_job(&job.id, &job.spec),
+            Record::Dataset(it) if it.erased_at.is_none() => Self::of_dataset(&it.spec, it.service_revision),
+            Record::Job(job) if !job.state.is_final() => Self::of_job(&job.id, &job.spec),
             Record::Job(job) if job.erased_at.is_none() && !record.files().is_empty() => {
-                of_job(&job.id, &job.spec)
+                Self::of_job(&job.id, &job.spec)
             }
             Record::ModelVersion(it) => of_version(&it.model, &it.spec),
             Record::Deployment(it) => of_deployment(it),
@@ -48,11 +48,37 @@ impl Flow {
     pub fn of_command(command: &Command) -> Vec<Self> {
         match command {
             Command::Source(SourceCommand::Put(source)) => of_source(source),
-            Command::PutDataset(manifest) => of_dataset(&manifest.spec, manifest.service_revision),
-            Command::SubmitJob { id, spec } => of_job(id, spec),
+            Command::PutDataset(manifest) => Self::of_dataset(&manifest.spec, manifest.service_revision),
+            Command::SubmitJob { id, spec } => Self::of_job(id, spec),
             Command::CreateVersion { model, spec } => of_version(model, spec),
             _ => Vec::new(),
         }
+    }
+
+    /// The flows into a dataset that reads this revision of its service, or else the current one.
+    pub fn of_dataset(spec: &DatasetSpec, revision: Option<u64>) -> Vec<Self> {
+        let mut inputs = vec![Kind::Revision.at(&spec.service, revision)];
+        inputs.extend(spec.spine.view().map(|view| Kind::View.named(view)));
+        if let Spine::Served { deployment, .. } = &spec.spine {
+            inputs.push(Kind::Deployment.named(deployment));
+        }
+        through(&Kind::Dataset.named(&spec.name), inputs, Vec::new())
+    }
+
+    /// The flows into and out of a job.
+    pub fn of_job(id: &str, spec: &JobSpec) -> Vec<Self> {
+        // A build is stored in the group of its dataset.
+        if let Some(build) = &spec.build {
+            return Self::of_dataset(&build.spec, build.pinned.service_revision);
+        }
+        let (job, model) = (Kind::Job.named(id), Kind::Model.named(&spec.model));
+        let mut inputs = vec![Kind::Dataset.named(&spec.dataset)];
+        let Some(batch) = &spec.batch else {
+            return through(&job, inputs, vec![model]);
+        };
+        inputs.extend([Kind::Deployment.named(&batch.deployment), model]);
+        inputs.extend(batch.input.as_ref().map(predict_input));
+        through(&job, inputs, Vec::new())
     }
 
     /// The flows between two objects that hold the same data.
@@ -80,30 +106,6 @@ fn through(object: &Vertex, inputs: Vec<Vertex>, outputs: Vec<Vertex>) -> Vec<Fl
 fn of_source(source: &Source) -> Vec<Flow> {
     let view = Kind::View.named(&source.view);
     through(&Kind::Source.named(&source.name), vec![view], Vec::new())
-}
-
-fn of_dataset(spec: &DatasetSpec, revision: Option<u64>) -> Vec<Flow> {
-    let mut inputs = vec![Kind::Revision.at(&spec.service, revision)];
-    inputs.extend(spec.spine.view().map(|view| Kind::View.named(view)));
-    if let Spine::Served { deployment, .. } = &spec.spine {
-        inputs.push(Kind::Deployment.named(deployment));
-    }
-    through(&Kind::Dataset.named(&spec.name), inputs, Vec::new())
-}
-
-fn of_job(id: &str, spec: &JobSpec) -> Vec<Flow> {
-    // A build is stored in the group of its dataset.
-    if let Some(build) = &spec.build {
-        return of_dataset(&build.spec, build.pinned.service_revision);
-    }
-    let (job, model) = (Kind::Job.named(id), Kind::Model.named(&spec.model));
-    let mut inputs = vec![Kind::Dataset.named(&spec.dataset)];
-    let Some(batch) = &spec.batch else {
-        return through(&job, inputs, vec![model]);
-    };
-    inputs.extend([Kind::Deployment.named(&batch.deployment), model]);
-    inputs.extend(batch.input.as_ref().map(predict_input));
-    through(&job, inputs, Vec::new())
 }
 
 fn of_version(model: &str, spec: &VersionSpec) -> Vec<Flow> {

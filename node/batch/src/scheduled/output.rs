@@ -52,7 +52,7 @@ pub(super) async fn write(run: &Run<'_>, job: &Job) -> Result<(u64, u64), Failur
         ));
     }
     let view = covey_features::schema::usable(context, &Caller::internal(&run.author()), into).await?;
-    let file = RowFile::open(context, &job.output).await?;
+    let file = RowFile::open(context, &job.id, &job.output).await?;
     let mappings = map_columns(&view, file.schema())?;
     let (mut written, mut read) = (0, 0);
     while read < file.rows() {

@@ -59,7 +59,7 @@ impl Run {
 
     /// Like [`Self::prepare`], for only the first `slices_max` slices of each part.
     async fn read(build: Build<'_>, parts: &[DatasetPart], slices_max: usize) -> Result<Self, Failure> {
-        let (memory, spool) = (BuildMemory::reserve(build, parts).await?, Spool::new(build.ctx));
+        let (memory, spool) = (BuildMemory::reserve(build, parts).await?, Spool::new(build));
         let (ranges, mut reads) = (ExampleSource::scan(build, parts, &memory).await?, Vec::new());
         for (index, (part, ranges)) in parts.iter().zip(ranges).enumerate() {
             reads.push(read_slices(

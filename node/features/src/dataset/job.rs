@@ -12,14 +12,16 @@ use covey_runtime::error::Failure;
 use covey_runtime::running_jobs::wake_coordinator;
 use covey_state::dataset::{DatasetManifest, DatasetSpec};
 use covey_state::job::{DatasetBuild, Job, JobSpec, JobState};
+use covey_state::residency::Flow;
+use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, Digest, Key, Record, Rejection};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::inputs::BuildInputs;
 use super::{MaskPredicate, parts, with_step_deadline};
 
-/// The longest part of a dataset's name in a job id; no valid name is longer.
-const NAME_CHARS_MAX: usize = 63;
+/// The longest part of a dataset's name in a job id; no valid name with its project is longer.
+const NAME_CHARS_MAX: usize = 127;
 /// The number of hexadecimal digits that distinguish the builds of one dataset.
 const ID_DIGITS: usize = 16;
 /// A waiting request pauses between reads for this fraction of its age, so that a busy group does not cause constant reads.
@@ -52,10 +54,15 @@ pub async fn submit(
         }));
     }
     let caller = &with_step_deadline(caller);
+    ctx.groups.await_qualifier(caller, &spec.name).await?;
     let id = job_id(ctx, caller, &spec.name);
     if find(ctx, caller, &id).await?.is_some() {
         return Ok(id);
     }
+    // Planning reads rows, so a dataset that may not hold them is rejected first.
+    ctx.groups
+        .check_flows(caller, Flow::of_dataset(&spec, None))
+        .await?;
     let mut inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
     inputs.pinned.part_rows = part_rows;
     let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
@@ -180,12 +187,13 @@ fn job_id(ctx: &Context, caller: &Caller, dataset: &str) -> String {
         .filter(char::is_ascii_graphic)
         .take(NAME_CHARS_MAX)
         .collect();
-    let group = ctx.groups.group_of_name(dataset);
+    let home = ctx.groups.home(dataset);
+    let group_of = |name: &str| home.root_of_slot(slot_of(name.as_bytes()));
     let mut digest = Digest::of(format!("{:032x} {} {dataset}", caller.request_id, caller.by).as_bytes());
     // This takes as many attempts as there are groups, on average.
     loop {
         let id = format!("{prefix}-build-{}", &digest.to_string()[..ID_DIGITS]);
-        if ctx.groups.group_of_name(&id) == group {
+        if group_of(&id) == group_of(dataset) {
             return id;
         }
         digest = Digest::of(digest.as_bytes());

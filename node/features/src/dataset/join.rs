@@ -94,7 +94,7 @@ impl Stage<'_> {
     async fn read(&self) -> Result<Vec<(usize, Vec<Bucket>)>, Failure> {
         let ctx = self.build.ctx;
         let ranges = Arc::new(self.key_ranges().await?);
-        let (spool, count) = (Spool::new(ctx), self.slices.len());
+        let (spool, count) = (Spool::new(self.build), self.slices.len());
         let mut producers = Vec::new();
         for step in 0..CONCURRENT_STEPS {
             let slices = count * step / CONCURRENT_STEPS..count * (step + 1) / CONCURRENT_STEPS;
@@ -102,7 +102,7 @@ impl Stage<'_> {
         }
         let mut shuffled = try_join_all(producers).await?;
         drop(spool);
-        let (spool, mut reads) = (Spool::new(ctx), Vec::new());
+        let (spool, mut reads) = (Spool::new(self.build), Vec::new());
         for (index, view) in self.views.iter().enumerate() {
             let buckets = shuffle::merge(shuffled.iter_mut().map(|views| std::mem::take(&mut views[index])));
             for bucket in buckets {

@@ -18,6 +18,7 @@ use covey_runtime::memory::{Lease, LeaseOwner};
 use covey_storage::NewFile;
 use uuid::Uuid;
 
+use super::inputs::Build;
 use super::memory::BUILDING;
 use crate::arrays;
 
@@ -33,6 +34,8 @@ type FilePosition = (Arc<NewFile>, u64);
 #[derive(Clone)]
 pub(super) struct Spool {
     ctx: Context,
+    /// The name of the dataset, outside whose regions no file is written.
+    dataset: Arc<str>,
     /// The end of the file, once a batch did not fit in memory.
     file: Arc<Mutex<Option<FilePosition>>>,
 }
@@ -54,9 +57,10 @@ enum Location {
 }
 
 impl Spool {
-    pub(super) fn new(ctx: &Context) -> Self {
+    pub(super) fn new(build: Build<'_>) -> Self {
         Self {
-            ctx: ctx.clone(),
+            ctx: build.ctx.clone(),
+            dataset: build.spec.name.as_str().into(),
             file: Arc::default(),
         }
     }
@@ -67,6 +71,7 @@ impl Spool {
         let location = match self.reserve(batch.get_array_memory_size() as u64) {
             Some(lease) => Location::Memory(Arc::new((batch, lease))),
             None => {
+                self.ctx.groups.require_inside(&self.dataset)?;
                 let encoded = encode(&batch, bytes as usize).map_err(arrays::failed)?;
                 self.ctx.disks.admit_file()?;
                 let (file, offset) = self.allocate(encoded.len() as u64).map_err(disk_error)?;

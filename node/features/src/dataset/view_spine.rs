@@ -195,7 +195,7 @@ impl ViewSpine {
         parts: &[DatasetPart],
         memory: &BuildMemory,
     ) -> Result<Vec<Vec<Bucket>>, Failure> {
-        let (query, spool, mut scans) = (self.query_for(parts), Spool::new(build.ctx), Vec::new());
+        let (query, spool, mut scans) = (self.query_for(parts), Spool::new(build), Vec::new());
         for pinned in &self.groups {
             // A group and its later children share one shuffle, so that an entity's ties keep their order across a split.
             let mut scan = GroupScan::new(build, *pinned, query.clone());

@@ -17,8 +17,8 @@ const LOOKUP_BATCH_SIZE: usize = 1_000;
 /// The groups of a deployment's prediction log. Below cluster version 3 only the home group has records, but readers include the
 /// others, because the local catalog may not know of the finalization yet.
 pub fn layout(ctx: &Context, deployment: &str) -> LogLayout {
-    let groups = ctx.groups.data_groups().count() as u64;
-    LogLayout::new(deployment, groups, &ctx.control.current().slots)
+    let home = ctx.groups.home(deployment);
+    LogLayout::new(deployment, home, &ctx.control.current().slots)
 }
 
 /// Like [`layout`], including every group that has acknowledged a write. A parent accepts reads of ids that its child holds, so

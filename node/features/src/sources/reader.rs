@@ -70,10 +70,18 @@ pub async fn run_readers(context: Context) {
 async fn refresh_sources(context: &Context, known: &mut BTreeMap<GroupId, Vec<SourceRecord>>) {
     let groups = &context.groups;
     let caller = Caller::internal(READER).with_deadline(Instant::now() + POLL_INTERVAL);
-    let may_share = context.control.current().version() >= ClusterVersion::V3
-        && groups.data_groups().any(|group| groups.leads(group));
-    let mut relevant: Vec<GroupId> = groups.data_groups().collect();
-    relevant.retain(|group| may_share || groups.leads(*group));
+    let (catalog, mut relevant) = (context.control.current(), Vec::new());
+    for home in catalog.homes() {
+        let may_share =
+            catalog.version() >= ClusterVersion::V3 && home.span.roots().any(|group| groups.leads(group));
+        if catalog.is_inside(groups.node(), &home.regions) {
+            relevant.extend(
+                home.span
+                    .roots()
+                    .filter(|group| may_share || groups.leads(*group)),
+            );
+        }
+    }
     known.retain(|group, _| relevant.contains(group));
     let mut scans = Vec::with_capacity(relevant.len());
     for group in &relevant {
@@ -94,8 +102,8 @@ fn assignments(
     known: &BTreeMap<GroupId, Vec<SourceRecord>>,
 ) -> BTreeMap<String, Assignment> {
     let version = context.control.current().version();
-    let groups: Vec<GroupId> = context.groups.data_groups().collect();
     let assignment = |home: GroupId, record: &SourceRecord| {
+        let groups: Vec<GroupId> = context.groups.home(&record.source.name).roots().collect();
         let lanes = lane_count(&record.source, version, groups.len());
         let share = Share::new(lanes, (&groups, home), |group| context.groups.leads(group))?;
         let (source, id) = (record.source.clone(), record.id);

@@ -114,7 +114,7 @@ pub(super) async fn records(
     consistency: Consistency,
 ) -> Result<Vec<SourceRecord>, Failure> {
     let mut records = Vec::new();
-    for group in context.groups.data_groups() {
+    for group in context.groups.listed_groups(caller) {
         let from = Key::Source(String::new());
         let found = context
             .groups
@@ -128,7 +128,11 @@ pub(super) async fn records(
 /// The condition of a source now.
 pub(super) fn health(context: &Context, record: &SourceRecord) -> Health {
     let (catalog, source) = (context.control.current(), &record.source);
-    let lanes = lane_count(source, catalog.version(), context.groups.data_groups().count());
+    let lanes = lane_count(
+        source,
+        catalog.version(),
+        context.groups.home(&source.name).roots().count(),
+    );
     let mut health = Health::of(record, lanes, context.clock.now());
     // A reader cannot report this, because it does not start.
     if !catalog

@@ -89,18 +89,18 @@ pub async fn start(
         false => external.description().invocation(),
     };
     let started = external
-        .start((name, model), invocation, workdir(context, files).await?)
+        .start((name, model), invocation, workdir(context, model, files).await?)
         .await?;
     Ok(Scorer::External(Box::new(started)))
 }
 
-/// Creates a working directory with these files.
-pub(crate) async fn workdir(context: &Context, files: &[&Artifact]) -> Result<WorkDir, Failure> {
+/// Creates a working directory with these files of a model, if this node is in the model's regions.
+pub(crate) async fn workdir(context: &Context, model: &str, files: &[&Artifact]) -> Result<WorkDir, Failure> {
+    context.groups.require_inside(model)?;
+    let artifacts = context.artifacts.of(model);
     let directory = WorkDir::new(&context.config.store_path(EXTERNAL_DIR)).await?;
     for file in files {
-        directory
-            .add(&file.name, &context.artifacts.load(file).await?)
-            .await?;
+        directory.add(&file.name, &artifacts.load(file).await?).await?;
     }
     Ok(directory)
 }

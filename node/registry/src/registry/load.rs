@@ -14,7 +14,7 @@ pub async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, F
         &version.spec,
         format!("version {} of model `{}`", version.number, version.model),
     );
-    let scorer = read(context, &name, spec).await?;
+    let scorer = read(context, (&name, &version.model), spec).await?;
     let scorer = start(
         context,
         (name.clone(), &version.model),
@@ -33,13 +33,18 @@ pub async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, F
     }
 }
 
-/// Reads a version's model without starting a process.
-pub async fn read(context: &Context, name: &str, spec: &VersionSpec) -> Result<Scorer, Failure> {
+/// Reads a version's model without starting a process. `name` identifies the version of `model` in messages.
+pub async fn read(
+    context: &Context,
+    (name, model): (&str, &str),
+    spec: &VersionSpec,
+) -> Result<Scorer, Failure> {
     let file = spec
         .artifacts
         .first()
         .ok_or_else(|| Failure::not_found("artifact", "model"))?;
-    let (bytes, algorithm) = (context.artifacts.load(file).await?, spec.algorithm.clone());
+    let artifacts = context.artifacts.of(model);
+    let (bytes, algorithm) = (artifacts.load(file).await?, spec.algorithm.clone());
     let read = move || Scorer::read(&algorithm, &bytes);
     context
         .background

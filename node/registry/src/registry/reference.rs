@@ -131,7 +131,7 @@ pub async fn in_process_model(context: &Context, version: &ModelVersion) -> Resu
         "version {} of model `{}` for drift monitoring",
         version.number, version.model
     );
-    let model = super::load::read(context, &name, &version.spec).await?;
+    let model = super::load::read(context, (&name, &version.model), &version.spec).await?;
     Ok(Some(model).filter(|model| !matches!(model, Scorer::External(_))))
 }
 

@@ -75,7 +75,8 @@ pub async fn assemble(
         [only] => only.clone(),
         several => concatenate(ctx, group, name, several).await?.finish().await?,
     };
-    let file = ctx.artifacts.open_multipart(std::slice::from_ref(&only)).await?;
+    let artifacts = ctx.artifacts.in_group(group);
+    let file = artifacts.open_multipart(std::slice::from_ref(&only)).await?;
     let count = move || MergedFooter::default().add(&file, 0);
     Ok(Output {
         rows: ctx.compute.run(count).await?,
@@ -158,7 +159,7 @@ async fn join(
             ..file.clone()
         }];
         let local = Unpadded {
-            stored: ctx.artifacts.open_multipart(&stored).await?,
+            stored: ctx.artifacts.in_group(group).open_multipart(&stored).await?,
             bytes: file.bytes,
         };
         let add = move || whole.add(&local).map(|added| (whole, added));

@@ -15,6 +15,7 @@ use covey_storage::GroupView;
 
 use super::GroupClient;
 use super::read::read_blocking;
+use crate::artifacts::Artifacts;
 use crate::caller::Caller;
 use crate::control::ControlState;
 use crate::error::Failure;
@@ -78,6 +79,22 @@ impl GroupClient {
             groups.extend(home.span.roots());
         }
         groups.into_iter()
+    }
+
+    /// Access to the files of a request's project, for uploads that no object references yet.
+    pub async fn artifacts_of_caller(&self, caller: &Caller) -> Result<Artifacts, Failure> {
+        let prefix = qualify(caller.scope().project(), "");
+        self.await_qualifier(caller, &prefix).await?;
+        Ok(self.parts.artifacts.of(&prefix))
+    }
+
+    /// This node's catalog, once it has the project of a name or label, if that exists.
+    pub async fn await_qualifier(&self, caller: &Caller, name: &str) -> Result<Arc<ControlState>, Failure> {
+        let catalog = self.parts.control.current();
+        if catalog.unknown_qualifier(name).is_none() {
+            return Ok(catalog);
+        }
+        self.sync_catalog(caller).await
     }
 
     /// The home of a request's project.
@@ -167,10 +184,7 @@ impl GroupClient {
         (group, name): (GroupId, &str),
         command: &Command,
     ) -> Result<(), Failure> {
-        let mut catalog = self.parts.control.current();
-        if catalog.unknown_qualifier(name).is_some() {
-            catalog = self.sync_catalog(caller).await?;
-        }
+        let catalog = self.await_qualifier(caller, name).await?;
         let is_label = matches!(command, Command::SubmitJob { .. });
         if let Some(project) = catalog.unknown_qualifier(name)
             && !is_label

@@ -171,10 +171,18 @@ impl TrackedRun {
         }
     }
 
+    /// The same run in the home of the job or pipeline with this name.
+    pub(super) fn in_home_of(mut self, context: &Context, name: &str) -> Self {
+        let (groups, home) = (&context.groups, context.groups.home(name));
+        self.id = groups.run_id_in(home, &self.id);
+        self.child = self.child.map(|child| groups.run_id_in(home, &child));
+        self
+    }
+
     /// The stored run, if it exists.
     pub(super) async fn fetch_run(&self, context: &Context, caller: &Caller) -> Result<Option<Run>, Failure> {
         let (group, key) = (
-            context.groups.group_of_name(&self.id),
+            context.groups.group_of_run(&self.id),
             Key::Run(self.id.clone(), RunPart::Head),
         );
         match context
