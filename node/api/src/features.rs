@@ -25,6 +25,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::lifecycle::Declarations;
+use covey_state::suppression::ListFile;
 use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
@@ -336,6 +337,44 @@ impl Features for FeaturesApi {
             })
             .collect();
         Ok(Response::new(v1::ListDatasetsReply { datasets }))
+    }
+
+    type ExportSuppressionListStream =
+        Pin<Box<dyn Stream<Item = Result<v1::SuppressionListChunk, Status>> + Send>>;
+
+    async fn export_suppression_list(
+        &self,
+        request: Request<v1::ExportSuppressionListRequest>,
+    ) -> Result<Response<Self::ExportSuppressionListStream>, Status> {
+        let caller = Caller::of(&request);
+        let chunks = erasure::suppression::export(&self.ctx, &caller).await?;
+        Ok(Response::new(Box::pin(
+            futures::stream::iter(chunks).map(Ok::<_, Status>),
+        )))
+    }
+
+    async fn import_suppression_list(
+        &self,
+        request: Request<v1::ImportSuppressionListRequest>,
+    ) -> Result<Response<v1::ImportSuppressionListReply>, Status> {
+        let caller = Caller::of(&request);
+        let list = ListFile::parse(request.into_inner().content.as_bytes());
+        let list = list.map_err(|error| Failure::invalid("content", error.to_string()))?;
+        Ok(Response::new(
+            erasure::suppression::import(&self.ctx, &caller, list).await?,
+        ))
+    }
+
+    async fn remove_suppressions(
+        &self,
+        request: Request<v1::RemoveSuppressionsRequest>,
+    ) -> Result<Response<v1::RemoveSuppressionsReply>, Status> {
+        let caller = Caller::of(&request);
+        let mut entities = request.into_inner().entities;
+        self.unpack(&caller, "entities", &mut entities)?;
+        let entities = TableRows::from_wire("entities", entities.unwrap_or_default())?;
+        let removed = erasure::suppression::remove(&self.ctx, &caller, &entities).await?;
+        Ok(Response::new(v1::RemoveSuppressionsReply { removed }))
     }
 
     async fn erase_entities(

@@ -243,6 +243,10 @@ const ROWS: &[Row] = &[
     row("covey.v1.Features/VerifyDataset", &[to(Read, Dataset, "name")]),
     row("covey.v1.Features/CheckDataset", &[to(Describe, Dataset, "spec.name")]),
     row("covey.v1.Features/ListDatasets", &[some(Describe, Dataset, "name")]),
+    // The list covers all projects, and its key lets a reader test guessed join keys.
+    row("covey.v1.Features/ExportSuppressionList", COPY_GROUP),
+    row("covey.v1.Features/ImportSuppressionList", COPY_GROUP),
+    row("covey.v1.Features/RemoveSuppressions", &[all(Alter, Entity), all(Alter, View)]),
     // Affects every object that holds the entities, and is irreversible.
     row("covey.v1.Features/EraseEntities", &[
         all(Alter, Entity),

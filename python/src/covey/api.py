@@ -44,6 +44,7 @@ STREAM_ONLINE_FEATURES = method("Features/StreamOnlineFeatures", features.Stream
 FIND_NEAREST = method("Features/FindNearest", features.FindNearestReply)
 REPLAY_DEAD_LETTERS = method("Features/ReplayDeadLetters", features.ReplayDeadLettersReply)
 DISCARD_DEAD_LETTERS = method("Features/DiscardDeadLetters", features.DiscardDeadLettersReply)
+EXPORT_SUPPRESSION_LIST = method("Features/ExportSuppressionList", features.SuppressionListChunk)
 LIST_DEAD_LETTERS = method("Features/ListDeadLetters", features.ListDeadLettersReply)
 BUILD_DATASET = method("Features/BuildDataset", features.BuildDatasetProgress)
 CHECK_DATASET = method("Features/CheckDataset", features.CheckDatasetReply)

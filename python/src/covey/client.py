@@ -39,6 +39,7 @@ from . import (
     shards,
     sources,
     store,
+    suppression,
     training,
     vector_search,
 )
@@ -111,6 +112,7 @@ class Client:
     source_status = _blocking(read_only(sources.source_status))
     replay_dead_letters = _blocking(dead_letters.replay_dead_letters)
     discard_dead_letters = _blocking(dead_letters.discard_dead_letters)
+    export_suppression_list = _blocking(suppression.export_suppression_list)
     dead_letters = _blocking(read_only(dead_letters.dead_letters))
     features = _blocking(read_only(store.read_features))
     nearest = _blocking(read_only(vector_search.nearest))
@@ -197,6 +199,7 @@ class AsyncClient:
     source_status = _async(read_only(sources.source_status))
     replay_dead_letters = _async(dead_letters.replay_dead_letters)
     discard_dead_letters = _async(dead_letters.discard_dead_letters)
+    export_suppression_list = _async(suppression.export_suppression_list)
     dead_letters = _async(read_only(dead_letters.dead_letters))
     features = _async(read_only(store.read_features))
     nearest = _async(read_only(vector_search.nearest))

@@ -33,7 +33,7 @@ pub enum Suppression {
     },
     /// Accept the old rows of erased entities again
     #[command(after_help = "Examples:\n  covey feature suppression remove --entity card_id=4711")]
-    Remove(Remove),
+    Remove(Box<Remove>),
 }
 
 /// Options of `covey feature suppression remove`.

@@ -89,6 +89,7 @@ pub(crate) fn parse_push(request: v1::PushRequest, caller: &Caller, fallback: u1
 }
 
 pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
+    let suppressed = outcome.suppressed();
     let rejected = outcome.rejected.into_iter().map(|(row, reason)| v1::RefusedRow {
         row,
         reason: format_timestamps(&reason),
@@ -112,6 +113,7 @@ pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
     v1::PushReply {
         accepted: outcome.accepted,
         present: outcome.present,
+        suppressed,
         compared: outcome.compared,
         supports_bulk: outcome.supports_bulk,
         refused: rejected.collect(),

@@ -24,11 +24,12 @@ const OPERATOR_SERVICES: [&str; 3] = [
 ];
 
 /// Calls that need the permission to alter the cluster, but only read.
-const PRIVILEGED_READS: [&str; 4] = [
+const PRIVILEGED_READS: [&str; 5] = [
     "covey.v1.Cluster/BackupGroup",
     "covey.v1.Cluster/GetEvidence",
     "covey.v1.Cluster/ReadLog",
     "covey.v1.Cluster/VerifyGroup",
+    "covey.v1.Features/ExportSuppressionList",
 ];
 
 /// Calls that need the permission to read, but have no consistency level and only display data.
