@@ -23,14 +23,12 @@ def export_suppression_list(path: str | os.PathLike[str]) -> Plan[Path]:
     chunks: list[features.SuppressionListChunk] = []
     request = features.ExportSuppressionListRequest()
     yield from effects.watch(api.EXPORT_SUPPRESSION_LIST, request, chunks.append)
-    # A retried stream starts over, possibly with a newer list.
-    start = max(index for index, chunk in enumerate(chunks) if chunk.offset == 0)
     target = Path(path)
     # The file is created with owner-only permissions.
     descriptor, temporary = tempfile.mkstemp(dir=target.parent)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            file.writelines(chunk.content.encode() for chunk in chunks[start:])
+            file.writelines(chunk.content.encode() for chunk in chunks)
             file.flush()
             os.fsync(file.fileno())
         Path(temporary).replace(target)
