@@ -8,6 +8,7 @@
 pub mod strings;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
@@ -255,6 +256,19 @@ impl Frame {
             joined.rows += frame.rows;
         }
         Ok(joined)
+    }
+
+    /// A copy in which every value of the named columns is missing.
+    pub(crate) fn with_nulls(&self, names: &BTreeSet<String>) -> Frame {
+        let copy = |column: &Column| match (names.contains(&column.name), &column.values) {
+            (false, _) => column.clone(),
+            (true, ColumnValues::Float(_)) => Column::float(column.name.clone(), vec![f64::NAN; self.rows]),
+            (true, ColumnValues::Text(_)) => Column::text(column.name.clone(), vec![None; self.rows]),
+        };
+        Frame {
+            columns: self.columns.iter().map(copy).collect(),
+            rows: self.rows,
+        }
     }
 
     fn map_values(&self, change: impl Fn(&ColumnValues) -> ColumnValues) -> Vec<Column> {

@@ -12,7 +12,7 @@ pub mod parameters;
 pub mod tree;
 mod trees;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -158,6 +158,8 @@ pub struct Model {
     trees: Option<CompiledTrees>,
     forest: Option<CompiledForest>,
     classes: Vec<String>,
+    /// The inputs that are read as missing, whatever a frame holds.
+    masked: BTreeSet<String>,
 }
 
 /// A model's output for a batch of rows.
@@ -214,7 +216,19 @@ impl Model {
             encoder,
             trees,
             forest: compiled,
+            masked: BTreeSet::new(),
         })
+    }
+
+    /// Makes predictions and explanations read the inputs that `is_masked` selects as missing, as they were in training.
+    pub fn mask_inputs(&mut self, is_masked: impl Fn(&str) -> bool) {
+        let names = self.artifact.features.iter().map(|feature| &feature.name);
+        self.masked = names.filter(|name| is_masked(name)).cloned().collect();
+    }
+
+    /// A frame as the model reads it, if it has masked inputs.
+    pub fn masked_frame(&self, frame: &Frame) -> Option<Frame> {
+        (!self.masked.is_empty()).then(|| frame.with_nulls(&self.masked))
     }
 
     /// Loads canonical bytes.
@@ -247,6 +261,8 @@ impl Model {
 
     /// Predicts every row of a frame, with the probabilities of all classes if there are more than two.
     pub fn predict_with_probabilities(&self, frame: &Frame) -> Result<ModelOutputs> {
+        let masked = self.masked_frame(frame);
+        let frame = masked.as_ref().unwrap_or(frame);
         if let Some(compiled) = &self.forest {
             let outputs = compiled.predict(&self.artifact.features, frame)?;
             return Ok(ModelOutputs::new(outputs, self.classes.len()));

@@ -50,7 +50,7 @@ EFFECTIVE = {
     ),
     "FeatureService": "name description views request owner tags transformations",
     "ViewSelection": "view features role keys",
-    "RequestFeature": "name data_type element dimension",
+    "RequestFeature": "name data_type element dimension pii",
     "Transformation": "name expression",
     "Source": "name view from rename every_micros options",
     "SourceOptions": (

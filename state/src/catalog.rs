@@ -233,7 +233,7 @@ pub struct RequestFeature {
 
 impl RequestFeature {
     /// Whether it needs cluster version 3.
-    pub(crate) fn needs_v3(&self) -> bool {
+    pub(crate) const fn needs_v3(&self) -> bool {
         self.pii || self.data_type.is_sequence()
     }
 }

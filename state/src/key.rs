@@ -236,7 +236,7 @@ impl Key {
             | Self::PairSet(_) | Self::ScorePair(..)
             | Self::Shard | Self::SlotTable | Self::SuppressionList | Self::Suppression(_)
             | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_)
-            | Self::Omissions(_) | Self::LastNumber(_) | Self::ProtectedAlias(..)
+            | Self::Omissions(_) | Self::LastNumber(_) | Self::DeletedVersions(_) | Self::ProtectedAlias(..)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {

@@ -342,6 +342,10 @@ fn card(version: &v1::ModelVersion, output: Output) -> Card {
         )
         .with("inputs", inputs)
         .with("classes", spec.classes.clone());
+    let card = match lineage.training.filter(|it| !it.masked.is_empty()) {
+        Some(training) => card.with("masked inputs", training.masked),
+        None => card,
+    };
     let card = if is_trained(&spec) {
         metrics::with_training_metrics(card, &spec.metrics, output)
     } else {

@@ -18,14 +18,14 @@ const FUTURE_TOLERANCE_DEFAULT: i64 = HOUR;
 /// A name with a type.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct TypedName {
-    pub(super) name: String,
+struct TypedName {
+    name: String,
     #[serde(rename = "type", deserialize_with = "data_type")]
-    pub(super) data_type: DataType,
+    data_type: DataType,
 }
 
 /// Parses a type name such as `int64` or `list(string)`.
-fn data_type<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataType, D::Error> {
+pub(super) fn data_type<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataType, D::Error> {
     let text = String::deserialize(deserializer)?;
     text.parse().map_err(D::Error::custom)
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use covey_proto::convert::expression::parse;
 use covey_proto::v1;
+use covey_state::DataType;
 use covey_state::catalog::RequestFeature;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::catalog::TypedName;
+use super::catalog::data_type;
 use super::source::empty_is_default;
 
 #[derive(Debug, Deserialize)]
@@ -21,6 +22,16 @@ struct SelectionDefinition {
     role: String,
     #[serde(default, deserialize_with = "empty_is_default")]
     keys: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RequestDefinition {
+    name: String,
+    #[serde(rename = "type", deserialize_with = "data_type")]
+    data_type: DataType,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    pii: bool,
 }
 
 /// `kind: FeatureService`.
@@ -39,7 +50,7 @@ pub(super) struct ServiceDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     views: Vec<SelectionDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
-    request: Vec<TypedName>,
+    request: Vec<RequestDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     transformations: Vec<TransformationDefinition>,
 }
@@ -67,8 +78,13 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
             role: each.role,
             keys: each.keys,
         };
-        let request =
-            |TypedName { name, data_type }| v1::RequestFeature::from(RequestFeature { name, data_type });
+        let request = |each: RequestDefinition| {
+            v1::RequestFeature::from(RequestFeature {
+                name: each.name,
+                data_type: each.data_type,
+                pii: each.pii,
+            })
+        };
         let transformation = |TransformationDefinition { name, expression }| match parse(&expression) {
             Ok(_) => Ok(v1::Transformation { name, expression }),
             Err(reason) => Err(format!("transformation `{name}`: {reason}")),

@@ -18,6 +18,8 @@ impl Model {
     /// # Errors
     /// [`Error::Unexplained`] if the model has no exact SHAP values or the profile does not match, otherwise as [`Model::predict`].
     pub fn explain(&self, frame: &Frame, profile: &ReferenceProfile) -> Result<Vec<f64>> {
+        let masked = self.masked_frame(frame);
+        let frame = masked.as_ref().unwrap_or(frame);
         if let Some(forest) = &self.forest {
             return forest.explain(&self.artifact.features, frame);
         }

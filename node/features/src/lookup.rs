@@ -271,7 +271,7 @@ fn request_column(
     table: &TableRows,
     range: Range<usize>,
 ) -> Result<Vec<Value>, Failure> {
-    let RequestFeature { name, data_type } = feature;
+    let RequestFeature { name, data_type, .. } = feature;
     let column = table.column(name).ok_or_else(|| {
         let reason = format!(
             "request feature `{name}` ({data_type}) is missing; given: {}",
@@ -339,6 +339,7 @@ mod tests {
             request: vec![RequestFeature {
                 name: "hour".to_owned(),
                 data_type: DataType::Float64,
+                pii: false,
             }],
             annotations: Default::default(),
             transformations: Vec::new(),

@@ -57,6 +57,8 @@ pub struct ComputedFeature {
 /// A feature service with resolved names. A vector has the features of the views first, then those of the request, then the computed ones.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ServicePlan {
+    /// The declaration that it was made from, by which its features are traced to their columns.
+    pub service: Arc<FeatureService>,
     /// The feature names in vector order: those of the views (see [`ViewSelection::name_of`]), then the others by their own names.
     pub names: Vec<String>,
     /// The types of the features, in the same order.
@@ -115,6 +117,7 @@ impl ServicePlan {
     /// Resolves the feature names of a service with the schemas of its views.
     pub fn resolve(service: &FeatureService, schemas: &Schemas) -> Result<Self, Failure> {
         let mut plan = Self {
+            service: Arc::new(service.clone()),
             request: service.request.clone(),
             ..Self::default()
         };
@@ -234,6 +237,7 @@ impl ServicePlan {
             return None;
         }
         let mut pruned = Self {
+            service: Arc::clone(&self.service),
             request: self.request.iter().filter(keeps_feature).cloned().collect(),
             ..Self::default()
         };

@@ -255,6 +255,7 @@ impl TryFrom<v1::RequestFeature> for RequestFeature {
         Ok(Self {
             data_type: declared_type(feature.data_type, feature.element, feature.dimension)?,
             name: feature.name,
+            pii: feature.pii,
         })
     }
 }
@@ -267,6 +268,7 @@ impl From<RequestFeature> for v1::RequestFeature {
             data_type: v1::DataType::from(feature.data_type).into(),
             element,
             dimension,
+            pii: feature.pii,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Models, their immutable versions, aliases and artifacts.
 
 use covey_state::Timestamp;
+use covey_state::lineage::TrainingLineage;
 use covey_state::registry::{
     AliasMove, Artifact, FeatureKind, Lineage, Model, ModelVersion, SignatureField, Verification, VersionSpec,
 };
@@ -98,6 +99,7 @@ impl From<v1::Lineage> for Lineage {
             job: non_empty(lineage.job),
             dataset: non_empty(lineage.dataset).map(|name| (name, lineage.dataset_version)),
             view_versions: lineage.view_versions,
+            training: lineage.training.map(|it| Box::new(it.into())),
         }
     }
 }
@@ -110,6 +112,36 @@ impl From<Lineage> for v1::Lineage {
             dataset,
             dataset_version,
             view_versions: lineage.view_versions,
+            training: lineage.training.map(|it| (*it).into()),
+        }
+    }
+}
+
+impl From<v1::TrainingLineage> for TrainingLineage {
+    fn from(training: v1::TrainingLineage) -> Self {
+        Self {
+            masked: training.masked,
+            spines: training.spine_views.into_iter().collect(),
+            labels: training
+                .labels
+                .into_iter()
+                .map(|it| (it.view, it.column))
+                .collect(),
+            services: training.services.into_iter().collect(),
+            is_legacy: training.legacy,
+        }
+    }
+}
+
+impl From<TrainingLineage> for v1::TrainingLineage {
+    fn from(training: TrainingLineage) -> Self {
+        let label = |(view, column): (String, String)| v1::training_lineage::LabelColumn { view, column };
+        Self {
+            masked: training.masked,
+            spine_views: training.spines.into_iter().collect(),
+            labels: training.labels.into_iter().map(label).collect(),
+            services: training.services.into_iter().collect(),
+            legacy: training.is_legacy,
         }
     }
 }
@@ -258,6 +290,13 @@ mod tests {
             job: Some("j".to_owned()),
             dataset: Some(("d".to_owned(), 4)),
             view_versions: [("weather".to_owned(), 2)].into(),
+            training: Some(Box::new(TrainingLineage {
+                masked: vec!["carrier".to_owned()],
+                spines: ["flights".to_owned()].into(),
+                labels: [("flights".to_owned(), "late".to_owned())].into(),
+                services: ["delays".to_owned()].into(),
+                is_legacy: true,
+            })),
         };
         let spec = VersionSpec {
             artifacts: vec![artifact],

@@ -63,6 +63,7 @@ pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         let change = DeploymentChange::Apply(Box::new(spec.clone()));
         approval::consume(draft, &mut existing, &change, record.service_revision)?;
         record.approval = existing.approval.take();
+        super::lineage::keep_deployment(draft, &existing)?;
         record.revision += existing.revision;
         record.progress = rollout::carry_over(&existing, spec);
         record.earlier_log_sample = LogSample::earlier_share(&existing, spec, draft.now);
@@ -144,6 +145,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     approval::consume(draft, &mut record, &DeploymentChange::Remove, None)?;
     check_unmonitored(draft, name)?;
     check_unscheduled(draft, name)?;
+    super::lineage::keep_deployment(draft, &record)?;
     draft.delete(key);
     Ok(CommandOutput::Done)
 }

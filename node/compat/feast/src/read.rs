@@ -197,6 +197,7 @@ fn with_event_times(plan: &ServicePlan) -> ServicePlan {
     names.extend_from_slice(&plan.names[request_range.clone()]);
     data_types.extend_from_slice(&plan.data_types[request_range]);
     let mut timed = ServicePlan {
+        service: Arc::clone(&plan.service),
         unavailable: plan.unavailable.clone(),
         names,
         data_types,

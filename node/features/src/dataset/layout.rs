@@ -183,7 +183,7 @@ impl Layout {
 
 /// A column of type `found`, widened to the declared type of a request feature.
 fn request_column(feature: &RequestFeature, column: &ArrayRef, found: DataType) -> Result<ArrayRef, Failure> {
-    let RequestFeature { name, data_type } = feature;
+    let RequestFeature { name, data_type, .. } = feature;
     if found == *data_type {
         return Ok(Arc::clone(column));
     }
@@ -208,6 +208,7 @@ mod tests {
 
     fn plan() -> Arc<ServicePlan> {
         Arc::new(ServicePlan {
+            service: Arc::default(),
             unavailable: Default::default(),
             names: vec!["weather__wind".to_owned(), "origin".to_owned()],
             data_types: vec![DataType::Float64, DataType::String],
@@ -216,6 +217,7 @@ mod tests {
             request: vec![RequestFeature {
                 name: "origin".to_owned(),
                 data_type: DataType::String,
+                pii: false,
             }],
         })
     }

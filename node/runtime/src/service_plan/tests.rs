@@ -17,6 +17,7 @@ fn service(features: &[&str]) -> FeatureService {
         request: vec![RequestFeature {
             name: "hour".to_owned(),
             data_type: DataType::Int64,
+            pii: false,
         }],
         ..FeatureService::default()
     }

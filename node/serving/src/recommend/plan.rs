@@ -196,7 +196,10 @@ fn with_lookups(plan: &ServicePlan, mut selected: Vec<bool>) -> Vec<bool> {
 
 /// The plan for the selected features and one more formula. Their other inputs become request features.
 fn subset(plan: &ServicePlan, selected: &[bool], last: Option<Arc<Formula>>) -> ServicePlan {
-    let mut part = ServicePlan::default();
+    let mut part = ServicePlan {
+        service: Arc::clone(&plan.service),
+        ..ServicePlan::default()
+    };
     for view in plan
         .views
         .iter()
@@ -224,7 +227,11 @@ fn subset(plan: &ServicePlan, selected: &[bool], last: Option<Arc<Formula>>) -> 
             let (name, data_type) = (name.clone(), plan.data_types[position]);
             part.names.push(name.clone());
             part.data_types.push(data_type);
-            part.request.push(RequestFeature { name, data_type });
+            part.request.push(RequestFeature {
+                name,
+                data_type,
+                pii: false,
+            });
         }
     }
     for formula in formulas {

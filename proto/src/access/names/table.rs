@@ -19,10 +19,12 @@ pub(super) const NAMES: &[(Form, &[&str])] = &[
         "ProfileViewRequest.view", "PushRequest.view", "PushedView.view", "ReadRowsRequest.view", "RemoveSourceRequest.name",
         "ReplayDeadLettersRequest.source", "ReplayDeadLettersRequest.view", "Retrieval.Nearest.view", "Source.name", "Source.view",
         "Spine.GridSpine.view", "Spine.ViewSpine.view", "ViewCopies.view", "ViewSelection.view",
+        "TrainingLineage.LabelColumn.view", "TrainingLineage.spine_views",
     ]),
     (Name(Service), &[
         "DatasetBuild.service", "DatasetSpec.service", "Ensemble.service", "FeatureService.name",
         "GetOnlineFeaturesRequest.service", "ImportModelRequest.service", "RemoveServiceRequest.name", "VersionSpec.service",
+        "PredictReply.Origin.service", "TrainingLineage.services",
     ]),
     (Name(Dataset), &[
         "DatasetSpec.name", "EvaluateRequest.dataset", "Evaluation.dataset", "ExportOutputRequest.dataset", "JobSpec.dataset",

@@ -95,6 +95,7 @@ fn entities_views_and_services_round_trip() {
         request: vec![RequestFeature {
             name: "hour".to_owned(),
             data_type: DataType::Int64,
+            pii: true,
         }],
         annotations: annotations(),
         transformations: Vec::new(),

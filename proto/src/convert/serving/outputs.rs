@@ -72,6 +72,12 @@ impl v1::PredictReply {
             answered: self.answered.clone(),
             fallback: self.fallback,
             output_values: self.output_values.clone(),
+            // A retry may ask for features, which must not change the result.
+            origins: self
+                .output_values
+                .iter()
+                .flat_map(|_| self.origins.clone())
+                .collect(),
             ..Self::default()
         };
         result.encode_to_vec()

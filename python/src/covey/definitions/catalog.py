@@ -223,7 +223,7 @@ class FeatureService(Normalized):
     """The features that a model uses.
 
     `request` maps caller-supplied features to their types. `transformations` maps derived features to SQL
-    expressions.
+    expressions. `pii` lists the request features that hold personal data.
     """
 
     name: str
@@ -233,11 +233,16 @@ class FeatureService(Normalized):
     transformations: Mapping[str, str] = field(default_factory=dict)
     owner: str = ""
     tags: Sequence[str] = ()
+    pii: Sequence[str] = ()
 
     def wire(self) -> features_pb2.FeatureService:
         """Converts this definition to its protobuf message."""
+        for name in self.pii:
+            if name not in self.request:
+                reason = f"`pii` of service `{self.name}` lists `{name}`, which is not a request feature"
+                raise InvalidError(reason, "add it to `request`, or mark the column in its view")
         request = [
-            features_pb2.RequestFeature(name=name, **_column_type(name, kind))
+            features_pb2.RequestFeature(name=name, pii=name in self.pii, **_column_type(name, kind))
             for name, kind in self.request.items()
         ]
         return features_pb2.FeatureService(
