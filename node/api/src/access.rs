@@ -94,8 +94,9 @@ impl Access for AccessApi {
     }
 
     async fn can_i(&self, request: Request<v1::CanIRequest>) -> Result<Response<v1::CanIReply>, Status> {
-        let sender = sender(&request)?;
-        let reply = covey_auth::can_i(&self.authorizer, &self.context, &sender, request.into_inner())?;
+        let (sender, caller) = (sender(&request)?, Caller::of(&request));
+        let sender = (&sender, caller.scope());
+        let reply = covey_auth::can_i(&self.authorizer, &self.context, sender, request.into_inner())?;
         Ok(Response::new(reply))
     }
 
@@ -156,8 +157,9 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::Token>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let spec = TokenSpec::try_from(request.into_inner()).map_err(Failure::from)?;
+        let spec = visibility.admit_token(spec)?;
         Ok(Response::new(
             covey_auth::create_token(&self.context, &caller, spec).await?,
         ))
@@ -182,7 +184,9 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::Token>, Status> {
-        let (caller, name) = (Caller::of(&request), request.into_inner().name);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let tokens = covey_auth::tokens(&self.context, &caller).await?;
+        let name = visibility.revocable_token(&tokens, &request.get_ref().name)?;
         Ok(Response::new(
             covey_auth::revoke_token(&self.context, &caller, name).await?,
         ))
@@ -193,6 +197,7 @@ impl Access for AccessApi {
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensReply>, Status> {
         let tokens = covey_auth::tokens(&self.context, &Caller::of(&request)).await?;
+        let tokens = Guard::visibility(request.extensions())?.listed_tokens(tokens)?;
         Ok(Response::new(v1::ListTokensReply { tokens }))
     }
 

@@ -270,6 +270,7 @@ impl Authorizer {
             if let Verdict::Denied { sufficient_roles, .. } = &mut verdict {
                 sufficient_roles.retain(|role| allows_all(rules, role, &permissions));
             }
+            hide_foreign_roles(rules, &requester.principal, &mut verdict);
             if !verdict.is_allowed() {
                 let name = &requester.principal.name;
                 self.0.audit_buffer.record_denial(
@@ -290,6 +291,16 @@ impl Authorizer {
                 .record_token_use(&token.spec.name, self.0.context.clock.now());
         }
         Ok(())
+    }
+
+    /// Whether a requester may perform an action on at least one object of a kind.
+    pub fn allows_some(&self, requester: &Requester, action: Action, kind: ObjectKind) -> bool {
+        !requester.is_authenticated()
+            || self
+                .control_state()
+                .access
+                .rules
+                .allows_some(&requester.principal, action, kind)
     }
 
     /// Admits a request if its sender is within its rate limits. `free` is the node's number of free request slots.
@@ -387,6 +398,21 @@ impl Authorizer {
             }),
             Err(failure) => Err(failure),
         }
+    }
+}
+
+/// Removes the custom roles from a denial for a project's member. Their names and patterns may belong to other projects.
+pub(super) fn hide_foreign_roles(rules: &Rules, principal: &Principal, verdict: &mut Verdict) {
+    if let Verdict::Denied { sufficient_roles, .. } = verdict
+        && rules.is_limited(principal)
+        && !rules.allows(principal, Action::Describe, &Object::all(ObjectKind::Access))
+    {
+        let is_built_in = |name: &String| {
+            covey_state::access::built_in()
+                .iter()
+                .any(|role| role.name == *name)
+        };
+        sufficient_roles.retain(is_built_in);
     }
 }
 

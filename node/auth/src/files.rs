@@ -1,7 +1,8 @@
 //! Authorizes access to stored files, for every protocol, by the objects that own them.
 //!
 //! Files are content-addressed, so a chunk can have several owners or none. A caller may read a chunk if it may read any one owner, or
-//! has uploaded the chunk itself. A chunk without an owner may have belonged to any object, and requires permission to read all of them.
+//! has uploaded the chunk itself. A chunk without an owner may have belonged to any object, and requires permission to read all of them
+//! in every project.
 //! A caller that may take backups may read every chunk.
 //!
 //! Invariants: knowing a hash grants nothing; only the chunk list of a client's manifest is used, never its name or file hash; attaching a
@@ -35,6 +36,9 @@ const OWNER_KINDS: [ObjectKind; 4] = [
     ObjectKind::Experiment,
     ObjectKind::Deployment,
 ];
+
+/// The reason for denying a file without an owner. A file of another project gets the same, which does not confirm its content.
+const NO_OWNER: &str = "it belongs to no object in your projects, and no running node has a record of this account uploading it; upload it again";
 
 /// The content of a file, chunk by chunk.
 type Content = BoxStream<'static, Result<Bytes, Failure>>;
@@ -179,8 +183,7 @@ impl FileAccess {
         {
             return Ok(());
         }
-        let reason = "it belongs to no object, and no running node has a record of this account uploading it; upload it again";
-        Err(self.deny(Object::all(ObjectKind::Artifact), file, reason))
+        Err(self.deny(Object::all(ObjectKind::Artifact), file, NO_OWNER))
     }
 
     fn may(&self, action: Action, object: &Object) -> bool {

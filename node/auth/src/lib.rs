@@ -11,8 +11,11 @@ mod files;
 mod login;
 mod pii_lineage;
 mod pii_policy;
+mod project_tokens;
 mod rate_limit;
 mod rules;
+mod scope;
+mod visibility;
 
 pub use audit_buffer::{AuditBuffer, run_audit_flusher};
 pub use audit_trail::{AuditFilter, list as list_audit, newest as newest_audit, verify as verify_audit};
@@ -26,3 +29,4 @@ pub use rules::{
     apply_binding, apply_role, bindings, can_i, configure, create_token, identity, remove_binding,
     remove_role, revoke_token, roles, settings, tokens,
 };
+pub use visibility::Visibility;

@@ -11,11 +11,13 @@ use covey_runtime::control::{AccessState, ControlState};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{
-    ADMIN, AccessCommand, AccessSettings, Method, Principal, Role, RoleBinding, TokenSpec, built_in,
+    ADMIN, AccessCommand, AccessSettings, Method, Object, Principal, Role, RoleBinding, TokenSpec, built_in,
 };
+use covey_state::project::Scope;
 use covey_state::{Command, GroupId, Key, Record, Rejection};
 
 use super::Authorizer;
+use super::authorizer::hide_foreign_roles;
 
 /// The prefix of `as` that selects a token instead of a user.
 const TOKEN_PREFIX: &str = "token:";
@@ -176,15 +178,15 @@ pub fn identity(context: &Context, principal: Principal) -> v1::Identity {
     convert::identity(principal, &context.control.current().access.rules)
 }
 
-/// Whether a principal may perform an action, and why.
+/// Whether a principal may perform an action, and why. In a project, an object without a name stands for all in the project.
 pub fn can_i(
     authorizer: &Authorizer,
     context: &Context,
-    caller: &Principal,
+    (caller, scope): (&Principal, &Scope),
     request: v1::CanIRequest,
 ) -> Result<v1::CanIReply, Failure> {
     let action = parse_field(&request.action, "action")?;
-    let object = parse_field(&request.object, "object")?;
+    let mut object: Object = parse_field(&request.object, "object")?;
     let control = context.control.current();
     if request.r#as.is_empty() && !authorizer.is_auth_enabled() {
         return Ok(v1::CanIReply {
@@ -196,7 +198,15 @@ pub fn can_i(
         "" => caller.clone(),
         name => resolve_principal(&control.access, name, request.groups)?,
     };
-    Ok(control.access.rules.decide(&principal, action, &object).into())
+    let rules = &control.access.rules;
+    if object.name.is_none()
+        && (!scope.is_default() || rules.only_project(&principal) == Some(scope.project()))
+    {
+        object = Object::in_project(object.kind, scope.project());
+    }
+    let mut verdict = rules.decide(&principal, action, &object);
+    hide_foreign_roles(rules, caller, &mut verdict);
+    Ok(verdict.into())
 }
 
 /// Resolves `name` to a token or to a user with `groups`.
@@ -243,7 +253,7 @@ async fn scan(context: &Context, caller: &Caller, from: Key) -> Result<Vec<Recor
 
 #[cfg(test)]
 mod tests {
-    use covey_state::access::{Action, ApiToken, Object};
+    use covey_state::access::{Action, ApiToken};
     use covey_state::{Digest, Timestamp};
 
     use super::*;

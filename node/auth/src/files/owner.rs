@@ -9,7 +9,8 @@ use covey_state::registry::{Artifact, ModelVersion};
 use covey_state::tracking::RunPart;
 use covey_state::{Key, Record};
 
-use super::FileAccess;
+use super::{FileAccess, NO_OWNER};
+use crate::Visibility;
 use crate::pii_lineage::stored_manifest;
 
 /// Whether one owner lets the caller read a file.
@@ -144,6 +145,10 @@ impl FileAccess {
 
     /// A denial that names the owner only if the caller may know of it.
     fn unreadable(&self, owner: Object) -> Decision {
+        let visibility = Visibility::new(&self.authorizer, &self.requester, &self.caller);
+        if !visibility.knows(owner.kind, owner.name.as_deref().unwrap_or_default()) {
+            return Decision::Deny(owner, NO_OWNER.to_owned());
+        }
         let reason = match self.may(Action::Describe, &owner) {
             true => format!("it requires the permission `read {owner}`"),
             false => format!("it requires permission to read the {} that owns it", owner.kind),
