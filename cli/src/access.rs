@@ -89,13 +89,18 @@ pub struct Access {
 impl Access {
     /// Connects to the cluster specified by the options or the context.
     pub async fn connect(&self) -> Result<Client, CliError> {
+        self.connect_to(&self.selected_context()?).await
+    }
+
+    /// The endpoint and credentials that the options and the saved contexts select.
+    pub(crate) fn selected_context(&self) -> Result<Context, CliError> {
         let contexts = Contexts::load();
         let context = match (&self.endpoint, &self.context) {
             // An invalid contexts file is ignored if the endpoint is given explicitly.
             (Some(endpoint), None) => contexts.unwrap_or_default().find_by_endpoint(endpoint),
             (_, name) => contexts?.resolve(name.as_deref())?.cloned(),
         };
-        self.connect_to(&self.resolve_context(context)).await
+        Ok(self.resolve_context(context))
     }
 
     /// Connects to the cluster of a context, using only its own token and certificate.
@@ -111,15 +116,16 @@ impl Access {
         let endpoint = self.endpoint.clone().or_else(context_endpoint);
         let endpoint = endpoint.unwrap_or_else(|| DEFAULT_ENDPOINT.to_owned());
         let saved = context.filter(|context| context.endpoint == endpoint);
-        let (token, ca, certificate) = match saved {
-            Some(saved) => (saved.token, saved.ca, saved.certificate),
-            None => (None, None, None),
+        let (token, ca, certificate, session) = match saved {
+            Some(saved) => (saved.token, saved.ca, saved.certificate, saved.session),
+            None => (None, None, None, None),
         };
         Context {
             endpoint,
             token: self.token.clone().or(token),
             ca: self.ca.clone().or(ca),
             certificate: self.cert.clone().zip(self.key.clone()).or(certificate),
+            session: session.filter(|_| self.token.is_none() && self.cert.is_none()),
         }
     }
 
@@ -145,6 +151,10 @@ impl Access {
         }
         if let Some(token) = &context.token {
             client = client.token(token);
+        }
+        if let Some(session) = &context.session {
+            let session = session.current(&context.endpoint).await?;
+            client = session.authenticate(client, &context.endpoint);
         }
         match (&context.ca, &context.certificate) {
             (Some(ca), own) => {

@@ -24,6 +24,7 @@ pub(crate) mod input;
 pub(crate) mod job;
 pub(crate) mod label;
 pub(crate) mod lineage;
+mod login;
 pub(crate) mod model;
 pub(crate) mod namespace;
 pub(crate) mod node;
@@ -238,8 +239,10 @@ pub enum ClientCommand {
     Lineage(lineage::Lineage),
     /// Permanently delete a view, entity, dataset, model or namespace
     Delete(delete::Delete),
-    /// Save a cluster's endpoint and credentials as the current context
-    Login(context::Login),
+    /// Log in to a cluster, and save its endpoint and credentials as the current context
+    Login(login::Login),
+    /// Remove the saved credentials of a context
+    Logout(login::Logout),
     /// Manage saved cluster contexts
     #[command(
         subcommand,
@@ -331,6 +334,7 @@ impl ClientCommand {
             Self::Delete(command) => command.run(access).await,
             Self::Rollback(command) => command.run(access).await,
             Self::Login(command) => command.run(access).await,
+            Self::Logout(command) => command.run(access).await,
             Self::Context(command) => command.run(access),
             Self::Cert(command) => command.run(access.output),
             Self::Token(command) => command.run(access).await,

@@ -1,17 +1,19 @@
 //! The contexts file, which stores named cluster endpoints and tokens.
 //!
 //! Invariants: only the owner can read the file, and a file that others can read is rejected. A token is only sent to its own
-//! context's endpoint.
+//! context's endpoint. Every change is made under a lock, so none overwrites a refreshed token.
 
 use std::collections::BTreeMap;
 use std::env;
 use std::fs;
 use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use covey_cli_core::error::CliError;
 use serde::{Deserialize, Serialize};
+
+use crate::session::Session;
 
 /// The permission bits for group and others, which must be clear.
 const GROUP_OTHER_MASK: u32 = 0o077;
@@ -31,6 +33,9 @@ pub(crate) struct Context {
     /// The user's certificate, and its key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) certificate: Option<(PathBuf, PathBuf)>,
+    /// The single sign-on session, which replaces the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) session: Option<Session>,
 }
 
 /// The content of the file.
@@ -43,6 +48,14 @@ pub(crate) struct Contexts {
     /// The contexts by name.
     #[serde(default)]
     pub(crate) contexts: BTreeMap<String, Context>,
+}
+
+/// The contexts, while no other process can change them.
+pub(crate) struct Locked {
+    pub(crate) saved: Contexts,
+    path: PathBuf,
+    /// A separate file, because each write replaces the contexts file.
+    _lock: fs::File,
 }
 
 /// The file's path: `COVEY_CONTEXTS`, or `covey/contexts.json` in the user's config directory. `None` if there is no such
@@ -67,10 +80,22 @@ impl Context {
             .certificate
             .iter_mut()
             .flat_map(|(certificate, key)| [certificate, key]);
-        for path in client_files.chain(&mut self.ca) {
+        let issuer_ca = self
+            .session
+            .as_mut()
+            .and_then(|session| session.issuer_ca.as_mut());
+        for path in client_files.chain(&mut self.ca).chain(issuer_ca) {
             *path = std::path::absolute(&*path).map_err(|error| CliError::file(path, &error))?;
         }
         Ok(())
+    }
+}
+
+impl Locked {
+    /// Writes the file without ever making it readable by other users, and releases the lock.
+    pub(crate) fn store(self) -> Result<(), CliError> {
+        let written = self.saved.write(&self.path);
+        written.map_err(|error| CliError::file(&self.path, &error))
     }
 }
 
@@ -106,26 +131,24 @@ impl Contexts {
         })
     }
 
-    /// Writes the file without ever making it readable by other users.
-    pub(crate) fn store(&self) -> Result<(), CliError> {
+    /// Loads the contexts for a change. Blocks while another process changes them.
+    pub(crate) fn lock() -> Result<Locked, CliError> {
         let path = path().ok_or_else(|| {
             CliError::rejected(
                 "no config directory found",
                 "set HOME or COVEY_CONTEXTS, then retry",
             )
         })?;
-        self.write(&path).map_err(|error| CliError::file(&path, &error))
+        let lock = acquire_lock(&path).map_err(|error| CliError::file(&path, &error))?;
+        Ok(Locked {
+            saved: Self::read(&path)?,
+            path,
+            _lock: lock,
+        })
     }
 
     fn write(&self, path: &Path) -> std::io::Result<()> {
-        let directory = path
-            .parent()
-            .filter(|directory| !directory.as_os_str().is_empty());
-        let directory = directory.unwrap_or(Path::new("."));
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)?;
+        let directory = create_directory(path)?;
         // Temporary files are created with owner-only permissions.
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
         serde_json::to_writer_pretty(&mut file, self)?;
@@ -152,6 +175,32 @@ impl Contexts {
     }
 }
 
+/// Creates the directory of the contexts file, for its owner only.
+fn create_directory(path: &Path) -> std::io::Result<&Path> {
+    let directory = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty());
+    let directory = directory.unwrap_or(Path::new("."));
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)?;
+    Ok(directory)
+}
+
+fn acquire_lock(path: &Path) -> std::io::Result<fs::File> {
+    create_directory(path)?;
+    let mut name = path.as_os_str().to_owned();
+    name.push(".lock");
+    let file = fs::OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(name)?;
+    file.lock()?;
+    Ok(file)
+}
+
 /// The error for an unknown context name.
 pub(crate) fn unknown(name: &str) -> CliError {
     let hint = "see `covey context list`, or create it with `covey login`";
@@ -168,6 +217,7 @@ mod tests {
             token: Some("covey_1".to_owned()),
             ca: Some("/etc/covey/ca.crt".into()),
             certificate: None,
+            session: None,
         };
         Contexts {
             current: Some("prod".to_owned()),

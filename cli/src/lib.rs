@@ -14,5 +14,6 @@ mod contexts;
 mod curve;
 mod definition;
 mod metrics;
+mod session;
 
 pub use commands::ClientCommand;

@@ -7,6 +7,7 @@ use covey_proto::v1;
 use covey_state::access::Limits;
 
 use super::context::identity_card;
+use super::login::print_token;
 use crate::access::Access;
 
 /// Subcommands of `covey auth`.
@@ -15,6 +16,9 @@ pub enum Auth {
     /// Show your current identity
     #[command(after_help = "Examples:\n  covey auth whoami")]
     Whoami,
+    /// Print your current token for other tools. A single sign-on token is refreshed first if necessary
+    #[command(after_help = "Examples:\n  covey auth print-token")]
+    PrintToken,
     /// Check whether an action is permitted and explain why. Exits with code 1 if it is denied
     #[command(after_help = "Examples:\n  \
         covey auth can-i predict deployment/fraud\n  \
@@ -72,8 +76,12 @@ pub enum Auth {
 
 impl Auth {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        if matches!(self, Self::PrintToken) {
+            return print_token(access).await;
+        }
         let client = access.connect().await?;
         match self {
+            Self::PrintToken => {}
             Self::Whoami => {
                 let identity = client.access().who_am_i(v1::WhoAmIRequest {}).await?;
                 identity_card(&identity.into_inner()).print(access.output);

@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Backup and recovery", "backup restore recover mirror"),
     ("Diagnostics", "doctor top verify cost debug bench"),
     ("Security", "auth token cert audit"),
-    ("Client", "login context completion version"),
+    ("Client", "login logout context completion version"),
 ];
 
 /// Replaces the flat list of subcommands in the help of `command`.

@@ -8,6 +8,7 @@ use tonic::codegen::http::HeaderValue;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::client::Client;
+use crate::token_source::{TokenSource, bearer};
 use crate::transport::{Settings, Transport};
 
 /// The timeout of requests that set no deadline of their own.
@@ -55,6 +56,7 @@ pub struct Builder {
     timeout: Duration,
     user: Option<HeaderValue>,
     token: Option<HeaderValue>,
+    token_source: Option<TokenSource>,
     tls: Option<Identity>,
     retries: bool,
     allows_stale: bool,
@@ -68,6 +70,7 @@ impl Builder {
             timeout: TIMEOUT,
             user: None,
             token: None,
+            token_source: None,
             tls: None,
             retries: true,
             allows_stale: false,
@@ -96,13 +99,17 @@ impl Builder {
 
     /// The API token that authenticates requests. A token with characters other than printable ASCII is ignored.
     pub fn token(mut self, token: &str) -> Self {
-        self.token = HeaderValue::from_str(&format!("Bearer {token}"))
-            .ok()
-            .map(|mut value| {
-                // Redact it in debug output.
-                value.set_sensitive(true);
-                value
-            });
+        self.token = bearer(token);
+        self
+    }
+
+    /// Calls `source` before each request for its token, instead of using [`Self::token`]. For tokens that expire. An error
+    /// fails the request. A stream keeps the token that it was opened with.
+    pub fn token_source<F>(mut self, source: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, tonic::Status>> + Send + 'static,
+    {
+        self.token_source = Some(TokenSource::new(source));
         self
     }
 
@@ -182,6 +189,7 @@ impl Builder {
             timeout: self.timeout,
             user: self.user,
             token: self.token,
+            token_source: self.token_source,
             retries: self.retries,
             allows_stale: self.allows_stale,
             on_stale: self.on_stale,

@@ -39,6 +39,7 @@ mod feature_stream;
 mod status;
 mod table;
 mod timeout;
+mod token_source;
 mod transport;
 
 pub use builder::{Builder, ConnectError};

@@ -21,6 +21,7 @@ use tonic::transport::Channel;
 use uuid::Uuid;
 
 use crate::status::explained;
+use crate::token_source::TokenSource;
 
 /// The header with the timeout, in gRPC's notation: digits and a unit.
 const TIMEOUT: &str = "grpc-timeout";
@@ -41,6 +42,8 @@ pub(crate) struct Settings {
     pub(crate) user: Option<HeaderValue>,
     /// The value of the header `authorization`.
     pub(crate) token: Option<HeaderValue>,
+    /// Takes precedence over `token`.
+    pub(crate) token_source: Option<TokenSource>,
     pub(crate) retries: bool,
     pub(crate) allows_stale: bool,
     pub(crate) on_stale: Option<fn(Option<Duration>)>,
@@ -104,6 +107,10 @@ impl Service<Request<Body>> for Transport {
 
 impl Shared {
     async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
+        if let Some(source) = &self.settings.token_source {
+            let token = source.header().await?;
+            request.headers_mut().entry(AUTHORIZATION).or_insert(token);
+        }
         let path = request.uri().path();
         let (sends, receives) = (CLIENT_STREAMS.contains(&path), SERVER_STREAMS.contains(&path));
         self.complete(request.headers_mut(), sends || receives);
