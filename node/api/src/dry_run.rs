@@ -2,6 +2,8 @@
 //!
 //! Invariant: the cluster's automatic steps between two definitions, creating groups and installing views, are treated as done.
 
+use std::sync::Arc;
+
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -57,6 +59,7 @@ pub(crate) async fn run(
         context.clock.now(),
         context.control.current().version(),
     );
+    let control = context.control.current();
     let work = move || {
         let dry_run = DryRunState::new(
             &view,
@@ -68,6 +71,7 @@ pub(crate) async fn run(
         let mut session = DryRunSession {
             dry_run,
             caller,
+            control,
             at,
             version,
         };
@@ -104,6 +108,7 @@ pub(crate) async fn run(
 struct DryRunSession<'a> {
     dry_run: DryRunState<'a>,
     caller: Caller,
+    control: Arc<ControlState>,
     at: Timestamp,
     version: ClusterVersion,
 }
@@ -163,9 +168,10 @@ impl DryRunSession<'_> {
             id: self.caller.next_request_id(),
             at: self.at,
             by: self.caller.by.to_string(),
+            // An approval depends on the sender.
+            origin: self.caller.origin(&command, &self.control),
             command,
             version: self.version,
-            origin: None,
         };
         match request.check_version() {
             Ok(()) => self.dry_run.apply(&request),

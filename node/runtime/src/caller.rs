@@ -1,12 +1,13 @@
 //! The caller of a request: the user, the request id and the deadline, and for the audit trail where the request comes from.
 
+mod origin;
+
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use covey_proto::metadata::{REQUEST_ID, USER};
 use covey_state::access::{Action, Method, Object};
-use covey_state::audit::Origin;
 use covey_state::project::Scope;
 use covey_state::{Digest, RequestId};
 use tokio::time::Instant;
@@ -65,6 +66,10 @@ pub struct Caller {
     operation: Arc<OnceLock<(Action, Object)>>,
     /// The object of this part of the request, if it has several.
     object: Option<Object>,
+    /// The operation that this part implements, if its command does not show that.
+    implements: Option<(Action, &'static str)>,
+    /// The background work that it stands for, if that is audited.
+    work: Option<Arc<origin::Work>>,
     /// The project of the request.
     scope: Scope,
     /// Whether lists cover all projects.
@@ -94,6 +99,8 @@ impl Caller {
             sender: None,
             operation: Arc::default(),
             object: None,
+            implements: None,
+            work: None,
             scope: Scope::default(),
             lists_all_projects: false,
             is_listing: false,
@@ -181,19 +188,6 @@ impl Caller {
         Some((sender.method.account(&self.by)?, quota))
     }
 
-    /// What the audit trail records about a change by this request; `None` for the internal drivers.
-    pub fn origin(&self, kept_micros: i64) -> Option<Origin> {
-        let (sender, (action, object)) = (self.sender.as_ref()?, self.operation.get()?);
-        let object = self.object.as_ref().unwrap_or(object).clone();
-        Some(Origin {
-            method: sender.method,
-            source: sender.source.clone(),
-            action: *action,
-            object: object.recordable(),
-            kept_micros,
-        })
-    }
-
     /// The same request with its part numbers reset and a new deadline.
     #[must_use]
     pub fn restart(&self, deadline: Instant) -> Self {
@@ -201,6 +195,7 @@ impl Caller {
             sender: self.sender.clone(),
             operation: Arc::clone(&self.operation),
             object: self.object.clone(),
+            work: self.work.clone(),
             trace: self.trace.clone(),
             scope: self.scope.clone(),
             lists_all_projects: self.lists_all_projects,

@@ -22,8 +22,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use covey_cluster::{Consistency, Host, ReadPoint};
-use covey_state::access::Method;
-use covey_state::audit::Origin;
 use covey_state::output::{CommandOutput, decode_outcome};
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, Timestamp, slot};
@@ -146,7 +144,7 @@ impl GroupClient {
             at: Timestamp::MIN,
             by: caller.by.to_string(),
             version: ClusterVersion::V1,
-            origin: self.origin_of(caller, &command),
+            origin: caller.origin(&command, &self.parts.control.current()),
             command,
         }
     }
@@ -206,13 +204,6 @@ impl GroupClient {
                 return copied;
             }
         }
-    }
-
-    /// The audit log metadata for a command. Rows and labels are high-volume, so they are counted only for authenticated callers.
-    fn origin_of(&self, caller: &Caller, command: &Command) -> Option<Origin> {
-        let settings = self.parts.control.current().access.settings;
-        let origin = caller.origin(settings.audit_kept_micros)?;
-        (!command.is_high_volume() || origin.method != Method::Claimed).then_some(origin)
     }
 
     /// The cluster version for an entry with this command: the agreed one, according to this node's copy of the control group's

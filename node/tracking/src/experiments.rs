@@ -131,6 +131,7 @@ pub async fn change_experiment(
     id: u64,
     change: ExperimentChange,
 ) -> Result<(), Failure> {
+    let caller = &super::audited::for_experiment(context, caller, id).await;
     let command = Command::Track(TrackingCommand::ChangeExperiment(id, change));
     let applied = context
         .groups

@@ -5,6 +5,7 @@
 //!
 //! Every write is idempotent: a parameter is written once, a tag is set, and a metric point is stored once.
 
+mod audited;
 mod experiments;
 mod files;
 mod group;
@@ -15,6 +16,7 @@ mod token;
 pub mod work;
 
 use covey_cluster::Consistency;
+use covey_state::access::{Object, ObjectKind};
 use covey_state::tracking::{
     Batch, Links, Run, RunChange, RunContent, RunKind, RunSpec, RunUpdate, TrackingCommand, content,
 };
@@ -61,7 +63,8 @@ pub async fn create_run(
     spec.id = context.groups.run_id_in(home, &spec.id);
     let (id, group) = (spec.id.clone(), context.groups.group_of_run(&spec.id));
     let create = Command::Track(TrackingCommand::CreateRun(spec));
-    let created = context.groups.propose_unique(caller, group, create).await?;
+    let audited = caller.for_object(Object::named(ObjectKind::Experiment, experiment.name));
+    let created = context.groups.propose_unique(&audited, group, create).await?;
     let (run_id, written) = (id.clone(), Consistency::AtLeast(created.position.index));
     let read = move |view: &dyn StateReader| content(view, &run_id);
     let found = group::read_inline(context, caller, (group, written), read).await?;
@@ -133,6 +136,7 @@ async fn propose(
     run: &str,
     command: TrackingCommand,
 ) -> Result<(), Failure> {
+    let caller = &audited::for_run(context, caller, run).await;
     let group = context.groups.group_of_run(run);
     let proposal = context
         .groups

@@ -280,7 +280,8 @@ impl ClaimedJob {
             return Ok(());
         };
         let Claim { context, job } = &self.claim;
-        let caller = Caller::internal(&job.submitted_by);
+        let caller =
+            Caller::internal(&job.submitted_by).on_behalf_of(&job.submitted_by, format!("job {}", job.id));
         let classes = columns::classes(context, &self.dataset, &trained.artifact).await?;
         let search = self.search.as_ref();
         let model = (&self.trainer, trained);

@@ -119,7 +119,8 @@ async fn start_scheduled(
     };
     // Successive leaders derive the same request id, so only one run starts.
     let operation = format!("pipeline {name} as of {}us after run {number}", due.micros());
-    let caller = deterministic_caller(&operation, "schedule");
+    let caller = deterministic_caller(&operation, "schedule")
+        .on_behalf_of("schedule", format!("schedule {}", schedule.cron));
     let trigger = format!("schedule {} {}", schedule.cron, schedule.time_zone);
     match start(context, &caller, name, due, trigger).await {
         Ok(_) => Ok(true),

@@ -15,10 +15,12 @@ use crate::lifecycle::{Deletion, LifecycleCommand};
 use crate::load::LoadCommand;
 use crate::output_files::OutputId;
 use crate::project::ProjectCommand;
+use crate::project::ProjectCommand;
 use crate::registry::{ProtectionCommand, ProtectionStep};
 use crate::rollout::RolloutChange;
 use crate::source::SourceCommand;
 use crate::split::SplitCommand;
+use crate::suppression::SuppressionCommand;
 use crate::tracking::{ExperimentChange, RunChange, TrackingCommand};
 
 /// The audited effect of a command.
@@ -71,6 +73,7 @@ impl Command {
             Self::Alert(command) => alert(command),
             Self::Backup(command) => Some(backup(command)),
             Self::Lifecycle(command) => lifecycle(command),
+            Self::Project(command) => Some(project(command)),
             Self::Project(command) => Some(project(command)),
             Self::Protect(command) => Some(protection(command)),
             Self::Track(command) => Some(tracking(command)),
@@ -127,6 +130,8 @@ fn features(command: &Command) -> Option<Effect> {
             alter("remove source").on_part(Cluster, "source", name)
         }
         Command::Erase(_) => alter("erase entities"),
+        Command::Suppress(SuppressionCommand::Import(..)) => alter("import suppression list"),
+        Command::Suppress(_) => alter("update suppression list"),
         _ => return None,
     })
 }
@@ -229,6 +234,23 @@ fn cluster(command: &Command) -> Option<Effect> {
     })
 }
 
+fn project(command: &ProjectCommand) -> Effect {
+    match command {
+        ProjectCommand::Put(project) => alter("put project").on(ObjectKind::Project, &project.name),
+        ProjectCommand::Delete(name) => alter("delete project").on(ObjectKind::Project, name),
+        ProjectCommand::Share(view, projects) => {
+            let names: Vec<&str> = projects.iter().map(String::as_str).collect();
+            alter("share view")
+                .on(ObjectKind::View, view)
+                .detail(names.join(", "))
+        }
+    }
+}
+
+fn in_project(project: Option<&str>) -> String {
+    project.map_or_else(String::new, |project| format!(" in project {project}"))
+}
+
 fn access(command: &AccessCommand) -> Option<Effect> {
     let on =
         |operation: &str, part: &str, name: &str| alter(operation).on_part(ObjectKind::Access, part, name);
@@ -237,13 +259,20 @@ fn access(command: &AccessCommand) -> Option<Effect> {
         AccessCommand::RemoveRole(name) => on("remove role", "role", name),
         AccessCommand::PutBinding(binding) => {
             let subjects: Vec<String> = binding.subjects.iter().map(ToString::to_string).collect();
-            let detail = format!("role {} for {}", binding.role, subjects.join(", "));
+            let detail = format!(
+                "role {}{} for {}",
+                binding.role,
+                in_project(binding.project.as_deref()),
+                subjects.join(", ")
+            );
             on("apply role binding", "binding", &binding.name).detail(detail)
         }
         AccessCommand::RemoveBinding(name) => on("remove role binding", "binding", name),
-        AccessCommand::CreateToken(spec) => {
-            on("create token", "token", &spec.name).detail(format!("role {}", spec.role))
-        }
+        AccessCommand::CreateToken(spec) => on("create token", "token", &spec.name).detail(format!(
+            "role {}{}",
+            spec.role,
+            in_project(spec.project.as_deref())
+        )),
         AccessCommand::RevokeToken(name) => on("revoke token", "token", name),
         AccessCommand::Configure(settings) => {
             let state = if settings.authentication { "on" } else { "off" };

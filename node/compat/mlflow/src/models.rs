@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use covey_registry::registry::{self, AliasChange};
+use covey_state::access::Action;
 use covey_state::tracking::ValuePredicate;
 use covey_state::tracking::filter::{self, Entity, MODELS, Name};
 use serde_json::json;
@@ -145,7 +146,18 @@ pub(super) async fn hide(request: &MlflowRequest, found: &RegisteredModel) -> Re
         .into_keys()
         .filter(|name| !is_kept(name))
         .collect();
-    annotate(request, (&model.name, 0), set, remove).await
+    mark_deleted(request, (&model.name, 0), set, remove).await
+}
+
+/// Like [`annotate`], for the notes that hide a model or a version. The audit log records a deletion.
+pub(super) async fn mark_deleted(
+    request: &MlflowRequest,
+    target: (&str, u64),
+    set: BTreeMap<String, String>,
+    remove: Vec<String>,
+) -> Result<(), MlflowError> {
+    let caller = request.caller.for_operation(Action::Alter, "delete model");
+    Ok(covey_tracking::update_notes(&request.context, &caller, target, set, remove).await?)
 }
 
 /// Removes the aliases of the selected versions. Nothing is changed if a deployment follows one of them.

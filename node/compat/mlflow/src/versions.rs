@@ -11,7 +11,7 @@ use serde_json::json;
 use super::artifact_path::{ArtifactPath, Source};
 use super::binding::{self, Binding};
 use super::error::MlflowError;
-use super::models::{annotate, candidates, parse_notes, remove_aliases};
+use super::models::{annotate, candidates, mark_deleted, parse_notes, remove_aliases};
 use super::registered::{RegisteredModel, STAGES, Version, note};
 use super::reply::{MlflowResult, Reply};
 use super::request::{Fields, MlflowRequest};
@@ -223,7 +223,7 @@ pub(super) async fn delete(request: MlflowRequest) -> MlflowResult {
     let deleted = found.version(number(&request.fields)?)?.version.number;
     remove_aliases(&request, &found, |number| number == deleted).await?;
     let set = BTreeMap::from([(note::DELETED.to_owned(), "true".to_owned())]);
-    annotate(&request, (&found.model.name, deleted), set, Vec::new()).await?;
+    mark_deleted(&request, (&found.model.name, deleted), set, Vec::new()).await?;
     record_transition(&request, (&found.model.name, deleted)).await?;
     Ok(Reply::empty())
 }

@@ -148,7 +148,8 @@ pub async fn register(
         manifest,
         checkpoint: leftovers.to_bytes(),
     }));
-    let version = registration::propose(ctx, &coordinator(), (name, pinned), command).await?;
+    let caller = coordinator().on_behalf_of(&job.submitted_by, format!("job {}", job.id));
+    let version = registration::propose(ctx, &caller, (name, pinned), command).await?;
     *checkpoint = leftovers;
     Ok(version)
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use covey_backup::create::{LogHistory, Request, Source as _, abandon, create};
 use covey_backup::retention::{Retention, prune};
 use covey_backup::{Backup, Occurrence};
+use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published};
@@ -118,7 +119,12 @@ fn next_attempt(context: &Context) -> Option<(String, Attempt)> {
 }
 
 async fn run_attempt(context: &Context, name: &str, attempt: Attempt) -> Result<(), Failure> {
-    propose(context, &caller(), BackupCommand::Begin(name.to_owned(), attempt)).await?;
+    propose(
+        context,
+        &audited(name),
+        BackupCommand::Begin(name.to_owned(), attempt),
+    )
+    .await?;
     let Some(mut cluster) = fresh_catalog(context, &caller()).await?.cluster else {
         return Ok(());
     };
@@ -152,10 +158,15 @@ async fn run_attempt(context: &Context, name: &str, attempt: Attempt) -> Result<
     }
     propose(
         context,
-        &caller(),
+        &audited(name),
         BackupCommand::Finish(name.to_owned(), attempt, result),
     )
     .await
+}
+
+/// The caller for the commands of a schedule that are audited.
+fn audited(schedule: &str) -> Caller {
+    caller().on_behalf_of("backup", format!("schedule {schedule}"))
 }
 
 /// Completes once the attempt must stop.

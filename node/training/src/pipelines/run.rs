@@ -359,10 +359,9 @@ impl RunnerState {
 
     /// The caller for one part of a run. Its request id is the same on every node and in every attempt.
     fn caller(&self, run: &PipelineRun, part: &str) -> Caller {
-        deterministic_caller(
-            &format!("pipeline {} run {} {part}", run.pipeline.name, run.number),
-            "pipeline",
-        )
+        let name = format!("pipeline {} run {}", run.pipeline.name, run.number);
+        let user = run.started_by.as_deref().unwrap_or("pipeline");
+        deterministic_caller(&format!("{name} {part}"), "pipeline").on_behalf_of(user, name)
     }
 }
 

@@ -1,0 +1,119 @@
+//! The audit metadata of a caller's commands.
+
+use std::sync::Arc;
+
+use covey_state::access::{Action, Method, Object, ObjectKind};
+use covey_state::audit::{Effect, Operation, Origin, recordable};
+use covey_state::{ClusterVersion, Command};
+
+use super::{Caller, Sender};
+use crate::control::{AccessState, ControlState};
+
+/// How many creators of a token are followed.
+const CREATORS_MAX: usize = 8;
+
+/// Background work whose commands are audited.
+#[derive(Debug)]
+pub(super) struct Work {
+    /// The user to whom it is attributed.
+    user: String,
+    /// Its name, such as `job train-7`.
+    name: String,
+}
+
+impl Caller {
+    /// The same internal caller for a job, pipeline run or schedule with this name. Its commands are audited under `user`.
+    #[must_use]
+    pub fn on_behalf_of(mut self, user: &str, name: String) -> Self {
+        let user = recordable(user);
+        self.work = Some(Arc::new(Work { user, name }));
+        self
+    }
+
+    /// The same caller for a command that implements this operation, which the command alone does not show.
+    #[must_use]
+    pub fn for_operation(&self, action: Action, name: &'static str) -> Self {
+        Self {
+            implements: Some((action, name)),
+            ..self.clone()
+        }
+    }
+
+    /// The sender of a client request, once it is identified.
+    pub fn sender(&self) -> Option<&Sender> {
+        self.sender.as_deref()
+    }
+
+    /// The first permission that the request was granted.
+    pub fn permission(&self) -> Option<&(Action, Object)> {
+        self.operation.get()
+    }
+
+    /// What the audit log records about a command of this caller; `None` if nothing. Rows and labels are high-volume, so they are
+    /// counted only for authenticated callers.
+    pub fn origin(&self, command: &Command, control: &ControlState) -> Option<Origin> {
+        let is_v3 = control.version() >= ClusterVersion::V3;
+        let (method, source) = match (&self.work, &self.sender) {
+            // An older node would count the work as the second person of an approval.
+            (Some(_), _) if is_v3 => (Method::Job, ""),
+            (None, Some(sender)) => (sender.method, sender.source.as_str()),
+            (Some(_), _) | (None, None) => return None,
+        };
+        if method == Method::Claimed && command.is_high_volume() {
+            return None;
+        }
+        let Effect {
+            operation,
+            action,
+            object,
+        } = self.effect(command)?;
+        let object = object.or_else(|| self.object.clone());
+        let object = object.or_else(|| Some(self.permission()?.1.clone()));
+        let creators = match is_v3 && method == Method::Token && command.involves_approval() {
+            true => creators(&control.access, &self.by),
+            false => Vec::new(),
+        };
+        Some(Origin {
+            method,
+            source: source.to_owned(),
+            action,
+            object: object.map_or(Object::all(ObjectKind::Cluster), Object::recordable),
+            kept_micros: control.access.settings.audit_kept_micros,
+            operation: is_v3.then_some(operation),
+            on_behalf_of: self.work.as_ref().map(|work| work.user.clone()),
+            creators,
+        })
+    }
+
+    /// The command's effect, or else that of the request's permission.
+    fn effect(&self, command: &Command) -> Option<Effect> {
+        let mut effect = command.effect().or_else(|| {
+            let (action, object) = self.permission()?;
+            Some(Effect {
+                operation: Operation::of_permission(*action, self.object.as_ref().unwrap_or(object)),
+                action: *action,
+                object: None,
+            })
+        })?;
+        if let Some((action, name)) = self.implements {
+            (effect.action, effect.operation.name) = (action, name.to_owned());
+        }
+        if let Some(work) = &self.work {
+            let detail = format!("{} (by {})", effect.operation.detail, work.name);
+            effect.operation.detail = recordable(detail.trim_start());
+        }
+        Some(effect)
+    }
+}
+
+/// The creator of a token, the creator of that one if it is a token too, and so on.
+fn creators(access: &AccessState, token: &str) -> Vec<String> {
+    let mut found: Vec<String> = Vec::new();
+    while found.len() < CREATORS_MAX
+        && let Some(created) = access.token_named(found.last().map_or(token, String::as_str))
+        && !found.contains(&created.created_by)
+    {
+        found.push(created.created_by.clone());
+    }
+    found
+}
