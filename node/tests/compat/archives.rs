@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use covey_state::suppression::{HashKey, ListFile, Suppression, SuppressionLevel};
 use covey_testkit::nodes::{Node, until};
 use jiff::{SignedDuration, Timestamp};
 
@@ -11,6 +12,37 @@ use crate::compat::terminal::Terminal;
 
 const BACKUP: &str = "backup.tar.zst";
 const ENCRYPTED: &str = "encrypted.tar.zst";
+
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn the_backup_of_a_release_restores_with_a_suppression_list() {
+    let entry = Suppression {
+        at: covey_state::Timestamp::from_micros(1),
+        level: SuppressionLevel::Sources,
+        is_pending: false,
+        revision: covey_state::Timestamp::default(),
+    };
+    let list = ListFile {
+        keys: vec![HashKey::new([7; 32])],
+        entries: [(covey_state::Digest::of(b"unknown"), entry)].into(),
+    };
+    for release in release::with_file(BACKUP) {
+        let root = tempfile::tempdir().unwrap();
+        let (backup, file) = (root.path().join("backup"), root.path().join("erased.list"));
+        release.extract(BACKUP, &backup);
+        std::fs::write(&file, list.encode()).unwrap();
+        let mut node = Node::new(root.path(), 1);
+        let mut restore = node.command("restore");
+        restore.arg(&backup).arg("--suppression-list").arg(&file);
+        restore.arg("--backup-key-file").arg(release.key(root.path()));
+        let output = restore.args(["--output", "json"]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(report["new_entries"] == 1 && report["unmatched"] == 1, "{report}");
+        node.start(None);
+        wait_for_deployments(&Terminal::new(&node), &[]).await;
+    }
+}
 
 #[tokio::test]
 #[ignore = "needs releases"]
