@@ -109,6 +109,7 @@ async fn put_namespace(
         home: home.to_owned(),
         survive: survive.into(),
         groups,
+        regions: None,
     };
     let reply = ClusterClient::new(node.channel()).put_namespace(request).await?;
     Ok(reply.into_inner().namespace.unwrap())

@@ -224,7 +224,7 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ListNamespacesRequest>,
     ) -> Result<Response<v1::ListNamespacesReply>, Status> {
-        let reply = namespaces::list(&self.context, &Caller::of(&request)).await?;
+        let reply = namespaces::list(&self.context, &Caller::of(&request), *request.get_ref()).await?;
         Ok(Response::new(reply))
     }
 

@@ -196,6 +196,7 @@ fn namespace(request: v1::PutNamespaceRequest) -> CommandResult {
         name: request.name,
         policy: policy(request.home, request.survive)?,
         groups: (request.groups > 0).then_some(request.groups),
+        regions: request.regions.map(Into::into),
     })
 }
 

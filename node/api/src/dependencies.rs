@@ -28,6 +28,7 @@ pub(crate) struct Dependencies {
 impl Dependencies {
     /// Reads each group with linearizable consistency.
     pub(crate) async fn read(context: &Context, caller: &Caller) -> Result<Self, Failure> {
+        context.groups.sync_catalog(caller).await?;
         let mut found = Self::default();
         let mut scans = vec![(GroupId::CONTROL, Graph::control_keys())];
         scans.extend(

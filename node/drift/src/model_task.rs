@@ -98,7 +98,7 @@ pub async fn model_task(
         ModelTask::classifier(spec.classes)
     } else {
         let name = format!("version {} of model `{}`", version.number, version.model);
-        ModelTask::of(&registry::read_model(context, &name, &spec).await?)
+        ModelTask::of(&registry::read_model(context, (&name, &version.model), &spec).await?)
     };
     let bytes = task
         .classes

@@ -48,7 +48,7 @@ pub(crate) async fn prepare_voters(
     findings.check_replicated(group, voters)
 }
 
-/// The nodes that should store a group's artifacts: its placed members. Only groups of the default namespace have artifacts.
+/// The nodes that should store a group's artifacts: its placed members. Only the first groups of project homes have artifacts.
 pub fn placed_members(context: &Context, group: GroupId) -> BTreeSet<NodeId> {
     let catalog = context.control.current();
     let placement = catalog.placements.get(&group);

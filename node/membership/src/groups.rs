@@ -15,7 +15,7 @@ use covey_state::{Command, GroupId, NodeId};
 use super::admin::{REPORT_TIMEOUT, fresh_catalog};
 use super::plan::{build_problem, propose_placements};
 use super::report::{Reports, is_settled};
-use super::splits::{namespace_of, shard_of};
+use super::splits::shard_of;
 
 /// Describes one group: its placement and current replicas.
 pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<v1::GroupDetail, Failure> {
@@ -26,7 +26,7 @@ pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<
         .leaders()
         .get(&group)
         .is_some_and(|leader| is_settled(leader, placement));
-    let namespace = namespace_of(&catalog, group);
+    let namespace = catalog.namespace_of(group);
     let replicas = reports.into_replicas().into_iter();
     Ok(v1::GroupDetail {
         group: group.get(),

@@ -17,6 +17,7 @@ mod plan;
 mod removal;
 pub mod replication;
 pub mod report;
+mod residency;
 pub mod splits;
 pub mod upgrade;
 pub mod verify;

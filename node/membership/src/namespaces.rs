@@ -1,45 +1,76 @@
-//! Admin operations on namespaces: listing them, and setting and checking their survival policies.
+//! Admin operations on namespaces: listing them, and setting and checking their survival policies and regions.
 
 use covey_proto::convert::cluster::policy;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::namespace::{Namespace, Policy};
 use covey_state::placement::{feasible, score};
+use covey_state::residency::Regions;
 use covey_state::{Command, GroupId};
 
-use super::admin::fresh_catalog;
+use super::admin::{REPORT_TIMEOUT, fresh_catalog};
+use super::report::Reports;
+use super::residency;
 
 /// Lists all namespaces with linearizable consistency.
-pub async fn list(context: &Context, caller: &Caller) -> Result<v1::ListNamespacesReply, Failure> {
+pub async fn list(
+    context: &Context,
+    caller: &Caller,
+    request: v1::ListNamespacesRequest,
+) -> Result<v1::ListNamespacesReply, Failure> {
     let catalog = fresh_catalog(context, caller).await?;
-    let namespaces = catalog
-        .namespaces
-        .values()
-        .filter(|namespace| !namespace.is_deleted())
-        .map(|namespace| describe(&catalog, namespace));
-    Ok(v1::ListNamespacesReply {
-        namespaces: namespaces.collect(),
-    })
+    let is_checked = request.check_residency && catalog.restricted().next().is_some();
+    let reports = match is_checked {
+        true => Some(Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await),
+        false => None,
+    };
+    let mut namespaces = Vec::new();
+    for namespace in catalog.namespaces.values() {
+        if namespace.is_deleted() {
+            continue;
+        }
+        let mut described = describe(&catalog, namespace);
+        if let Some(reports) = &reports
+            && !namespace.regions.is_anywhere()
+        {
+            described.residency_pending =
+                residency::pending(context, caller, (&catalog, reports), namespace).await;
+        }
+        namespaces.push(described);
+    }
+    Ok(v1::ListNamespacesReply { namespaces })
 }
 
-/// Creates a namespace, or changes which failures its groups must survive.
+/// Creates a namespace, or changes its regions and which failures its groups must survive.
 pub async fn put(
     context: &Context,
     caller: &Caller,
     request: v1::PutNamespaceRequest,
 ) -> Result<v1::Namespace, Failure> {
+    let regions = request.regions.map(Regions::from);
+    if let Some(regions) = &regions {
+        residency::check_objects(context, caller, (&request.name, regions)).await?;
+    }
+    let has_regions = regions.is_some();
     let command = Command::PutNamespace {
         name: request.name.clone(),
         policy: policy(request.home, request.survive)?,
         groups: (request.groups > 0).then_some(request.groups),
+        regions,
     };
-    context
-        .groups
-        .propose_unique(caller, GroupId::CONTROL, command)
-        .await?;
+    if has_regions {
+        // Every node enforces the restriction by its own copy of the catalog.
+        catalog_sync::commit(context, caller, command).await?;
+    } else {
+        context
+            .groups
+            .propose_unique(caller, GroupId::CONTROL, command)
+            .await?;
+    }
     let catalog = fresh_catalog(context, caller).await?;
     let found = catalog.namespaces.get(&request.name);
     let found = found.ok_or_else(|| Failure::not_found("namespace", request.name))?;
@@ -70,7 +101,11 @@ fn describe(catalog: &ControlState, namespace: &Namespace) -> v1::Namespace {
 /// placed.
 fn policy_violation(catalog: &ControlState, namespace: &Namespace) -> Option<String> {
     let policy = &namespace.policy;
-    if let Err(reason) = feasible(policy, catalog.nodes.values()) {
+    let inside = catalog
+        .nodes
+        .values()
+        .filter(|node| namespace.regions.admits(&node.region));
+    if let Err(reason) = feasible(policy, inside) {
         return Some(reason);
     }
     let factor = catalog

@@ -9,7 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::liveness::LivenessSnapshot;
-use covey_state::namespace::Policy;
+use covey_state::namespace::Namespace;
 use covey_state::placement::{Demand, Problem, place};
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, Rejection};
@@ -164,14 +164,16 @@ pub(super) async fn propose_placements(
 /// The placement problem for the catalog and liveness observations; `None` before the cluster exists.
 pub(super) fn build_problem(catalog: &ControlState, observed: &LivenessSnapshot) -> Option<Problem> {
     let cluster = catalog.cluster.as_ref()?;
-    let mut policies: BTreeMap<GroupId, &Policy> = BTreeMap::new();
+    let mut owners: BTreeMap<GroupId, &Namespace> = BTreeMap::new();
     for namespace in catalog.namespaces.values() {
         let groups = catalog.slots.groups(namespace.span).into_iter();
-        policies.extend(groups.map(|group| (group, &namespace.policy)));
+        owners.extend(groups.map(|group| (group, namespace)));
     }
     let demand = |(group, placement): (&GroupId, &Placement)| {
+        let owner = owners.get(group);
         let demand = Demand {
-            policy: policies.get(group).copied().cloned().unwrap_or_default(),
+            policy: owner.map(|it| it.policy.clone()).unwrap_or_default(),
+            regions: owner.map(|it| it.regions.clone()).unwrap_or_default(),
             weight: observed.weights.get(group).copied().unwrap_or(placement.weight),
         };
         (*group, demand)

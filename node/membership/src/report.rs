@@ -94,6 +94,12 @@ impl Reports {
         self.by_node.contains_key(&node)
     }
 
+    /// Whether a node has verified that it stores nothing of a namespace that excludes its region.
+    pub(crate) fn has_vacated(&self, node: NodeId, namespace: &str) -> bool {
+        let report = self.by_node.get(&node);
+        report.is_some_and(|report| report.vacated_namespaces.iter().any(|name| name == namespace))
+    }
+
     /// The nodes of the catalog that did not respond.
     pub fn unreachable(&self, catalog: &ControlState) -> BTreeSet<NodeId> {
         catalog
@@ -212,6 +218,7 @@ pub fn local_report(context: &Context) -> node_v1::ReportReply {
         certificate_ends_at_micros: certificate_expires_at(&context.config),
         machine: Some(machine::describe_local(context)),
         artifacts: Some(context.metrics.artifacts.total()),
+        vacated_namespaces: context.vacated.get().into_iter().collect(),
     }
 }
 

@@ -9,7 +9,6 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::namespace::Namespace;
 use covey_state::output::CommandOutput;
 use covey_state::split::{AutoSplit, Shard, SplitCommand};
 use covey_state::{Command, GroupId, Rejection};
@@ -75,16 +74,9 @@ pub async fn set_auto_split(
     propose(context, caller, GroupId::CONTROL, step).await.map(drop)
 }
 
-/// The namespace of a data group.
-pub(crate) fn namespace_of(catalog: &ControlState, group: GroupId) -> Option<&Namespace> {
-    let root = catalog.slots.root(group);
-    let mut namespaces = catalog.namespaces.values();
-    namespaces.find(|namespace| namespace.span.contains(root))
-}
-
 /// The slots of a data group according to the catalog.
 pub(crate) fn shard_of(catalog: &ControlState, group: GroupId) -> Option<Shard> {
-    catalog.slots.shard(namespace_of(catalog, group)?.span, group)
+    catalog.slots.shard(catalog.namespace_of(group)?.span, group)
 }
 
 /// Fails if a group does not exist. Waits for a new group whose cut is not published yet.

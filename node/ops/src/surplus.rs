@@ -1,8 +1,10 @@
 //! Deletes the artifact chunks that this node holds for groups of which it is not a member: uploads that it received, copies that
 //! it fetched to read them, and the files of groups that it has left.
 //!
-//! Invariant: a chunk is deleted only if it was unused for a whole pass, and every placed member of every group that references it
+//! Invariant: a chunk is deleted only if it was unused for a whole pass or is outside its regions, and every placed member of every group that references it
 //! has verified its own copy. Such a check counts as a use on that member, so two nodes never delete in reliance on each other.
+
+mod eviction;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -16,57 +18,105 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::erasure::files;
 use covey_state::{ClusterVersion, Digest, GroupId, NodeId, Record};
+use tokio::time::{Instant, timeout_at};
 
 use crate::garbage::PASSES_PER_GRACE;
 
 /// The longest pause between passes.
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// The pause between attempts to vacate a restricted namespace.
+const EVICTION_RETRY: Duration = Duration::from_secs(1);
 const CALLER: &str = "surplus artifacts";
 
 /// Local chunks with their last write times.
 type Chunks = BTreeMap<Digest, SystemTime>;
 
-/// Periodically deletes surplus chunks. Runs as long as the node does.
+/// Which surplus chunks a pass deletes.
+#[derive(Clone, Copy)]
+enum Pass {
+    /// Those that were unused for this long.
+    Idle(Duration),
+    /// Those of namespaces that exclude this node's region, at once.
+    Excluded,
+}
+
+/// The result of a pass.
+#[derive(Default)]
+struct Trimmed {
+    deleted: usize,
+    /// The groups that may still have surplus chunks here, of those that the pass covers.
+    remaining: BTreeSet<GroupId>,
+}
+
+/// Periodically deletes surplus chunks, and vacates the namespaces that exclude this node. Runs as long as the node does.
 pub async fn run(ctx: Context) {
     let interval = match ctx.config.artifact_grace / PASSES_PER_GRACE {
         interval if interval.is_zero() => INTERVAL_MAX,
         interval => interval.min(INTERVAL_MAX),
     };
+    let (mut changes, mut due) = (ctx.control.changes(), Instant::now() + interval);
     loop {
-        // sleep: the pause is also the time for which an unused copy stays cached.
-        tokio::time::sleep(interval).await;
-        match trim(&ctx, interval).await {
-            Ok(0) => {}
-            Ok(chunks) => tracing::debug!(chunks, "deleted surplus artifact chunks"),
+        let is_vacated = eviction::advance(&ctx).await.unwrap_or_else(|failure| {
+            tracing::debug!(%failure, "data of restricted namespaces not removed yet");
+            false
+        });
+        if !is_vacated {
+            // sleep: no event reports that a replica was deleted, or that other nodes have their copies.
+            tokio::time::sleep(EVICTION_RETRY).await;
+        } else if let Ok(Err(_)) = timeout_at(due, changes.changed()).await {
+            return std::future::pending().await;
+        }
+        if Instant::now() < due {
+            continue;
+        }
+        // The interval is also the time for which an unused copy stays cached.
+        match trim(&ctx, Pass::Idle(interval)).await {
+            Ok(Trimmed { deleted: 0, .. }) => {}
+            Ok(trimmed) => tracing::debug!(chunks = trimmed.deleted, "deleted surplus artifact chunks"),
             Err(failure) => tracing::debug!(%failure, "surplus artifact chunks not deleted"),
         }
+        due = Instant::now() + interval;
     }
 }
 
-async fn trim(ctx: &Context, idle: Duration) -> Result<usize, Failure> {
+/// Whether this node is outside a group's regions.
+fn is_excluded(ctx: &Context, group: GroupId) -> bool {
+    let catalog = ctx.control.current();
+    !catalog.is_inside(ctx.groups.node(), catalog.regions_of_group(group))
+}
+
+async fn trim(ctx: &Context, pass: Pass) -> Result<Trimmed, Failure> {
     let node = ctx.groups.node();
-    let is_member = |group: GroupId| {
-        let placed = placed_members(ctx, group);
+    let is_member = |group: &GroupId| {
+        let placed = placed_members(ctx, *group);
         // Without a placement, nothing is known about other copies.
-        placed.is_empty() || placed.contains(&node) || ctx.groups.members(group).contains(&node)
+        placed.is_empty() || placed.contains(&node) || ctx.groups.members(*group).contains(&node)
     };
-    if ctx.control.current().version() < ClusterVersion::V3 || ctx.groups.data_groups().all(is_member) {
-        return Ok(0);
+    let (own, others): (BTreeSet<GroupId>, BTreeSet<GroupId>) = ctx.groups.data_groups().partition(is_member);
+    let (idle, covered): (Duration, BTreeSet<GroupId>) = match pass {
+        Pass::Idle(idle) => (idle, others.clone()),
+        Pass::Excluded => (
+            Duration::ZERO,
+            others
+                .iter()
+                .copied()
+                .filter(|it| is_excluded(ctx, *it))
+                .collect(),
+        ),
+    };
+    if ctx.control.current().version() < ClusterVersion::V3 || covered.is_empty() {
+        return Ok(Trimmed::default());
     }
     let mut surplus = ctx.artifacts.list_local().await?;
     let mut owners: BTreeMap<Digest, BTreeSet<GroupId>> = BTreeMap::new();
-    for group in ctx.groups.data_groups() {
+    for group in &own | &others {
         for digest in referenced(ctx, group, &mut surplus).await? {
             owners.entry(digest).or_default().insert(group);
         }
     }
-    let own: BTreeSet<GroupId> = ctx
-        .groups
-        .data_groups()
-        .filter(|group| is_member(*group))
-        .collect();
     // Unreferenced chunks are left to garbage collection.
-    surplus.retain(|digest, _| owners.get(digest).is_some_and(|groups| groups.is_disjoint(&own)));
+    let is_surplus = |groups: &BTreeSet<GroupId>| groups.is_disjoint(&own) && !groups.is_disjoint(&covered);
+    surplus.retain(|digest, _| owners.get(digest).is_some_and(is_surplus));
     let mut removable: BTreeSet<Digest> = ctx.artifacts.idle_surplus(&surplus, idle).into_iter().collect();
     let mut expected: BTreeMap<NodeId, BTreeSet<Digest>> = BTreeMap::new();
     for (digest, groups) in owners.iter().filter(|(digest, _)| removable.contains(*digest)) {
@@ -80,21 +130,29 @@ async fn trim(ctx: &Context, idle: Duration) -> Result<usize, Failure> {
         let unconfirmed = missing.unwrap_or(chunks);
         removable.retain(|digest| !unconfirmed.contains(digest));
     }
-    ctx.artifacts
+    let deleted = ctx
+        .artifacts
         .remove_surplus(removable.into_iter().collect())
-        .await
+        .await?;
+    let kept = ctx.artifacts.stored_here(surplus.into_keys().collect()).await?;
+    let remaining = kept
+        .iter()
+        .flat_map(|(digest, _)| &owners[digest])
+        .copied()
+        .collect();
+    Ok(Trimmed { deleted, remaining })
 }
 
 /// The `local` chunks that a group's records reference.
 ///
 /// A serving-only node is a member of no group but must start its models without the rest of the cluster, so their chunks are
-/// removed from `local` instead.
+/// removed from `local` instead, if it is in their regions.
 async fn referenced(ctx: &Context, group: GroupId, local: &mut Chunks) -> Result<BTreeSet<Digest>, Failure> {
     let catalog = ctx.control.current();
     let serves_only = catalog
         .nodes
         .get(&ctx.groups.node())
-        .is_some_and(|node| node.serves_only);
+        .is_some_and(|node| node.serves_only && !is_excluded(ctx, group));
     let mut found = BTreeSet::new();
     for start in files::scan_start_keys() {
         let caller = Caller::internal(CALLER);

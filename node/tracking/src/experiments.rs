@@ -132,6 +132,14 @@ pub async fn change_experiment(
     change: ExperimentChange,
 ) -> Result<(), Failure> {
     let caller = &super::audited::for_experiment(context, caller, id).await;
+    if let ExperimentChange::Rename(name) = &change {
+        let before = experiment(context, caller, id).await?.name;
+        if home(context, caller, &before).await? != home(context, caller, name).await? {
+            let reason =
+                format!("`{name}` belongs to a project in another namespace than the experiment's runs");
+            return Err(Failure::invalid("name", reason));
+        }
+    }
     let command = Command::Track(TrackingCommand::ChangeExperiment(id, change));
     let applied = context
         .groups

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use covey_state::NodeId;
 use covey_state::namespace::{Namespace, Policy};
 use covey_state::placement::Move;
+use covey_state::residency::Regions;
 use covey_state::topology::NodeSpec;
 use covey_state::topology::{Node, NodeState, Placement};
 
@@ -114,6 +115,7 @@ impl From<Namespace> for v1::Namespace {
             groups: namespace.span.groups,
             home: namespace.policy.home().unwrap_or_default().to_owned(),
             survive: survival(&namespace.policy).into(),
+            regions: namespace.regions.names(),
             ..Self::default()
         }
     }

@@ -25,7 +25,7 @@ impl FileAccess {
     /// The current record at the key of an owner.
     pub(super) async fn record(&self, key: &Key) -> Result<Option<Record>, Failure> {
         let groups = &self.context.groups;
-        let group = groups.group_of_name(key.name().map_or("", String::as_str));
+        let group = groups.group_of_key(key);
         groups
             .get(&self.caller, group, key.clone(), Consistency::Linearizable)
             .await

@@ -10,7 +10,7 @@ use covey_runtime::group_client::same_kind;
 use covey_state::access::Object;
 use covey_state::erasure::files::scan_start_keys;
 use covey_state::registry::Artifact;
-use covey_state::{Digest, Key, Record};
+use covey_state::{Digest, GroupId, Key, Record};
 
 use super::FileAccess;
 use super::owner::Decision;
@@ -57,9 +57,16 @@ impl<'a> Search<'a> {
         if self.is_for_audit && cache.is_full() {
             return Ok(());
         }
-        for kind in scan_start_keys() {
-            if !self.pending.is_empty() {
-                self.scan(&kind).await?;
+        // The caller's own home comes first, so that its files do not depend on the availability of the others.
+        let groups = &self.access.context.groups;
+        let home = groups.home_of_caller(&self.access.caller);
+        let (own, others): (Vec<GroupId>, Vec<GroupId>) =
+            groups.data_groups().partition(|group| home.contains(*group));
+        for groups in [own, others] {
+            for kind in scan_start_keys() {
+                if !self.pending.is_empty() {
+                    self.scan(&kind, &groups).await?;
+                }
             }
         }
         if let Some(key) = &self.granted_by {
@@ -74,8 +81,8 @@ impl<'a> Search<'a> {
         self.find_owners().await
     }
 
-    /// Visits all records of one kind, and caches the owners of their files.
-    async fn scan(&mut self, kind: &Key) -> Result<(), Failure> {
+    /// Visits all records of one kind in these groups, and caches the owners of their files.
+    async fn scan(&mut self, kind: &Key, groups: &[GroupId]) -> Result<(), Failure> {
         let FileAccess {
             context,
             caller,
@@ -87,7 +94,7 @@ impl<'a> Search<'a> {
             true => Consistency::Local,
             false => Consistency::Linearizable,
         };
-        for group in context.groups.data_groups() {
+        for &group in groups {
             let mut pages = context
                 .groups
                 .pages(caller, group, (kind.clone(), same_kind), consistency);

@@ -1,4 +1,4 @@
-//! Takes scheduled backups on the control group's leader, one at a time.
+//! Takes scheduled backups on one node, one at a time: the control group's leader, or a leader within all region restrictions.
 //!
 //! An attempt is recorded in the log before it writes anything, and stops when it is superseded or its node loses leadership. The
 //! next attempt adopts the backup if it was published, and otherwise reuses the data that was stored.
@@ -32,7 +32,7 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of characters stored of a problem.
 const PROBLEM_CHARS_MAX: usize = 500;
 
-/// Takes the backups that are due while this node leads the control group.
+/// Takes the backups that are due while this node is responsible for them.
 pub async fn run(context: Context) {
     let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -59,10 +59,24 @@ pub async fn run(context: Context) {
     }
 }
 
+/// Whether this node takes the backups. It leads the first group of a namespace whose regions are within those of all others; if
+/// there is none, the control group.
+fn is_responsible(context: &Context) -> bool {
+    let catalog = context.control.current();
+    let narrowest = catalog.restricted().find(|it| {
+        catalog
+            .restricted()
+            .all(|other| it.regions.is_within(&other.regions))
+    });
+    context
+        .groups
+        .leads(narrowest.map_or(GroupId::CONTROL, |it| GroupId::new(it.span.first)))
+}
+
 /// Requests a backup from each idle schedule whose newest one was deleted.
 async fn replace_deleted(context: &Context) {
     let (catalog, now) = (context.control.current(), context.clock.now());
-    if catalog.is_fenced || !context.groups.leads(GroupId::CONTROL) {
+    if catalog.is_fenced || !is_responsible(context) {
         return;
     }
     let idle: Vec<(BackupSchedule, String)> = all(&catalog)
@@ -103,7 +117,7 @@ async fn replace_if_deleted(context: &Context, spec: BackupSchedule, newest: Str
 fn next_attempt(context: &Context) -> Option<(String, Attempt)> {
     let (catalog, now) = (context.control.current(), context.clock.now());
     // A fenced cluster cannot record an attempt.
-    if catalog.is_fenced || !context.groups.leads(GroupId::CONTROL) {
+    if catalog.is_fenced || !is_responsible(context) {
         return None;
     }
     let ready = all(&catalog).filter(|state| state.not_before <= now);
@@ -178,7 +192,7 @@ async fn superseded(context: &Context, name: &str, attempt: Attempt) {
         let state = all(&catalog).find(|state| state.spec.name == name);
         let is_current = state.is_some_and(|state| state.running == Some(attempt));
         // The cached catalog may not have the attempt yet.
-        if (was_seen && !is_current) || !context.groups.leads(GroupId::CONTROL) {
+        if (was_seen && !is_current) || !is_responsible(context) {
             return;
         }
         was_seen = is_current;
