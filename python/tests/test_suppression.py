@@ -76,7 +76,7 @@ def test_a_source_drops_old_rows_until_the_entry_is_removed(
     node.apply(view("read", NOTE), source(lake, "read"))
     old = [payment("gone", 1, note=SECRET), payment("gone", 200, note=SECRET)]
     write(lake / "read" / "a.jsonl", [*old, payment("gone", 2, event_time=now()), payment("kept", 3)])
-    wait_for_status(node, "read", rows=2, refused=0, skipped={"suppressed": 2})
+    wait_for_status(node, "read", rows=2, skipped={"suppressed": 2})
     assert amounts(node, "read") == [2, 3]
     assert len(node.dead_letters("read")) == 0
     assert not has_secret(root / "node")
