@@ -325,7 +325,10 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ListDatasetsRequest>,
     ) -> Result<Response<v1::ListDatasetsReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (caller, pii_policy) = (
+            Caller::of(&request).for_listing(),
+            Guard::pii_policy(request.extensions()),
+        );
         let v1::ListDatasetsRequest { name, chunks_of } = request.into_inner();
         let mut datasets = dataset::list(&self.ctx, &caller, &name).await?;
         crate::outputs::omit_chunks(&mut datasets, &name, chunks_of);

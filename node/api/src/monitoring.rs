@@ -73,7 +73,10 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListDriftReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (caller, pii_policy) = (
+            Caller::of(&request).for_listing(),
+            Guard::pii_policy(request.extensions()),
+        );
         let (request, mut mask) = (
             request.into_inner(),
             DriftMask::new(&self.context, &caller, &pii_policy),
@@ -88,7 +91,10 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListAlertsReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (caller, pii_policy) = (
+            Caller::of(&request).for_listing(),
+            Guard::pii_policy(request.extensions()),
+        );
         let (request, mut mask) = (
             request.into_inner(),
             DriftMask::new(&self.context, &caller, &pii_policy),
@@ -240,7 +246,7 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListPipelineRunsRequest>,
     ) -> Result<Response<v1::ListPipelineRunsReply>, Status> {
-        let caller = Caller::of(&request);
+        let caller = Caller::of(&request).for_listing();
         let runs = pipelines::runs(&self.context, &caller, &request.into_inner().pipeline).await?;
         let runs = runs.into_iter().map(v1::PipelineRun::from).collect();
         Ok(Response::new(v1::ListPipelineRunsReply { runs }))

@@ -137,7 +137,7 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::ListModelsRequest>,
     ) -> Result<Response<v1::ListModelsReply>, Status> {
-        let models = registry::models(&self.context, &Caller::of(&request)).await?;
+        let models = registry::models(&self.context, &Caller::of(&request).for_listing()).await?;
         let models = models
             .into_iter()
             .map(|(model, aliases)| model_reply(model, aliases))
@@ -149,7 +149,10 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::ListVersionsRequest>,
     ) -> Result<Response<v1::ListVersionsReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (caller, pii_policy) = (
+            Caller::of(&request).for_listing(),
+            Guard::pii_policy(request.extensions()),
+        );
         let mut versions = Vec::new();
         for version in registry::versions(&self.context, &caller, &request.into_inner().model).await? {
             let hidden = pii_policy
@@ -242,13 +245,14 @@ impl Registry for RegistryApi {
         &self,
         request: Request<Streaming<v1::UploadArtifactRequest>>,
     ) -> Result<Response<v1::Artifact>, Status> {
-        let files = Guard::files(request.extensions())?;
+        let (caller, files) = (Caller::of(&request), Guard::files(request.extensions())?);
         let mut parts = request.into_inner();
         let first = parts
             .message()
             .await?
             .ok_or_else(|| Failure::invalid("data", "the stream is empty"))?;
-        let mut upload = Upload::new(self.context.artifacts.clone(), &first.name);
+        let artifacts = self.context.groups.artifacts_of_caller(&caller).await?;
+        let mut upload = Upload::new(artifacts, &first.name);
         upload.push(first.data).await?;
         while let Some(part) = parts.message().await? {
             upload.push(part.data).await?;

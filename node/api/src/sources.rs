@@ -38,7 +38,7 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::ListSourcesRequest>,
     ) -> Result<Response<v1::ListSourcesReply>, Status> {
-        let sources = sources::list(&self.context, &Caller::of(&request)).await?;
+        let sources = sources::list(&self.context, &Caller::of(&request).for_listing()).await?;
         Ok(Response::new(v1::ListSourcesReply { sources }))
     }
 

@@ -187,7 +187,10 @@ impl Training for TrainingApi {
         &self,
         request: Request<v1::ListJobsRequest>,
     ) -> Result<Response<v1::ListJobsReply>, Status> {
-        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (caller, pii_policy) = (
+            Caller::of(&request).for_listing(),
+            Guard::pii_policy(request.extensions()),
+        );
         let (mut jobs, include_builds) = (Vec::new(), request.get_ref().include_builds);
         let all = covey_training::jobs(&self.context, &caller).await?;
         for job in all

@@ -87,7 +87,11 @@ impl FileAccess {
     /// Streams a file that this node has read from the record at `owner`.
     pub async fn download_from(&self, owner: &Key, file: Artifact) -> Result<Content, Failure> {
         self.check_download(owner, &file).await?;
-        Ok(self.context.artifacts.chunks(file.chunks).boxed())
+        let artifacts = self
+            .context
+            .artifacts
+            .in_group(self.context.groups.group_of_key(owner));
+        Ok(artifacts.chunks(file.chunks).boxed())
     }
 
     /// Authorizes and audits a read of a file that this node has found in the record at `owner`.

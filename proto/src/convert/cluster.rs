@@ -106,6 +106,12 @@ pub fn survival(policy: &Policy) -> v1::Survival {
     }
 }
 
+impl From<v1::Regions> for Regions {
+    fn from(regions: v1::Regions) -> Self {
+        regions.names.into_iter().collect()
+    }
+}
+
 /// Converts the stored fields. The caller fills in its splits, and whether it is created and its policy is satisfied.
 impl From<Namespace> for v1::Namespace {
     fn from(namespace: Namespace) -> Self {

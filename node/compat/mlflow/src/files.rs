@@ -87,7 +87,8 @@ pub(super) async fn upload(
         .chars()
         .take(FILE_BYTES_MAX)
         .collect();
-    let mut upload = Upload::new(context.artifacts.clone(), &name);
+    let artifacts = context.artifacts.in_group(context.groups.group_of_run(&id));
+    let mut upload = Upload::new(artifacts, &name);
     let mut parts = body.into_data_stream();
     while let Some(part) = parts.next().await {
         upload.push(part.map_err(body_failure)?).await?;

@@ -207,7 +207,8 @@ pub(super) async fn candidates(
         };
     }
     let mut found = Vec::new();
-    for (model, _) in registry::models(&request.context, &request.caller).await? {
+    let caller = request.caller.clone().for_listing();
+    for (model, _) in registry::models(&request.context, &caller).await? {
         let registered = RegisteredModel::load(request, model).await?;
         if !registered.is_deleted() {
             found.push(registered);

@@ -132,13 +132,12 @@ pub(super) async fn prepare_unservable(
     files: &BTreeMap<String, Artifact>,
 ) -> Result<PreparedVersion, MlflowError> {
     let text = Bytes::from(explanation.clone());
-    let mut artifacts = vec![
-        request
-            .context
-            .artifacts
-            .store(UNSERVABLE_REASON_FILE, text)
-            .await?,
-    ];
+    let store = request
+        .context
+        .groups
+        .artifacts_of_caller(&request.caller)
+        .await?;
+    let mut artifacts = vec![store.store(UNSERVABLE_REASON_FILE, text).await?];
     // A downloaded version may contain a stale reason file.
     let files = files.iter().filter(|(path, _)| *path != UNSERVABLE_REASON_FILE);
     artifacts.extend(with_registry_names(files)?);
