@@ -287,6 +287,7 @@ async fn handle(
         };
         request = Request::from_parts(head, body);
     }
+    let translating = guard.as_ref().filter(|guard| guard.translates()).cloned();
     if let Some(guard) = guard {
         if let Err(failure) = guard.consume_token().await {
             discard(request.into_body()).await;
@@ -295,6 +296,9 @@ async fn handle(
         request.extensions_mut().insert(guard);
     }
     let mut response = next.run(request).await;
+    if let Some(guard) = translating {
+        response = guard.display_names(response);
+    }
     if let Some(connect_format) = &call.connect_format {
         response = Box::pin(connect_format.convert_response(resources, caller, response)).await;
     }

@@ -192,7 +192,7 @@ impl Intake {
     }
 }
 
-/// Decompresses and authorizes a framed message, and reserves memory for decoding it. Returns it with its decoded size.
+/// Decompresses, translates and authorizes a framed message, and reserves memory for decoding it. Returns it with its decoded size.
 fn prepare(
     (method, encoding): (Method, Option<Encoding>),
     mut frame: Bytes,
@@ -201,6 +201,9 @@ fn prepare(
 ) -> Result<(Bytes, u64), Failure> {
     if let Some(encoding) = encoding.filter(|_| frame.first() == Some(&COMPRESSED)) {
         frame = decompress(encoding, &frame, lease)?;
+    }
+    if let Some(guard) = guard {
+        frame = guard.resolve_names(frame)?;
     }
     let message = &frame[HEADER_BYTES.min(frame.len())..];
     if let Some(guard) = guard {

@@ -192,13 +192,11 @@ async fn metrics_page(State(admission): State<AdmissionControl>, request: Reques
     if let Err(failure) = admission.authorizer.await_keys(request.headers()).await {
         return error_response(&failure.into());
     }
-    if let Err(failure) = check_page(
-        &admission.authorizer,
-        "metrics",
-        (request.headers(), request.extensions()),
-    ) {
-        return error_response(&failure.into());
-    }
+    let credentials = (request.headers(), request.extensions());
+    let visibility = match check_page(&admission.authorizer, "metrics", credentials) {
+        Ok(visibility) => visibility,
+        Err(failure) => return error_response(&failure.into()),
+    };
     admission.membership.observe();
     let context = &admission.context;
     context.metrics.memory.update(&context.memory.pool_usage());
@@ -208,7 +206,10 @@ async fn metrics_page(State(admission): State<AdmissionControl>, request: Reques
     context.metrics.signals.record_scrape();
     let expires_at = certificate_expires_at(&context.config) / 1_000_000;
     context.metrics.certificate_expires_at.set(expires_at);
-    match admission.context.metrics.text() {
+    match context
+        .metrics
+        .listed_text(|kind, name| visibility.lists(kind, name))
+    {
         Ok(text) => ([(CONTENT_TYPE, METRICS_FORMAT)], text).into_response(),
         Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, chain(&failure)).into_response(),
     }

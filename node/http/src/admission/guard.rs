@@ -2,16 +2,20 @@
 //!
 //! Invariants: while authentication is on, a call without an entry is denied; every message of a stream is authorized.
 
+mod translation;
+
 use std::sync::Arc;
 
 use axum::RequestExt as _;
 use axum::extract::{RawPathParams, Request};
 use axum::http::{Extensions, HeaderMap};
-use covey_auth::{Authorizer, ConnectionInfo, FileAccess, PiiPolicy, Requester};
+use covey_auth::{Authorizer, ConnectionInfo, FileAccess, PiiPolicy, Requester, Visibility};
 use covey_proto::access::{self, AccessRequirement};
+use covey_proto::metadata::PROJECT;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object};
+use covey_state::project::Scope;
 use covey_tls::TlsConnectInfo;
 use tonic::transport::server::TcpConnectInfo;
 
@@ -31,6 +35,10 @@ pub struct Guard {
     rule: &'static access::Call,
     /// Whether the messages must be inspected, because they name the target objects.
     reads: bool,
+    /// Whether a permission on all objects of a kind means those in the request's project.
+    is_confined: bool,
+    /// Whether the names in the messages are translated.
+    translates: bool,
 }
 
 /// The port that a request arrived on.
@@ -48,8 +56,8 @@ impl PortKind {
 }
 
 impl Guard {
-    /// Authenticates the request, records the name in `caller` and authorizes the path. Messages are authorized as they arrive.
-    /// Returns `None` if the call needs no authorization.
+    /// Authenticates the request, records the name and project in `caller` and authorizes the path. Messages are authorized as
+    /// they arrive. Returns `None` if the call needs no authorization.
     pub(super) async fn for_request(
         (authorizer, port): (&Authorizer, PortKind),
         call: &Call,
@@ -73,6 +81,7 @@ impl Guard {
         let arrival = connection_info(request.extensions());
         let requester = authorizer.identify(request.headers(), &caller.by, arrival)?;
         caller.set_identity(&requester.principal.name, authorizer.sender(&requester));
+        let is_confined = authorizer.enter_project(&requester, request.headers(), caller)?;
         // Without authentication, permissions are needed only for the audit trail, which excludes predictions and online reads.
         let needs_check = requester.is_authenticated() || !(call.is_online_read || rule.only_predicts());
         let guard = Self {
@@ -81,6 +90,8 @@ impl Guard {
                 && rule.reads_messages()
                 && !call.is_http
                 && (requester.is_authenticated() || call.is_limited),
+            is_confined,
+            translates: translation::is_needed(authorizer, call, request.headers(), caller.scope()),
             authorizer: authorizer.clone(),
             requester,
             caller: caller.clone(),
@@ -95,10 +106,10 @@ impl Guard {
                 let mut all = parameters.iter().flatten();
                 all.find(|(name, _)| *name == wanted).map(|(_, value)| value)
             };
-            guard.authorize(&rule.route_permissions(named))?;
+            guard.authorize(&rule.route_permissions(guard.confinement(), named))?;
         } else if !guard.reads {
             // These permissions apply to all objects of a kind, or to a singleton.
-            guard.authorize(&rule.permissions(&[]).unwrap_or_default())?;
+            guard.authorize(&rule.permissions_in(guard.confinement(), &[]).unwrap_or_default())?;
         }
         Ok(Some(Arc::new(guard)))
     }
@@ -115,8 +126,11 @@ impl Guard {
         })?;
         let requester = authorizer.identify(headers, &caller.by, connection)?;
         caller.set_identity(&requester.principal.name, authorizer.sender(&requester));
+        let is_confined = authorizer.enter_project(&requester, headers, caller)?;
         Ok(Self {
             reads: requester.is_authenticated(),
+            is_confined,
+            translates: translation::is_needed(authorizer, call, headers, caller.scope()),
             authorizer: authorizer.clone(),
             requester,
             caller: caller.clone(),
@@ -124,17 +138,26 @@ impl Guard {
         })
     }
 
-    /// Whether the messages must be authorized.
+    /// Whether the messages must be authorized or translated.
     pub(super) fn reads_messages(&self) -> bool {
-        self.reads
+        self.reads || self.translates && !self.rule.request_names.is_empty()
     }
 
-    /// Authorizes a message of the request, given its encoded bytes.
+    /// Whether the response must pass through [`Self::display_names`].
+    pub(super) const fn translates(&self) -> bool {
+        self.translates
+    }
+
+    fn confinement(&self) -> Option<&Scope> {
+        self.is_confined.then(|| self.caller.scope())
+    }
+
+    /// Authorizes a message of the request, given its encoded bytes with stored names.
     pub fn check(&self, message: &[u8]) -> Result<(), Failure> {
         if !self.reads {
             return Ok(());
         }
-        match self.rule.permissions(message) {
+        match self.rule.permissions_in(self.confinement(), message) {
             Ok(permissions) => self.authorize(&permissions),
             // The decoder rejects it too.
             Err(_) if !self.requester.is_authenticated() => Ok(()),
@@ -143,8 +166,10 @@ impl Guard {
     }
 
     fn authorize(&self, permissions: &[(Action, Object)]) -> Result<(), Failure> {
+        let holds_some = |action, kind| self.authorizer.allows_some(&self.requester, action, kind);
+        let enforced = self.rule.enforced(permissions, holds_some);
         self.authorizer
-            .authorize(&self.requester, self.caller.request_id, permissions)?;
+            .authorize(&self.requester, self.caller.request_id, &enforced)?;
         if let Some((action, object)) = permissions.first() {
             self.caller.set_operation(*action, object.clone());
         }
@@ -180,6 +205,19 @@ impl Guard {
         ))
     }
 
+    /// The objects that the request may see. A request that did not pass a guard sees none.
+    pub fn visibility(extensions: &Extensions) -> Result<Visibility, Failure> {
+        let guard = extensions.get::<Arc<Self>>().ok_or_else(|| Failure::Denied {
+            reason: "this route has no access to stored objects".to_owned(),
+        })?;
+        Ok(guard.own_visibility())
+    }
+
+    /// The objects that this guard's request may see, by the current rules.
+    pub fn own_visibility(&self) -> Visibility {
+        Visibility::new(&self.authorizer, &self.requester, &self.caller)
+    }
+
     /// The sender of the request.
     pub fn requester(&self) -> &Requester {
         &self.requester
@@ -195,18 +233,25 @@ fn check_unlisted(authorizer: &Authorizer, call: &Call) -> Result<(), Failure> {
     Err(Failure::Denied { reason })
 }
 
-/// Authorizes a request for one of the node's HTTP pages. `page` is its key in the access table.
+/// Authorizes a request for one of the node's HTTP pages. `page` is its key in the access table. Unless the request selects
+/// a project, the page covers all that the caller may describe.
 pub(crate) fn check_page(
     authorizer: &Authorizer,
     page: &str,
     (headers, extensions): (&HeaderMap, &Extensions),
-) -> Result<(), Failure> {
+) -> Result<Visibility, Failure> {
     let requester = authorizer.identify(headers, "anonymous", connection_info(extensions))?;
     let permissions = access::call(page).and_then(|rule| rule.permissions(&[]).ok());
     let permissions = permissions.ok_or_else(|| Failure::Denied {
         reason: format!("`{page}` has no access rule"),
     })?;
-    authorizer.authorize(&requester, 0, &permissions)
+    authorizer.authorize(&requester, 0, &permissions)?;
+    let mut caller = Caller::internal(page);
+    authorizer.enter_project(&requester, headers, &mut caller)?;
+    if !headers.contains_key(PROJECT) {
+        caller.list_all_projects();
+    }
+    Ok(Visibility::new(authorizer, &requester, &caller))
 }
 
 /// A request's source address and client certificate.
