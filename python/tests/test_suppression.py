@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,7 @@ import covey
 from covey import Column
 
 # Compression leaves the first occurrence of a string intact.
-SECRET = "Zk3vQx9TqLw8RbY1"  # noqa: S105
+SECRET = "Zk3vQx9TqLw8RbY1"
 NOTE = Column("note", "string", nullable=True)
 
 
@@ -51,12 +52,10 @@ def erase(client: covey.Client, card: object, *flags: str) -> None:
 
 def has_secret(directory: Path) -> bool:
     for path in directory.rglob("*"):
-        try:
+        # A compaction may replace it.
+        with suppress(FileNotFoundError):
             if path.is_file() and SECRET.encode() in path.read_bytes():
                 return True
-        except FileNotFoundError:
-            # A compaction has replaced it.
-            continue
     return False
 
 

@@ -45,7 +45,7 @@ use peer::encode_schema;
 pub use peer::serve;
 pub use replicas::{run_queries, run_query};
 pub use spine::{SpinePage, SpineRow, SpineRows};
-pub use traces::{Search, TraceMatches, key_text, key_to_string};
+pub use traces::{KeyLayout, KeyMatches, KeyScan, Search, TraceMatches, key_text, key_to_string};
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 
 use covey_runtime::error::Failure;

@@ -3,6 +3,7 @@
 //! Join keys are compared as strings, because a row may have been rejected for the type of its key.
 
 mod raw_keys;
+mod suppressed;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,8 @@ use covey_state::retrieval::POSITION_COLUMN;
 use covey_state::row::{Columns, RowVersion};
 use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
+
+pub use self::suppressed::{KeyLayout, KeyMatches, KeyScan};
 
 /// The number of predictions scanned per reply.
 const PREDICTIONS_PER_PAGE: usize = 200_000;
@@ -95,6 +98,8 @@ pub enum Search {
     },
     /// The number of dead letters or outcomes that a search finds, without the limit of a page. Needs cluster version 3.
     Count(Box<Search>),
+    /// The stored join keys that have an entry in the suppression list. Needs cluster version 3.
+    Suppressed(Box<KeyScan>),
 }
 
 /// A search result. The variant matches the search.
@@ -120,6 +125,8 @@ pub enum TraceMatches {
         /// Where to resume; `None` at the end.
         next: Option<(Timestamp, RequestId)>,
     },
+    /// See [`Search::Suppressed`].
+    Suppressed(Box<KeyMatches>),
 }
 
 /// The string form in which a join key value is compared.
@@ -173,6 +180,7 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
             };
             dead_letters(group, (*view, usize::MAX), is_unmatched).map(into_count)
         }
+        Search::Suppressed(scan) => Ok(TraceMatches::Suppressed(Box::new(scan.run(group)?))),
         Search::Count(search) => find_up_to(group, search, usize::MAX).map(into_count),
     }
 }
@@ -181,7 +189,10 @@ fn into_count(found: TraceMatches) -> TraceMatches {
     match found {
         TraceMatches::DeadLetters(letters) => TraceMatches::Rows(letters.len() as u64),
         TraceMatches::Outcomes(outcomes) => TraceMatches::Rows(outcomes.len() as u64),
-        TraceMatches::Rows(_) | TraceMatches::Predictions { .. } | TraceMatches::Receipts { .. } => found,
+        TraceMatches::Rows(_)
+        | TraceMatches::Predictions { .. }
+        | TraceMatches::Receipts { .. }
+        | TraceMatches::Suppressed(_) => found,
     }
 }
 

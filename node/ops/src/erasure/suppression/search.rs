@@ -1,0 +1,196 @@
+//! Recovers the join keys of suppression entries, by hashing the join keys that the cluster stores.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use covey_cluster::Consistency;
+use covey_features::dataset;
+use covey_features::group::{
+    self, Bounds, KeyLayout, KeyScan, Query, Reply, Search, TraceMatches, key_to_string,
+};
+use covey_runtime::artifacts::LocalArtifact;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{BoxError, Failure, chain};
+use covey_runtime::group_client::GroupWalk;
+use covey_state::registry::Artifact;
+use covey_state::suppression::ListFile;
+use covey_state::{Digest, GroupId, Key, Record, Timestamp, Value};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+
+/// An entity: the position of its layout, and its join keys as strings.
+type EntityStrings = (usize, Vec<String>);
+
+/// What to look for.
+pub(super) struct Wanted {
+    /// The entries.
+    pub(super) list: ListFile,
+    /// The kinds of entities that they may refer to.
+    pub(super) layouts: Vec<KeyLayout>,
+}
+
+/// The result of a search.
+#[derive(Default)]
+pub(super) struct Found {
+    /// The entities that have an entry.
+    pub(super) entities: BTreeSet<EntityStrings>,
+    /// Descriptions of the files that could not be searched.
+    pub(super) unreadable: Vec<String>,
+}
+
+impl Wanted {
+    /// The hash and the erasure time of each entry of an entity.
+    pub(super) fn entries_of(&self, (layout, strings): &EntityStrings) -> BTreeMap<Digest, Timestamp> {
+        let KeyLayout { project, names, .. } = &self.layouts[*layout];
+        let values: Vec<Value> = strings.iter().cloned().map(Value::String).collect();
+        let hashes = self.list.keys.iter().map(|key| key.hash(project, names, &values));
+        hashes
+            .filter_map(|hash| Some((hash, self.list.entries.get(&hash)?.at)))
+            .collect()
+    }
+
+    fn contains(&self, entity: &EntityStrings) -> bool {
+        !self.entries_of(entity).is_empty()
+    }
+}
+
+/// Searches these groups and their descendants, whose copies of the list must be up to date, and all training sets and batch inputs.
+pub(super) async fn find(
+    ctx: &Context,
+    caller: &Caller,
+    wanted: &Arc<Wanted>,
+    roots: Vec<GroupId>,
+) -> Result<Found, Failure> {
+    let mut found = Found::default();
+    for root in roots {
+        let mut walk = GroupWalk::new(root);
+        while let Some(group) = walk.current() {
+            for from in KeyScan::start_keys() {
+                let entities = in_group(ctx, caller, wanted, (group, from)).await?;
+                found.entities.extend(entities);
+            }
+            walk.advance(&ctx.groups, caller).await?;
+        }
+    }
+    for (title, parts) in files(ctx, caller).await? {
+        match in_file(ctx, wanted, &parts).await {
+            Ok(entities) => found.entities.extend(entities),
+            Err(failure) => {
+                let description = format!("{title}, which cannot be read: {}", chain(&failure));
+                found.unreadable.push(description);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Searches a group's records of the same kind as `from`.
+async fn in_group(
+    ctx: &Context,
+    caller: &Caller,
+    wanted: &Wanted,
+    (group, from): (GroupId, Key),
+) -> Result<Vec<EntityStrings>, Failure> {
+    let (mut entities, mut page) = (Vec::new(), Some(from));
+    while let Some(from) = page {
+        let layouts = wanted.layouts.clone();
+        let query = Query::Traces(Search::Suppressed(Box::new(KeyScan { layouts, from })));
+        // Memory for a page from another node is released after the page has been read.
+        let (step, bounds) = (caller.attempt(), Bounds::fresh(Consistency::Linearizable));
+        let (reply, _) = group::run_query(ctx, &step, group, bounds, query).await?;
+        let Reply::Traces(TraceMatches::Suppressed(matches)) = reply else {
+            return Err(Failure::internal(
+                "looking for suppressed entities",
+                "unexpected response type from a group",
+            ));
+        };
+        entities.extend(matches.found.into_iter().filter(|entity| wanted.contains(entity)));
+        page = matches.next;
+    }
+    Ok(entities)
+}
+
+/// The Parquet files that may have join keys as columns, each with a description and its parts.
+async fn files(ctx: &Context, caller: &Caller) -> Result<Vec<(String, Vec<Artifact>)>, Failure> {
+    let mut files = Vec::new();
+    for manifest in dataset::list(ctx, caller, "").await? {
+        if manifest.erased_at.is_none() {
+            let title = format!(
+                "training set `{} version {}`",
+                manifest.spec.name, manifest.version
+            );
+            files.push((title, vec![manifest.artifact]));
+        }
+    }
+    for (_, record) in ctx.groups.list(caller, Key::Job(String::new())).await? {
+        if let Record::Job(job) = record
+            && job.erased_at.is_none()
+            && let Some(batch) = job.spec.batch.as_ref().filter(|batch| !batch.file.is_empty())
+        {
+            files.push((
+                format!("input of batch prediction `{}`", job.id),
+                batch.file.clone(),
+            ));
+        }
+    }
+    Ok(files)
+}
+
+async fn in_file(
+    ctx: &Context,
+    wanted: &Arc<Wanted>,
+    parts: &[Artifact],
+) -> Result<BTreeSet<EntityStrings>, Failure> {
+    let (file, wanted) = (ctx.artifacts.open_lazy(parts)?, Arc::clone(wanted));
+    let found = ctx.compute.run(move || read(file, &wanted)).await;
+    found.map_err(|error| Failure::internal("reading the file", error))
+}
+
+fn read(file: LocalArtifact, wanted: &Wanted) -> Result<BTreeSet<EntityStrings>, BoxError> {
+    let head = covey_files::read_parquet_metadata(&file)?;
+    let (mut present, mut found) = (Vec::new(), BTreeSet::new());
+    for (position, layout) in wanted.layouts.iter().enumerate() {
+        for names in &layout.aliases {
+            if names
+                .iter()
+                .all(|name| head.schema().column_with_name(name).is_some())
+            {
+                present.push((position, names));
+            }
+        }
+    }
+    if present.is_empty() {
+        return Ok(found);
+    }
+    let names = present
+        .iter()
+        .flat_map(|(_, names)| names.iter().map(String::as_str));
+    let columns = ProjectionMask::columns(head.parquet_schema(), names);
+    let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
+    for batch in reader.with_projection(columns).build()? {
+        let batch = batch?;
+        for (position, names) in &present {
+            let entities = distinct_keys(&batch, names)?
+                .into_iter()
+                .map(|keys| (*position, keys));
+            found.extend(entities.filter(|entity| wanted.contains(entity)));
+        }
+    }
+    Ok(found)
+}
+
+/// The distinct values of these columns, as strings.
+fn distinct_keys(batch: &RecordBatch, names: &[String]) -> Result<BTreeSet<Vec<String>>, BoxError> {
+    let mut keys = vec![Vec::new(); batch.num_rows()];
+    for name in names {
+        let column = batch
+            .column_by_name(name)
+            .ok_or("a column in its schema is missing")?;
+        for (key, cell) in keys.iter_mut().zip(covey_files::cells(column, None)?) {
+            key.push(cell.map(|value| key_to_string(&value)).unwrap_or_default());
+        }
+    }
+    Ok(keys.into_iter().collect())
+}
