@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::evolution::StorageSchema;
 use crate::id::{Timestamp, ViewId};
 use crate::load::Loads;
+use crate::project::local_name;
 use crate::slot::Span;
 use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
@@ -291,11 +292,12 @@ pub fn is_lookup_key(name: &str) -> bool {
 }
 
 impl ViewSelection {
-    /// The name of a feature in vectors: `view__feature`, and `role__view__feature` if there is a role.
+    /// The name of a feature in vectors: `view__feature`, and `role__view__feature` if there is a role. It omits the view's project.
     pub fn name_of(&self, feature: &str) -> String {
+        let view = local_name(&self.view);
         match &self.role {
-            Some(role) => format!("{role}__{}__{feature}", self.view),
-            None => format!("{}__{feature}", self.view),
+            Some(role) => format!("{role}__{view}__{feature}"),
+            None => format!("{view}__{feature}"),
         }
     }
 

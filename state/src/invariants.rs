@@ -10,6 +10,7 @@ mod comparison;
 mod drift;
 mod features;
 mod labels;
+mod projects;
 mod registry;
 mod requests;
 mod sources;
@@ -186,6 +187,14 @@ pub const ALL: &[Invariant] = &[
     Invariant {
         name: "ASSIGNED_ROLES_EXIST",
         check: access::assigned_roles_exist,
+    },
+    Invariant {
+        name: "REFERENCES_STAY_IN_THEIR_PROJECT",
+        check: projects::references_stay_in_their_project,
+    },
+    Invariant {
+        name: "GRANTS_NAME_EXISTING_PROJECTS",
+        check: projects::grants_name_existing_projects,
     },
     Invariant {
         name: "SECRETS_ARE_UNIQUE",

@@ -68,8 +68,8 @@ pub use self::drift::{
     EARLY_LABELS_MAX, FLUSH_DAYS_MAX, LABELS_MAX, PREDICTIONS_MAX, RETAINED_OUTCOMES_MAX,
     RETAINED_PREDICTIONS_MAX, RETAINED_WINDOWS_MAX, WINDOWS_MAX,
 };
-pub(crate) use self::field::is_label;
-pub use self::field::{NAME_LENGTH_MAX, TEXT_BYTES_MAX, check_name};
+pub use self::field::{NAME_LENGTH_MAX, TEXT_BYTES_MAX, check_name, check_object_name};
+pub(crate) use self::field::{abbreviate, is_label};
 pub use self::job::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, STEPS_MAX};
 pub use self::rows::row_error;
 pub use self::rows::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX, row_validator};
@@ -141,8 +141,9 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     })
 }
 
-/// Decides a command, and rejects it if a definition that it writes violates data residency.
+/// Decides a command, and rejects it if a definition that it writes leaves its project or violates data residency.
 fn decide_within_regions(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
+    project::check_references(draft, &request.command)?;
     let output = decide(draft, request)?;
     if !request.command.is_high_volume() {
         residency::check_definitions(draft)?;

@@ -4,6 +4,7 @@
 //! graph need no project field. The project `default` always exists, and holds the objects with unqualified names.
 
 mod name;
+mod references;
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Timestamp;
 
 pub use self::name::{DEFAULT_PROJECT, SEPARATOR, Scope, local_name, project_of, qualify, split};
+pub use self::references::Definition;
 
 /// Maximum number of projects, including deleted ones.
 pub const PROJECTS_MAX: usize = 10_000;

@@ -10,9 +10,10 @@ use crate::id::Timestamp;
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::{check_label, check_limit, check_name, check_text, ensure, invalid};
+use crate::plan::field::{check_label, check_limit, check_object_name, check_text, ensure, invalid};
 use crate::rejection::Rejection;
 use crate::topology::Cluster;
+use crate::version::ClusterVersion;
 use crate::window::{DAY, MINUTE};
 
 /// Maximum time that a rule can require a condition to hold before firing.
@@ -72,7 +73,7 @@ fn require_rule(draft: &Draft<'_>, name: &str) -> Result<AlertRuleState, PlanErr
 }
 
 fn put(draft: &mut Draft<'_>, rule: &AlertRule) -> Result<(), PlanError> {
-    check(rule)?;
+    check(rule, draft.version)?;
     let key = Key::AlertRule(rule.name.clone());
     let existing = draft.get::<AlertRuleState>(&key)?;
     if existing.as_ref().is_some_and(|existing| existing.rule == *rule) {
@@ -93,8 +94,8 @@ fn put(draft: &mut Draft<'_>, rule: &AlertRule) -> Result<(), PlanError> {
     Ok(())
 }
 
-fn check(rule: &AlertRule) -> Result<(), Rejection> {
-    check_name("name", &rule.name)?;
+fn check(rule: &AlertRule, version: ClusterVersion) -> Result<(), Rejection> {
+    check_object_name(version, "name", &rule.name)?;
     check_text("of", &rule.of)?;
     check_limit(rule.receivers.len(), RECEIVERS_MAX, "receivers of an alert rule")?;
     rule.receivers

@@ -10,7 +10,7 @@ mod stream;
 mod transformations;
 mod vector_index;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::catalog::{
@@ -22,9 +22,11 @@ use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
-    check_column_name, check_label, check_limit, check_name, check_text, conflict, ensure, invalid,
+    check_column_name, check_label, check_limit, check_name, check_object_name, check_text, conflict, ensure,
+    invalid,
 };
 use crate::plan::{backfill, namespace, topology};
+use crate::project::local_name;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::value::DataType;
@@ -53,7 +55,7 @@ fn check_annotations(annotations: &Annotations) -> Result<(), Rejection> {
 /// Declares an entity, or changes its description.
 pub(super) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
     topology::cluster(draft)?;
-    check_name("name", &entity.name)?;
+    check_object_name(draft.version, "name", &entity.name)?;
     check_text("description", &entity.description)?;
     check_annotations(&entity.annotations)?;
     ensure(!entity.join_keys.is_empty(), "join_keys", || {
@@ -107,7 +109,7 @@ pub(super) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
 /// Declares a view, or a new schema version of it.
 pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanResult {
     let mut cluster = topology::cluster(draft)?;
-    check_name("name", &definition.name)?;
+    check_object_name(draft.version, "name", &definition.name)?;
     let entity: Entity = draft.require(
         &Key::Entity(definition.entity.clone()),
         "entity",
@@ -220,7 +222,7 @@ fn check_request_type(
 /// Declares or changes a feature service.
 pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> PlanResult {
     topology::cluster(draft)?;
-    check_name("name", &service.name)?;
+    check_object_name(draft.version, "name", &service.name)?;
     check_text("description", &service.description)?;
     check_annotations(&service.annotations)?;
     check_limit(service.views.len(), COLUMNS_MAX, "views of a service")?;
@@ -229,6 +231,9 @@ pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
         COLUMNS_MAX,
         "request features of a service",
     )?;
+    if draft.version >= ClusterVersion::V3 {
+        check_local_names(&service.views)?;
+    }
     let mut features = BTreeSet::new();
     for (position, selection) in service.views.iter().enumerate() {
         check_selection(draft, &format!("views[{position}]"), selection, &mut features)?;
@@ -294,6 +299,21 @@ pub(super) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> P
     }
     draft.put(key, schema.clone());
     Ok(CommandOutput::Done)
+}
+
+/// Rejects views of different projects whose features would have the same prefix.
+fn check_local_names(selections: &[ViewSelection]) -> Result<(), Rejection> {
+    let mut views = BTreeMap::new();
+    for (position, selection) in selections.iter().enumerate() {
+        let (view, local) = (&selection.view, local_name(&selection.view));
+        let first = *views.entry((&selection.role, local)).or_insert(view);
+        ensure(first == view, &format!("views[{position}].role"), || {
+            format!(
+                "the features of views `{first}` and `{view}` both begin with `{local}__`; give one of them a `role`"
+            )
+        })?;
+    }
+    Ok(())
 }
 
 fn check_selection(

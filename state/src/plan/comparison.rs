@@ -15,13 +15,13 @@ use crate::monitor::PredictionRecord;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::drift::check_retention;
-use crate::plan::field::{check_finite, check_limit, check_name, check_text};
+use crate::plan::field::{check_finite, check_limit, check_object_name, check_text};
 use crate::rejection::Rejection;
 
 /// Adds or discards score pairs. Returns how many the rollout has afterwards.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &PairCommand) -> PlanResult {
     let (name, rollout) = (command.deployment.as_str(), command.rollout);
-    check_name("deployment", name)?;
+    check_object_name(draft.version, "deployment", name)?;
     let mut stored = draft.get::<PairSet>(&Key::PairSet(name.to_owned()))?;
     if stored.is_some_and(|set| set.rollout > rollout) {
         return Ok(CommandOutput::Number(0));

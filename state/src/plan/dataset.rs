@@ -9,10 +9,11 @@ use crate::graph::Kind;
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::{check_limit, check_name, check_text, ensure};
+use crate::plan::field::{check_limit, check_object_name, check_text, ensure};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
 use crate::state_reader::Fault;
+use crate::version::ClusterVersion;
 
 /// Maximum number of columns, and of partitions, per dataset.
 const PARTS_MAX: usize = 65_536;
@@ -24,7 +25,7 @@ pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> PlanResu
 
 /// Stores a manifest under the next version number, and returns that number.
 pub(super) fn register(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> Result<u64, PlanError> {
-    check(manifest)?;
+    check(manifest, draft.version)?;
     let name = &manifest.spec.name;
     let version = last_version(draft, name)? + 1;
     let registered = DatasetManifest {
@@ -46,9 +47,9 @@ pub(super) fn last_version(draft: &Draft<'_>, name: &str) -> Result<u64, Fault> 
 }
 
 /// Rejects a manifest that contradicts itself or exceeds a limit.
-pub(super) fn check(manifest: &DatasetManifest) -> Result<(), Rejection> {
-    check_name("spec.name", &manifest.spec.name)?;
-    check_name("spec.service", &manifest.spec.service)?;
+pub(super) fn check(manifest: &DatasetManifest, version: ClusterVersion) -> Result<(), Rejection> {
+    check_object_name(version, "spec.name", &manifest.spec.name)?;
+    check_object_name(version, "spec.service", &manifest.spec.service)?;
     check_artifact("artifact", &manifest.artifact)?;
     check_limit(manifest.columns.len(), PARTS_MAX, "columns of a dataset")?;
     check_limit(manifest.partitions.len(), PARTS_MAX, "partitions of a dataset")?;

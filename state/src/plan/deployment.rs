@@ -19,7 +19,9 @@ use crate::labels::{DefaultLabel, LabelPolicy};
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::drift::check_retention;
-use crate::plan::field::{check_finite, check_limit, check_name, check_text, conflict, ensure, wrong_state};
+use crate::plan::field::{
+    check_finite, check_limit, check_name, check_object_name, check_text, conflict, ensure, wrong_state,
+};
 use crate::plan::topology;
 use crate::prediction_log::{LogSample, PREDICTION_LOG_RETENTION_MICROS};
 use crate::receipt::{RESULT_BYTES_MAX, Receipt};
@@ -41,7 +43,7 @@ pub const QUEUE_LIMIT_MAX: u32 = 1_000_000;
 /// Declares or changes a deployment.
 pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
     topology::cluster(draft)?;
-    check(spec)?;
+    check_at(spec, draft.version)?;
     let key = Key::Deployment(spec.name.clone());
     let existing = draft.get::<DeploymentRecord>(&key)?;
     if let Some(existing) = existing.as_ref().filter(|existing| existing.spec == *spec) {
@@ -189,8 +191,12 @@ fn check_unmonitored(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
 
 /// Validates a declaration in isolation. Only the models' own groups can check that they exist and are compatible.
 pub fn check(spec: &Deployment) -> Result<(), Rejection> {
-    check_name("name", &spec.name)?;
-    check_name("model", &spec.model)?;
+    check_at(spec, ClusterVersion::CURRENT)
+}
+
+fn check_at(spec: &Deployment, version: ClusterVersion) -> Result<(), Rejection> {
+    check_object_name(version, "name", &spec.name)?;
+    check_object_name(version, "model", &spec.model)?;
     check_target("target", &spec.target)?;
     ensure((1..=REPLICAS_MAX).contains(&spec.replicas), "replicas", || {
         format!("{} is not a number from 1 to {REPLICAS_MAX}", spec.replicas)
@@ -223,7 +229,7 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
         || format!("{} is not a number from 1 to {QUEUE_LIMIT_MAX}", spec.queue_limit),
     )?;
     if let Some(ensemble) = &spec.ensemble {
-        ensemble::check(&spec.primary(), ensemble)?;
+        ensemble::check(&spec.primary(), ensemble, version)?;
     }
     if let Some(settings) = &spec.retrieval {
         retrieval::check(spec, settings)?;

@@ -20,7 +20,7 @@ use crate::monitor::{
 use crate::output::CommandOutput;
 use crate::pipeline::Pipeline;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::{check_limit, check_name, check_text, ensure, invalid};
+use crate::plan::field::{check_limit, check_object_name, check_text, ensure, invalid};
 use crate::prediction_log::ServedBatch;
 use crate::record::Record;
 use crate::registry::VersionId;
@@ -52,7 +52,7 @@ type Touched<'a> = BTreeMap<(Timestamp, &'a VersionId), DriftWindow>;
 
 /// Declares or changes a monitor.
 pub(super) fn put_monitor(draft: &mut Draft<'_>, monitor: &Monitor) -> PlanResult {
-    check_monitor(monitor)?;
+    check_monitor(monitor, draft.version)?;
     let deployment = &monitor.deployment;
     draft.require::<DeploymentRecord>(&Key::Deployment(deployment.clone()), "deployment", deployment)?;
     if let Some(pipeline) = &monitor.pipeline {
@@ -81,7 +81,7 @@ pub(super) fn flush(
     deltas: Deltas<'_>,
     (predictions, served): (&[LoggedPrediction], Option<&ServedBatch>),
 ) -> PlanResult {
-    check_name("deployment", deployment)?;
+    check_object_name(draft.version, "deployment", deployment)?;
     check_deltas(deltas)?;
     check_limit(predictions.len(), PREDICTIONS_MAX, "predictions of one flush")?;
     ensure(predictions.is_empty() || served.is_none(), "predictions", || {
@@ -353,8 +353,8 @@ fn check_window(field: &str, micros: i64) -> Result<(), Rejection> {
     })
 }
 
-fn check_monitor(monitor: &Monitor) -> Result<(), Rejection> {
-    check_name("name", &monitor.name)?;
+fn check_monitor(monitor: &Monitor, version: ClusterVersion) -> Result<(), Rejection> {
+    check_object_name(version, "name", &monitor.name)?;
     check_window("window_micros", monitor.window_micros)?;
     monitor
         .quality

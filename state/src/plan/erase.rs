@@ -177,7 +177,7 @@ fn rewrite(draft: &mut Draft<'_>, name: &str, versions: &[DatasetManifest]) -> R
     let key = |version: u64| Key::Dataset(name.to_owned(), version);
     let (mut successors, mut originals, mut previous) = (Vec::new(), Vec::new(), 0);
     for manifest in versions {
-        super::dataset::check(manifest)?;
+        super::dataset::check(manifest, draft.version)?;
         let from = manifest.rewritten.map_or(0, |rewrite| rewrite.from);
         ensure(manifest.spec.name == name && from > previous, "versions", || {
             format!("each must be rewritten from a later version of `{name}` than the one before it")

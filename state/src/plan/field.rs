@@ -1,6 +1,8 @@
 //! Field validators and rejection constructors.
 
+use crate::project::{DEFAULT_PROJECT, SEPARATOR};
 use crate::rejection::Rejection;
+use crate::version::ClusterVersion;
 
 /// Maximum name length.
 pub const NAME_LENGTH_MAX: usize = 63;
@@ -94,6 +96,17 @@ pub fn check_name(field: &str, name: &str) -> Result<(), Rejection> {
     })
 }
 
+/// Validates the stored name of an object that a project owns: a name, or since cluster version 3 also `PROJECT.NAME`.
+pub fn check_object_name(version: ClusterVersion, field: &str, name: &str) -> Result<(), Rejection> {
+    let is_project = |prefix: &str| prefix != DEFAULT_PROJECT && check_name(field, prefix).is_ok();
+    match name.split_once(SEPARATOR) {
+        Some((project, local)) if version >= ClusterVersion::V3 && is_project(project) => {
+            check_name(field, local)
+        }
+        Some(_) | None => check_name(field, name),
+    }
+}
+
 /// The timestamp columns that every row has.
 const TIME_COLUMNS: [&str; 2] = ["event_time", "created_time"];
 
@@ -154,7 +167,7 @@ pub(super) fn check_finite(field: &str, number: f64) -> Result<(), Rejection> {
 }
 
 /// Truncates a string for use in a message.
-pub(super) fn abbreviate(text: &str) -> String {
+pub(crate) fn abbreviate(text: &str) -> String {
     match text.char_indices().nth(QUOTED_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

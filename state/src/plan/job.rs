@@ -20,7 +20,8 @@ use crate::output::CommandOutput;
 use crate::output_files::OutputFiles;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
-    check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, wrong_state,
+    check_finite, check_limit, check_name, check_object_name, check_text, check_token, conflict, ensure,
+    wrong_state,
 };
 use crate::plan::registry::{check_artifact, check_numbers, check_strings};
 use crate::record::Record;
@@ -40,7 +41,7 @@ const EXCLUDED_MAX: usize = 10_000;
 /// Submits a job.
 pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> PlanResult {
     check_token("id", id)?;
-    check_spec(spec)?;
+    check_spec(spec, draft.version)?;
     let key = Key::Job(id.to_owned());
     if draft.get::<Job>(&key)?.is_some() {
         return Err(Rejection::Exists {
@@ -265,21 +266,21 @@ fn require_epoch(draft: &Draft<'_>, id: &str, epoch: u64) -> Result<Job, PlanErr
     Ok(job)
 }
 
-fn check_spec(spec: &JobSpec) -> Result<(), Rejection> {
+fn check_spec(spec: &JobSpec, version: ClusterVersion) -> Result<(), Rejection> {
     if let Some(dataset_build) = &spec.build {
-        return build::check(spec, dataset_build);
+        return build::check(spec, dataset_build, version);
     }
     if let Some(run) = &spec.run {
         return custom::check(spec, run);
     }
     if let Some(prediction) = &spec.batch {
-        return batch::check(spec, prediction);
+        return batch::check(spec, prediction, version);
     }
-    check_name("dataset", &spec.dataset)?;
+    check_object_name(version, "dataset", &spec.dataset)?;
     ensure(spec.dataset_version > 0, "dataset_version", || {
         "versions count from 1".to_owned()
     })?;
-    check_name("model", &spec.model)?;
+    check_object_name(version, "model", &spec.model)?;
     check_token("algorithm", &spec.algorithm)?;
     check_numbers("parameters", &spec.parameters)?;
     check_strings("parameters", &spec.text_parameters)?;

@@ -15,7 +15,8 @@ use crate::output::CommandOutput;
 use crate::pipeline::{FinishGate, GateResult, LEGACY_GATE_METRICS, Pipeline, PipelineRun, Stage};
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
-    check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, invalid, wrong_state,
+    check_finite, check_limit, check_name, check_object_name, check_text, check_token, conflict, ensure,
+    invalid, wrong_state,
 };
 use crate::plan::registry::{check_numbers, check_strings};
 use crate::plan::{comparison, job, topology};
@@ -258,14 +259,14 @@ fn stage_name(stage: &Stage) -> &'static str {
 }
 
 fn check(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), Rejection> {
-    check_name("name", &pipeline.name)?;
+    check_object_name(version, "name", &pipeline.name)?;
     ensure(!pipeline.paused || pipeline.schedule.is_some(), "paused", || {
         "only a pipeline with a `schedule` can be paused".to_owned()
     })?;
     let Some(predict) = &pipeline.predict else {
         return check_retraining(pipeline, version);
     };
-    predict::check(pipeline, predict)?;
+    predict::check(pipeline, predict, version)?;
     check_cooldown(pipeline)?;
     check_schedule(pipeline)
 }
@@ -286,9 +287,9 @@ fn check_schedule(pipeline: &Pipeline) -> Result<(), Rejection> {
 }
 
 fn check_retraining(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), Rejection> {
-    check_name("model", &pipeline.model)?;
+    check_object_name(version, "model", &pipeline.model)?;
     check_name("alias", &pipeline.alias)?;
-    check_name("dataset", &pipeline.dataset)?;
+    check_object_name(version, "dataset", &pipeline.dataset)?;
     if let Some(program) = &pipeline.run {
         let has_no_settings = pipeline.parameters.is_empty() && pipeline.text_parameters.is_empty();
         let is_exclusive = pipeline.algorithm.is_empty() && has_no_settings && pipeline.exclude.is_empty();

@@ -7,19 +7,24 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::ops::ControlFlow;
 
+use crate::access::{ObjectKind, Rules};
 use crate::catalog::InstalledView;
+use crate::command::Command;
 use crate::graph::{Graph, Kind, used_by};
 use crate::key::Key;
+use crate::lifecycle::LifecycleCommand;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{abbreviate, check_limit, check_name, check_text, ensure, invalid};
 use crate::plan::{access, namespace, topology};
 use crate::project::{
-    DEFAULT_PROJECT, LOCATIONS_MAX, PROJECTS_MAX, Project, ProjectCommand, Share, project_of, qualify,
+    DEFAULT_PROJECT, LOCATIONS_MAX, PROJECTS_MAX, Project, ProjectCommand, SEPARATOR, Share, project_of,
+    qualify,
 };
 use crate::record::Record;
 use crate::state_reader::Fault;
 use crate::tracking::Experiment;
+use crate::version::ClusterVersion;
 
 /// The first key of a kind for a name.
 type KeyOf = fn(String) -> Key;
@@ -61,6 +66,44 @@ pub(super) fn require(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
         draft.require::<Project>(&Key::Project(name.to_owned()), "project", &abbreviate(name))?;
     }
     Ok(())
+}
+
+/// Rejects a definition in this group whose project does not exist, or that refers to an object that its project may not use.
+pub(super) fn check_references(draft: &Draft<'_>, command: &Command) -> Result<(), PlanError> {
+    let is_for_control_group = matches!(
+        command,
+        Command::PutEntity(_)
+            | Command::PutView(_)
+            | Command::PutService(_)
+            | Command::Lifecycle(LifecycleCommand::Apply(_))
+            | Command::PutDeployment(_)
+            | Command::PutMonitor(_)
+            | Command::PutPipeline(_)
+            | Command::Alert(_)
+    );
+    if !is_for_control_group || draft.version < ClusterVersion::V3 {
+        return Ok(());
+    }
+    let definitions = command.qualified_definitions();
+    if !definitions.is_empty() {
+        let rules = Rules::read(draft.view())?;
+        definitions.iter().try_for_each(|it| it.check(&rules))?;
+    }
+    Ok(())
+}
+
+/// Rejects an experiment name in a deleted project, or in another project than the experiment's current name.
+pub(super) fn check_experiment(draft: &Draft<'_>, current: &str, name: &str) -> Result<(), PlanError> {
+    if draft.version < ClusterVersion::V3 || !(current.contains(SEPARATOR) || name.contains(SEPARATOR)) {
+        return Ok(());
+    }
+    let rules = Rules::read(draft.view())?;
+    let [before, after] = [current, name].map(|it| rules.project_of(ObjectKind::Experiment, it));
+    ensure(before == after, "name", || {
+        let name = abbreviate(name);
+        format!("`{name}` would move the experiment from project `{before}` to `{after}`")
+    })?;
+    require(draft, after)
 }
 
 fn put(draft: &mut Draft<'_>, project: &Project) -> Result<(), PlanError> {
@@ -203,14 +246,8 @@ fn share(draft: &mut Draft<'_>, name: &str, projects: &BTreeSet<String>) -> Resu
         return Ok(());
     }
     if !before.is_subset(projects) {
-        let mut graph = Graph::default();
-        for from in Graph::control_keys() {
-            for (key, record) in draft.list(&from)? {
-                graph.add(&key, &record);
-            }
-        }
-        let removed = |project: &str| before.contains(project) && !projects.contains(project);
-        graph.check_unused_in(&Kind::View.named(name), &removed)?;
+        let is_removed = |project: &str| before.contains(project) && !projects.contains(project);
+        withdraw(draft, name, &is_removed)?;
     }
     if projects.is_empty() {
         draft.delete(key);
@@ -223,4 +260,21 @@ fn share(draft: &mut Draft<'_>, name: &str, projects: &BTreeSet<String>) -> Resu
     };
     draft.put(key, share);
     Ok(())
+}
+
+/// Takes a view from some projects, unless they use it. Deletes their revisions that read it, so that none can be pinned again.
+fn withdraw(draft: &mut Draft<'_>, view: &str, is_removed: &dyn Fn(&str) -> bool) -> Result<(), PlanError> {
+    let mut graph = Graph::default();
+    for from in Graph::control_keys() {
+        for (key, record) in draft.list(&from)? {
+            graph.add(&key, &record);
+            if let Record::Revision(revision) = record
+                && revision.views.contains_key(view)
+                && is_removed(project_of(&revision.service.name))
+            {
+                draft.delete(key);
+            }
+        }
+    }
+    Ok(graph.check_unused_in(&Kind::View.named(view), is_removed)?)
 }

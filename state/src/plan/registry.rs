@@ -10,7 +10,8 @@ use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::{
-    check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, invalid,
+    check_finite, check_limit, check_name, check_object_name, check_text, check_token, conflict, ensure,
+    invalid,
 };
 use crate::plan::protection;
 use crate::registry::{AliasMove, Artifact, Model, ModelVersion, VersionSpec};
@@ -21,7 +22,7 @@ const PARTS_MAX: usize = 10_000;
 
 /// Registers a model.
 pub(super) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str) -> PlanResult {
-    check_name("name", name)?;
+    check_object_name(draft.version, "name", name)?;
     check_text("description", description)?;
     let key = Key::Model(name.to_owned());
     if draft.get::<Model>(&key)?.is_some() {

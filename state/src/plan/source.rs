@@ -8,7 +8,7 @@ mod options;
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanResult};
-use crate::plan::field::{check_limit, check_name, check_text, conflict, ensure};
+use crate::plan::field::{check_limit, check_name, check_object_name, check_text, conflict, ensure};
 use crate::rejection::Rejection;
 use crate::source::{MARKS_MAX, Source, SourceCommand, SourceRecord, SourceReport, SourceStatus};
 use crate::version::ClusterVersion;
@@ -29,7 +29,7 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &SourceCommand) -> PlanResu
 }
 
 fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
-    check(source)?;
+    check(source, draft.version)?;
     let (key, index) = (Key::Source(source.name.clone()), draft.position.index);
     let mut state = match draft.get::<SourceRecord>(&key)? {
         Some(existing) if existing.source == *source => return Ok(CommandOutput::Done),
@@ -60,9 +60,9 @@ fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
     Ok(CommandOutput::Done)
 }
 
-fn check(source: &Source) -> Result<(), Rejection> {
-    check_name("name", &source.name)?;
-    check_name("view", &source.view)?;
+fn check(source: &Source, version: ClusterVersion) -> Result<(), Rejection> {
+    check_object_name(version, "name", &source.name)?;
+    check_object_name(version, "view", &source.view)?;
     check_text("from", &source.from)?;
     check_limit(source.rename.len(), COLUMNS_MAX, "columns that a source renames")?;
     for (from, to) in &source.rename {

@@ -3,7 +3,7 @@
 use crate::catalog::{FeatureView, InstalledView, JoinKey};
 use crate::key::Key;
 use crate::plan::draft::{Draft, PlanError};
-use crate::plan::field::{check_limit, check_name, ensure};
+use crate::plan::field::{check_limit, check_object_name, ensure};
 use crate::rejection::Rejection;
 use crate::stream::{STREAM_VIEWS_MAX, common_type, members};
 use crate::version::ClusterVersion;
@@ -28,7 +28,7 @@ pub(super) fn check(
     let Some(stream) = &view.stream else {
         return Ok(());
     };
-    check_name("stream", stream)?;
+    check_object_name(draft.version, "stream", stream)?;
     let is_taken = *stream == view.name || others.iter().any(|other| other.definition.name == *stream);
     ensure(!is_taken, "stream", || {
         format!("`{stream}` is the name of a view; choose another name")

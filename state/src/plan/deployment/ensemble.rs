@@ -4,11 +4,12 @@ use crate::ensemble::{
     Case, Ensemble, EnsembleStrategy, Fallback, MEMBERS_MAX, Member, Step, WeightedMember,
 };
 use crate::plan::deployment::check_target;
-use crate::plan::field::{check_finite, check_limit, check_name, check_text, ensure, invalid};
+use crate::plan::field::{check_finite, check_limit, check_object_name, check_text, ensure, invalid};
 use crate::rejection::Rejection;
+use crate::version::ClusterVersion;
 
 /// Validates an ensemble whose primary model is `primary`.
-pub(super) fn check(primary: &Member, ensemble: &Ensemble) -> Result<(), Rejection> {
+pub(super) fn check(primary: &Member, ensemble: &Ensemble, version: ClusterVersion) -> Result<(), Rejection> {
     let members = ensemble.members();
     let others = members.len() + usize::from(ensemble.fallback_member().is_some());
     check_limit(others, MEMBERS_MAX, "other models of a deployment")?;
@@ -18,10 +19,10 @@ pub(super) fn check(primary: &Member, ensemble: &Ensemble) -> Result<(), Rejecti
         || "it names no other model and no fallback".to_owned(),
     )?;
     if let Some(service) = &ensemble.service {
-        check_name("ensemble.service", service)?;
+        check_object_name(version, "ensemble.service", service)?;
     }
     for (field, member) in members {
-        check_member(&field, member)?;
+        check_member(&field, member, version)?;
     }
     check_steps(&ensemble.steps)?;
     match &ensemble.choice {
@@ -33,7 +34,7 @@ pub(super) fn check(primary: &Member, ensemble: &Ensemble) -> Result<(), Rejecti
         None => Ok(()),
         Some(Fallback::Value(value)) => check_finite("ensemble.fallback.value", *value),
         Some(Fallback::Model(member)) => {
-            check_member("ensemble.fallback", member)?;
+            check_member("ensemble.fallback", member, version)?;
             ensure(member != primary, "ensemble.fallback.member", || {
                 "it is the model that it stands in for".to_owned()
             })
@@ -41,8 +42,8 @@ pub(super) fn check(primary: &Member, ensemble: &Ensemble) -> Result<(), Rejecti
     }
 }
 
-fn check_member(field: &str, member: &Member) -> Result<(), Rejection> {
-    check_name(&format!("{field}.member.model"), &member.model)?;
+fn check_member(field: &str, member: &Member, version: ClusterVersion) -> Result<(), Rejection> {
+    check_object_name(version, &format!("{field}.member.model"), &member.model)?;
     check_target(&format!("{field}.member"), &member.target)
 }
 

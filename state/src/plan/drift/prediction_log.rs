@@ -14,7 +14,7 @@ use crate::key::Key;
 use crate::monitor::{DriftBook, Outcome, PredictionRecord};
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
-use crate::plan::field::{TEXT_BYTES_MAX, check_limit, check_name, check_text, ensure, wrong_state};
+use crate::plan::field::{TEXT_BYTES_MAX, check_limit, check_object_name, check_text, ensure, wrong_state};
 use crate::prediction_log::{
     JoinedLabel, LogBatch, LogCommand, LogSpread, ServedBatch, ServedPrediction, ServedRows,
     slot_of_prediction,
@@ -120,7 +120,7 @@ pub(in crate::plan) fn change_log(draft: &mut Draft<'_>, command: &LogCommand) -
 }
 
 fn spread(draft: &mut Draft<'_>, deployment: &str) -> PlanResult {
-    check_name("deployment", deployment)?;
+    check_object_name(draft.version, "deployment", deployment)?;
     let mut summary = read_summary(draft, deployment)?;
     if let Some(spread) = summary.spread {
         return Ok(CommandOutput::Number(spread.has_earlier_ids.into()));
@@ -140,7 +140,7 @@ fn spread(draft: &mut Draft<'_>, deployment: &str) -> PlanResult {
 /// Stores the tables whose records do not exist yet, so that a repeated flush never replaces a record.
 fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
     let deployment = batch.deployment.as_str();
-    check_name("deployment", deployment)?;
+    check_object_name(draft.version, "deployment", deployment)?;
     let (mut tables, mut ordinals) = (Vec::new(), BTreeSet::new());
     for table in &batch.tables {
         let ordinal = table.ordinal;

@@ -1,9 +1,10 @@
 //! Validates batch prediction jobs.
 
 use crate::job::{BatchPrediction, JobSpec, RowTime};
-use crate::plan::field::{check_limit, check_name, check_text, ensure};
+use crate::plan::field::{check_limit, check_object_name, check_text, ensure};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
+use crate::version::ClusterVersion;
 
 /// Maximum number of parts in the input file.
 pub const FILE_PARTS_MAX: usize = 16;
@@ -13,12 +14,16 @@ pub(super) const RESULT_PARTS_MAX: usize = 64;
 pub const BATCH_CHUNKS_MAX: u64 = 20_000;
 
 /// Validates a batch prediction's input, model and chunking.
-pub(super) fn check(spec: &JobSpec, batch: &BatchPrediction) -> Result<(), Rejection> {
-    check_name("model", &spec.model)?;
+pub(super) fn check(
+    spec: &JobSpec,
+    batch: &BatchPrediction,
+    version: ClusterVersion,
+) -> Result<(), Rejection> {
+    check_object_name(version, "model", &spec.model)?;
     if !spec.dataset.is_empty() {
-        check_name("dataset", &spec.dataset)?;
+        check_object_name(version, "dataset", &spec.dataset)?;
     }
-    check_name("batch.deployment", &batch.deployment)?;
+    check_object_name(version, "batch.deployment", &batch.deployment)?;
     ensure(batch.version > 0, "batch.version", || {
         "versions count from 1".to_owned()
     })?;

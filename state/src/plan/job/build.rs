@@ -8,13 +8,14 @@ use crate::job::{DatasetBuild, JobSpec, RegisterBuild};
 use crate::output::CommandOutput;
 use crate::plan::dataset;
 use crate::plan::draft::{Draft, PlanResult};
-use crate::plan::field::{check_limit, check_name, ensure};
+use crate::plan::field::{check_limit, check_object_name, ensure};
 use crate::rejection::Rejection;
+use crate::version::ClusterVersion;
 
 /// Validates a build before it is submitted.
-pub(super) fn check(spec: &JobSpec, build: &DatasetBuild) -> Result<(), Rejection> {
-    check_name("spec.name", &build.spec.name)?;
-    check_name("spec.service", &build.spec.service)?;
+pub(super) fn check(spec: &JobSpec, build: &DatasetBuild, version: ClusterVersion) -> Result<(), Rejection> {
+    check_object_name(version, "spec.name", &build.spec.name)?;
+    check_object_name(version, "spec.service", &build.spec.service)?;
     ensure(*spec == JobSpec::for_build(build.clone()), "spec", || {
         "a dataset build cannot have the settings of another kind of job".to_owned()
     })?;

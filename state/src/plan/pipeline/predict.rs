@@ -5,16 +5,21 @@ use crate::dataset::{HORIZON_COLUMN, TARGET_TIME_COLUMN};
 use crate::key::Key;
 use crate::pipeline::{Pipeline, Predict, PredictInput};
 use crate::plan::draft::{Draft, PlanError};
-use crate::plan::field::{check_name, ensure};
+use crate::plan::field::{check_object_name, ensure};
 use crate::rejection::Rejection;
+use crate::version::ClusterVersion;
 
 /// Validates the names, and rejects the settings of a retraining pipeline.
-pub(super) fn check(pipeline: &Pipeline, predict: &Predict) -> Result<(), Rejection> {
-    check_name("predict.deployment", &predict.deployment)?;
-    check_name("predict.into", &predict.into)?;
+pub(super) fn check(
+    pipeline: &Pipeline,
+    predict: &Predict,
+    version: ClusterVersion,
+) -> Result<(), Rejection> {
+    check_object_name(version, "predict.deployment", &predict.deployment)?;
+    check_object_name(version, "predict.into", &predict.into)?;
     match &predict.input {
-        PredictInput::Entities(view) => check_name("predict.entities", view)?,
-        PredictInput::Grid(dataset) => check_name("predict.grid", dataset)?,
+        PredictInput::Entities(view) => check_object_name(version, "predict.entities", view)?,
+        PredictInput::Grid(dataset) => check_object_name(version, "predict.grid", dataset)?,
     }
     let unset = [
         ("model", pipeline.model.is_empty()),

@@ -9,8 +9,8 @@ use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, wrong_state};
-use crate::plan::topology;
 use crate::plan::tracking::{check_length, check_tag, check_title};
+use crate::plan::{project, topology};
 use crate::rejection::Rejection;
 use crate::tracking::{
     EXPERIMENT_TAGS_MAX, EXPERIMENTS_MAX, Experiment, ExperimentChange, SOFT_DELETE_RETENTION_MICROS,
@@ -37,6 +37,7 @@ pub(super) fn create(
     )?;
     tags.iter().try_for_each(|(name, text)| check_tag(name, text))?;
     check_limit(tags.len(), EXPERIMENT_TAGS_MAX, "tags of an experiment")?;
+    project::check_experiment(draft, name, name)?;
     check_name_available(draft, name)?;
     check_limit(count(draft)? + 1, EXPERIMENTS_MAX, "experiments")?;
     let id = draft
@@ -77,7 +78,10 @@ pub(super) fn change(draft: &mut Draft<'_>, id: u64, change: &ExperimentChange) 
             experiment.deleted_at = Some(draft.now);
             draft.schedule_deletion(SOFT_DELETE_RETENTION_MICROS, Expiry::Experiment(id, draft.now));
         }
-        ExperimentChange::Restore => restore(draft.now, &mut experiment)?,
+        ExperimentChange::Restore => {
+            project::check_experiment(draft, &experiment.name, &experiment.name)?;
+            restore(draft.now, &mut experiment)?;
+        }
     }
     experiment.updated_at = draft.now;
     draft.put(Key::Experiment(id), experiment);
@@ -102,6 +106,7 @@ fn rename(draft: &mut Draft<'_>, experiment: &mut Experiment, name: &str) -> Res
     if experiment.name == name {
         return Ok(());
     }
+    project::check_experiment(draft, &experiment.name, name)?;
     check_name_available(draft, name)?;
     draft.put(Key::ExperimentName(name.to_owned()), experiment.id);
     let before = std::mem::replace(&mut experiment.name, name.to_owned());
