@@ -87,6 +87,11 @@ impl History {
     }
 }
 
+/// Whether a metric is named after a value of the label, such as `recall:CLASS`.
+pub fn is_class_metric(name: &str) -> bool {
+    name.contains("recall:") || name.contains("precision:")
+}
+
 impl fmt::Display for PiiColumn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}__{}", self.object, self.column)
@@ -109,6 +114,13 @@ impl<'a> Catalog<'a> {
     pub fn label_sources(self, provenance: &Provenance) -> BTreeSet<PiiColumn> {
         let mut trace = Trace::new(self);
         trace.labels(provenance);
+        trace.finish()
+    }
+
+    /// The request feature itself, if its service marks it `pii`, or did so when it last declared it.
+    pub fn request_sources(self, service: &str, feature: &str) -> BTreeSet<PiiColumn> {
+        let mut trace = Trace::new(self);
+        trace.request_feature(service, feature, &BTreeSet::new());
         trace.finish()
     }
 

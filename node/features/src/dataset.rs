@@ -34,6 +34,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::dataset::{DatasetManifest, DatasetSpec};
+use covey_state::lineage::Owner;
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection};
 use tokio::time::Instant;
 
@@ -47,7 +48,7 @@ pub use rewrite::{Removal, RowMask, without_rows};
 const STEP_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Selects the columns to mask, because the caller may not read their PII.
-pub type MaskPredicate<'a> = &'a (dyn Fn(&str) -> bool + Send + Sync);
+pub type MaskPredicate<'a> = &'a (dyn Fn(Owner<'_>, &str) -> bool + Send + Sync);
 
 /// Builds a new version of a training set, and returns it with warnings. `progress` receives the number of finished rows and the total.
 ///

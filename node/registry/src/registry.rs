@@ -3,6 +3,7 @@
 mod check;
 pub mod external;
 mod load;
+mod masked;
 mod pin;
 pub mod reference;
 pub mod report;
@@ -21,7 +22,7 @@ use covey_state::output::CommandOutput;
 use covey_state::registry::{
     AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
 };
-use covey_state::{Command, Key, Record, Rejection, RequestId, Timestamp};
+use covey_state::{ClusterVersion, Command, Key, Record, Rejection, RequestId, Timestamp};
 pub use load::{load, read as read_model};
 pub(crate) use pin::pin;
 
@@ -123,6 +124,9 @@ pub async fn create_version(
 ) -> Result<ModelVersion, Failure> {
     check::files(context, model, &mut spec).await?;
     pin(context, caller, &mut spec).await?;
+    if context.control.current().version() < ClusterVersion::V3 {
+        spec.lineage.training = None;
+    }
     check::service(context, &spec)?;
     register(context, caller, id, (model, spec)).await
 }
@@ -317,14 +321,14 @@ async fn get(context: &Context, caller: &Caller, model: &str, key: Key) -> Resul
 
 /// The reference profile of a version, if it has one.
 pub async fn profile(context: &Context, version: &ModelVersion) -> Result<Option<ReferenceProfile>, Failure> {
-    let Some(digest) = version.spec.profile else {
+    profile_of(context, &version.spec).await
+}
+
+async fn profile_of(context: &Context, spec: &VersionSpec) -> Result<Option<ReferenceProfile>, Failure> {
+    let Some(digest) = spec.profile else {
         return Ok(None);
     };
-    let artifact = version
-        .spec
-        .artifacts
-        .iter()
-        .find(|artifact| artifact.digest == digest);
+    let artifact = spec.artifacts.iter().find(|artifact| artifact.digest == digest);
     let artifact = artifact.ok_or_else(|| Failure::not_found("artifact", "profile"))?;
     let bytes = context.artifacts.load(artifact).await?;
     let profile = serde_json::from_slice(&bytes);

@@ -133,6 +133,14 @@ impl Scorer {
         Frame::new(names.iter().enumerate().map(column).collect()).ok()
     }
 
+    /// The inputs as the model reads them: null where they were masked in its training set. Drift is measured on these.
+    pub fn as_read(&self, inputs: Frame) -> Frame {
+        match self {
+            Self::Native(model) => model.masked_frame(&inputs).unwrap_or(inputs),
+            Self::Imported(_) | Self::External(_) => inputs,
+        }
+    }
+
     /// Reads the model file of a version. `algorithm` is the version's algorithm; for an imported model, the name of its format.
     pub fn read(algorithm: &str, bytes: &[u8]) -> Result<Self, Failure> {
         let scorer = Self::read_as(algorithm, bytes)?;

@@ -15,6 +15,7 @@ pub mod error;
 pub mod group_client;
 pub mod identity;
 pub mod issuer;
+pub mod lineage;
 pub mod liveness;
 pub mod memory;
 pub mod metrics;

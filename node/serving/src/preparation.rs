@@ -52,7 +52,7 @@ pub(super) async fn prepare<'a>(
         true => inputs::frame_in_order(signature, &read.features)?,
         false => inputs::frame(signature, &read.features)?,
     };
-    Ok((inputs, read))
+    Ok((loaded.model.as_read(inputs), read))
 }
 
 /// Reads the features that this version needs, if it has a feature service.

@@ -3,12 +3,13 @@
 use covey_features::consistency::{Freshness, ReadPoints};
 use covey_features::online::READ_ROWS_MAX;
 use covey_proto::v1;
-use covey_proto::v1::predict_reply::AnsweredBy;
+use covey_proto::v1::predict_reply::{AnsweredBy, Origin};
 use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::{ModelVersion, VersionId};
+use covey_state::revision::ServiceRef;
 use covey_state::{NodeId, Timestamp};
 
 use super::explanations::{self, RowExplanations};
@@ -71,6 +72,8 @@ pub struct Prediction {
     pub output_values: Option<OutputValues>,
     /// The prediction log rows of a request that records events, which the node that received it logs.
     pub(crate) deferred_log: Vec<ServedRows>,
+    /// The definitions of its features, explanations and outputs, if it has any. Without them, PII is masked by name.
+    pub(crate) origins: Vec<Origin>,
     /// For a request that records events, the entities whose features were read; see [`crate::receipt_keys`].
     pub(crate) key_digests: Vec<u64>,
 }
@@ -324,8 +327,18 @@ impl Prediction {
             row_versions: Vec::new(),
             output_values: None,
             deferred_log: Vec::new(),
+            origins: Vec::new(),
             key_digests: Vec::new(),
         }
+    }
+
+    /// Records the service that its features were read with, if any.
+    pub(super) fn add_origin(&mut self, service: Option<ServiceRef<'_>>) {
+        self.origins
+            .push(service.map_or_else(Origin::default, |service| Origin {
+                service: service.name.to_owned(),
+                revision: service.revision.filter(|_| !service.is_legacy).unwrap_or(0),
+            }));
     }
 
     /// Expands the result to all rows, of which only those at `indexes` were scored.
@@ -372,6 +385,7 @@ impl Prediction {
             answered_by: answered_by.collect(),
             answered: self.row_versions,
             fallback: false,
+            origins: self.origins,
             output_values: self.output_values.map(OutputValues::into_wire),
             deferred_log: ServedRows::encode_all(&self.deferred_log).into(),
             key_digests: self.key_digests,

@@ -36,13 +36,14 @@ pub(super) use ranking::{serve, shadow};
 /// The maximum length of a request ID, in bytes.
 const REQUEST_ID_BYTES_MAX: usize = 256;
 
-/// Returns the best items for a request, from a replica on any node. `replica_table` is this node's table.
+/// Returns the best items for a request, from a replica on any node, and the definitions of their features. `replica_table` is this
+/// node's table.
 pub async fn recommend(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
     request: v1::RecommendRequest,
-) -> Result<v1::RecommendReply, Failure> {
+) -> Result<(v1::RecommendReply, Vec<v1::predict_reply::Origin>), Failure> {
     let returns_features = request.return_features;
     let query = to_query(context, request)?;
     let outcome = OutcomeGuard::begin(context, &query.deployment, caller.deadline);
@@ -60,7 +61,7 @@ pub async fn recommend(
     };
     let request_id = impressions::request_id(&query);
     let keys = TableRows::from_wire("items", items.clone())?;
-    Ok(v1::RecommendReply {
+    let recommended = v1::RecommendReply {
         items: Some(items),
         scores: reply.predictions,
         ids: impressions::ids(request_id, &keys.columns()[0]),
@@ -70,7 +71,8 @@ pub async fn recommend(
         features: returns_features.then_some(features),
         read_point: reply.read_point,
         node: reply.node,
-    })
+    };
+    Ok((recommended, reply.origins))
 }
 
 /// A deployment with its retrieval settings.

@@ -246,6 +246,7 @@ async fn score(
     }
     if query.return_features || prediction.explanations.is_some() || outputs.is_some() {
         caller.adopt(&attempt);
+        prediction.add_origin(loaded.version.spec.pinned_service());
     }
     prediction.features = query.return_features.then(|| features.into_owned());
     Ok(prediction)

@@ -13,10 +13,13 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::{LedGroups, same_kind};
+use covey_runtime::lineage;
 use covey_state::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
+use covey_state::job::Job;
+use covey_state::lineage::is_class_metric;
 use covey_state::project::qualify;
 use covey_state::tracking::SOFT_DELETE_RETENTION_MICROS;
-use covey_state::{ClusterVersion, GroupId, Key, Rejection, Timestamp};
+use covey_state::{ClusterVersion, GroupId, Key, Record, Rejection, Timestamp};
 use tokio_util::sync::CancellationToken;
 
 use super::{ExperimentOptions, create_experiment, experiment_named};
@@ -107,6 +110,21 @@ async fn sync_group(
     }
     cursors.insert(group, last);
     Ok(())
+}
+
+/// Whether a job has metrics that are named after the values of a PII label. Runs are not masked, so they must not have these.
+async fn has_pii_classes(context: &Context, caller: &Caller, job: &Job) -> Result<bool, Failure> {
+    let (catalog, spec) = (context.control.current(), &job.spec);
+    if !job.metrics.keys().any(|name| is_class_metric(name)) || !catalog.lineage().has_pii() {
+        return Ok(false);
+    }
+    let Some(dataset) =
+        lineage::stored_manifest(context, caller, &spec.dataset, spec.dataset_version).await?
+    else {
+        return Ok(true);
+    };
+    let provenance = lineage::of_dataset(context, caller, &dataset.spec, dataset.service_revision).await?;
+    Ok(!catalog.lineage().label_sources(&provenance).is_empty())
 }
 
 /// The keys of the jobs and pipeline runs that are still open.

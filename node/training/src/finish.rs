@@ -14,8 +14,10 @@ use covey_registry::registry::{self, AliasChange};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::lineage;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
+use covey_state::lineage::TrainingLineage;
 use covey_state::registry::{Lineage, ModelVersion, VersionSpec};
 use covey_state::{Digest, RequestId};
 
@@ -73,7 +75,7 @@ pub(super) async fn register(
         let chosen = search.best().into_iter().flat_map(|trial| &trial.parameters);
         metrics.extend(chosen.map(|(name, value)| (format!("{CHOSEN}{name}"), *value)));
     }
-    let spec = VersionSpec {
+    let mut spec = VersionSpec {
         algorithm: job.spec.algorithm.clone(),
         signature: registry::signature(&trained.artifact.features),
         service: Some(dataset.spec.service.clone()),
@@ -81,6 +83,7 @@ pub(super) async fn register(
             job: Some(job.id.clone()),
             dataset: Some((dataset.spec.name.clone(), dataset.version)),
             view_versions: dataset.view_versions.clone(),
+            training: None,
         },
         metrics: metrics.clone(),
         profile: Some(profile.digest),
@@ -90,21 +93,27 @@ pub(super) async fn register(
         inputs_digest: None,
         verification: None,
     };
+    let provenance = lineage::of_dataset(context, caller, &dataset.spec, dataset.service_revision).await?;
+    spec.lineage.training = Some(Box::new(TrainingLineage::new(dataset, provenance, &spec)));
     let version =
         registry::create_version(context, caller, request_id(job, 0), (&job.spec.model, spec)).await?;
+    move_alias(context, caller, job, version.number).await?;
+    Ok((version, metrics))
+}
+
+/// Points the job's alias, if it has one, to its version.
+async fn move_alias(context: &Context, caller: &Caller, job: &Job, version: u64) -> Result<(), Failure> {
     if let Some(alias) = &job.spec.alias {
-        let reason = format!("trained by job {}", job.id);
-        let (model, alias) = (job.spec.model.clone(), alias.clone());
         let change = AliasChange {
-            model,
-            alias,
-            version: Some(version.number),
+            model: job.spec.model.clone(),
+            alias: alias.clone(),
+            version: Some(version),
             expected: None,
-            reason,
+            reason: format!("trained by job {}", job.id),
         };
         registry::set_alias_with_id(context, caller, request_id(job, 1), change).await?;
     }
-    Ok((version, metrics))
+    Ok(())
 }
 
 /// The training metrics, plus the number of retained values for each feature whose distinct values were truncated.

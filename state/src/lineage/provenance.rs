@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::dataset::{DatasetManifest, DatasetSpec};
 use crate::project::project_of;
 use crate::registry::VersionSpec;
+use crate::revision::ServiceRef;
 
 /// The definitions and views behind an object's columns. All names are stored names.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
@@ -66,6 +67,15 @@ impl Provenance {
         Self {
             projects: BTreeSet::from([project_of(name).to_owned()]),
             ..Self::default()
+        }
+    }
+
+    /// The provenance of the features that are read for a model now, with these definitions if it has a service.
+    pub fn of_read(model: &str, service: Option<ServiceRef<'_>>) -> Self {
+        let pinned = |it: ServiceRef<'_>| (it.name.to_owned(), it.revision.filter(|_| !it.is_legacy));
+        Self {
+            services: service.map(pinned).into_iter().collect(),
+            ..Self::in_project_of(model)
         }
     }
 

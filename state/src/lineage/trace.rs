@@ -143,7 +143,7 @@ impl<'a> Trace<'a> {
     }
 
     /// A request feature keeps its mark after it is removed, or its service is.
-    fn request_feature(&mut self, service: &str, name: &str, spines: &BTreeSet<String>) {
+    pub(super) fn request_feature(&mut self, service: &str, name: &str, spines: &BTreeSet<String>) {
         let catalog = self.catalog;
         let current = catalog.services.get(service);
         let is_marked = match current.and_then(|it| it.request.iter().find(|it| it.name == name)) {

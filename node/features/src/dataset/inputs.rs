@@ -6,11 +6,12 @@ use std::sync::Arc;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::revisions;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
+use covey_runtime::{lineage, revisions};
 use covey_state::catalog::FeatureService;
 use covey_state::dataset::{DatasetSpec, PinnedInputs, Spine};
 use covey_state::labels::LabelRule;
+use covey_state::lineage::{Owner, Provenance};
 use covey_state::read::Cutoff;
 use covey_state::revision::ServiceRef;
 use covey_state::{ClusterVersion, GroupId, Rejection};
@@ -100,6 +101,8 @@ impl BuildInputs {
                 (policy.is_some() && spec.label.is_some()).then(|| LabelRule::new(policy, ctx.clock.now()));
         }
         let log_indexes = snapshot::pin(ctx, caller, groups).await?;
+        // After the log indexes, so that it covers every version among the examples.
+        let provenance = lineage::of_dataset(ctx, caller, spec, service_revision).await?;
         let pinned = PinnedInputs {
             log_indexes,
             view_versions: schemas
@@ -112,7 +115,7 @@ impl BuildInputs {
                 .collect(),
             service_revision,
             cutoff: Cutoff::of(ctx.control.current().version()),
-            masked: masked(spec, (&plan, &schemas), hidden)?,
+            masked: masked(spec, &provenance, (&plan, &schemas), hidden)?,
             labels,
             part_rows: None,
             pinned_at: service_revision.map(|_| ctx.clock.now()),
@@ -197,13 +200,18 @@ fn check_sampling(spec: &DatasetSpec, version: ClusterVersion) -> Result<(), Fai
 /// The hidden features and spine view columns.
 fn masked(
     spec: &DatasetSpec,
+    provenance: &Provenance,
     (plan, schemas): (&ServicePlan, &Schemas),
     hidden: MaskPredicate<'_>,
 ) -> Result<Vec<String>, Failure> {
     let view = spec.spine.view().and_then(|view| schemas.get(view));
     let columns = view.into_iter().flat_map(|view| &view.definition.columns);
     let names = plan.names.iter().chain(columns.map(|column| &column.name));
-    let masked: BTreeSet<&String> = names.filter(|name| hidden(name)).collect();
+    let owner = Owner::Dataset(spec, provenance);
+    let masked: BTreeSet<&String> = names
+        .chain(&spec.label)
+        .filter(|name| hidden(owner, name))
+        .collect();
     if let Some(label) = spec.label.as_ref().filter(|label| masked.contains(label)) {
         let reason = format!("the label `{label}` has personal data that you may not see");
         return Err(Failure::Denied { reason });

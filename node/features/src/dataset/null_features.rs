@@ -108,7 +108,8 @@ fn null_count(chunk: &ColumnChunkMetaData) -> Option<i64> {
 /// Why the feature at `position` of the service has no values.
 fn cause(dataset: &DatasetManifest, plan: &ServicePlan, position: usize) -> String {
     if dataset.masked.contains(&plan.names[position]) {
-        return "the training set was built without permission to read PII, so the values are masked"
+        return "the training set was built without permission to read PII, so the values are masked. A model trained on it \
+                receives null instead of the stored values when it predicts"
             .to_owned();
     }
     if let Spine::Served { deployment, .. } = &dataset.spec.spine {

@@ -2,7 +2,7 @@
 
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::registry::{ModelVersion, VersionSpec};
+use covey_state::registry::{ModelVersion, VersionSpec, component};
 
 use super::external::{process_files, start};
 use crate::scorer::{READ_TIMEOUT, Scorer};
@@ -33,7 +33,7 @@ pub async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, F
     }
 }
 
-/// Reads a version's model without starting a process. `name` identifies the version of `model` in messages.
+/// Reads a version's model without starting a process. It ignores the inputs that were masked in its training set. `name` identifies the version of `model` in messages.
 pub async fn read(
     context: &Context,
     (name, model): (&str, &str),
@@ -46,8 +46,11 @@ pub async fn read(
     let artifacts = context.artifacts.of(model);
     let (bytes, algorithm) = (artifacts.load(file).await?, spec.algorithm.clone());
     let read = move || Scorer::read(&algorithm, &bytes);
-    context
-        .background
-        .run(&format!("reading {name}"), READ_TIMEOUT, read)
-        .await?
+    let what = format!("reading {name}");
+    let mut scorer = context.background.run(&what, READ_TIMEOUT, read).await??;
+    if let Scorer::Native(model) = &mut scorer {
+        let masked = super::masked::features(context, spec).await?;
+        model.mask_inputs(|input| masked.iter().any(|name| name == component::feature(input)));
+    }
+    Ok(scorer)
 }

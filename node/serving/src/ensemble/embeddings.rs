@@ -1,10 +1,9 @@
 //! Records the vectors that steps compute: withholds those of personal data, and counts those that only a search reads.
 
-use covey_auth::PiiPolicy;
 use covey_drift::{LoggedColumns, ScoredBatch};
 use covey_runtime::context::Context;
 use covey_runtime::rows::TableRows;
-use covey_state::registry::SignatureField;
+use covey_state::lineage::{Owner, Provenance};
 use covey_state::value::embedding;
 use covey_state::{Timestamp, Value};
 
@@ -14,17 +13,22 @@ use crate::replica_table::ServedDeployment;
 /// The vector steps that are null in responses and in the log. A vector can reveal the PII that it was computed from, and readers
 /// are checked by column name, so it is kept only under the name of a PII feature.
 pub(super) fn withheld(context: &Context, models: &LoadedEnsemble) -> Vec<String> {
-    let policy = PiiPolicy::for_unknown_readers(context.control.current());
+    let (catalog, combined) = (context.control.current(), &models.combined);
+    let is_pii = |owner: Owner<'_>, name: &str| !catalog.lineage().pii_sources(owner, name).is_empty();
     let steps = models.spec.ensemble.iter().flat_map(|ensemble| &ensemble.steps);
     let mut names: Vec<String> = Vec::new();
     for (step, member) in steps.zip(&models.members[1..]) {
-        let is_pii = |field: &SignatureField| {
-            names.iter().any(|name| name == field.feature()) || policy.hides(&field.name)
-        };
-        if embedding::dimension(member.loaded.model.outputs()).is_some()
-            && member.loaded.version.spec.signature.iter().any(is_pii)
-            && !policy.hides(&step.input)
-        {
+        if embedding::dimension(member.loaded.model.outputs()).is_none() {
+            continue;
+        }
+        let encoder = &member.loaded.version;
+        let read = Provenance::of_read(&combined.model, combined.spec.pinned_service());
+        let mut inputs = Provenance::of_version(&combined.model, &combined.spec);
+        inputs.merge(Provenance::of_version(&encoder.model, &encoder.spec));
+        let reads_pii = encoder.spec.signature.iter().any(|field| {
+            names.iter().any(|name| name == field.feature()) || is_pii(Owner::Stored(&inputs), &field.name)
+        });
+        if reads_pii && !is_pii(Owner::Response(&read), &step.input) {
             names.push(step.input.clone());
         }
     }

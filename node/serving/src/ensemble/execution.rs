@@ -175,6 +175,7 @@ impl EnsembleRequest<'_> {
         }
         if request.query.return_features || prediction.output_values.is_some() {
             caller.adopt(&request.caller);
+            prediction.add_origin(request.models.combined.spec.pinned_service());
         }
         Ok(Prediction {
             read_point: read.read_point,
@@ -243,7 +244,7 @@ impl EnsembleRequest<'_> {
             true => inputs::frame(signature, features)?,
             false => inputs::frame(signature, &features.select(&rows))?,
         };
-        let inputs = Arc::new(inputs);
+        let inputs = Arc::new(loaded.model.as_read(inputs));
         let input = ScoreInput {
             inputs: Arc::clone(&inputs),
             // Later models treat a step's missing prediction as a missing input.

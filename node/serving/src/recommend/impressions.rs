@@ -67,6 +67,7 @@ pub(super) fn record(
 ) -> Result<(), Failure> {
     let RankRequest { context, query, .. } = request;
     let inputs = inputs::frame(&loaded.version.spec.signature, &ranked.features)?;
+    let inputs = loaded.model.as_read(inputs);
     let sample = crate::log_entry::sample_of(context, crate::ensemble::deployment_of(&query.deployment));
     let is_sampled = sample.is_none_or(|sample| sample.keeps(request_id(query)));
     let (ids, mut columns) = match local.logs_predictions() && is_sampled {

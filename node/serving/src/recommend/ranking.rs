@@ -94,14 +94,16 @@ pub(crate) fn serve<'a>(
         let (names, columns) = std::iter::once((retrieval.item.clone(), ranked.items))
             .chain(others)
             .unzip();
-        Ok(Prediction {
+        let mut prediction = Prediction {
             scores: single_output(ranked.scores),
             outputs: Vec::new(),
             classes: false,
             read_point: ranked.read_point,
             features: Some(TableRows::new("features", names, columns)?),
             ..Prediction::empty(&loaded, context.groups.node())
-        })
+        };
+        prediction.add_origin(Some(service_of(record, &loaded.version)?));
+        Ok(prediction)
     })
 }
 

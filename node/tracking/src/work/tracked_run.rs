@@ -7,6 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::job::{Job, JobState};
+use covey_state::lineage::is_class_metric;
 use covey_state::pipeline::{PipelineRun, Stage};
 use covey_state::tracking::{
     BATCH_MAX, Batch, DatasetInput, Links, MetricValue, Point, Run, RunChange, RunKind, RunPart, RunSpec,
@@ -177,6 +178,11 @@ impl TrackedRun {
         self.id = groups.run_id_in(home, &self.id);
         self.child = self.child.map(|child| groups.run_id_in(home, &child));
         self
+    }
+
+    /// Omits the metrics that are named after a class.
+    pub(super) fn remove_class_metrics(&mut self) {
+        self.points.retain(|point| !is_class_metric(&point.metric));
     }
 
     /// The stored run, if it exists.

@@ -151,7 +151,7 @@ impl RunnerState {
             Spine::View { .. } | Spine::File { .. } | Spine::Grid(_) => None,
         };
         let (dataset, warnings) =
-            covey_features::dataset::build(&self.context, &caller, spec, &|_| false, |_, _| {}).await?;
+            covey_features::dataset::build(&self.context, &caller, spec, &|_, _| false, |_, _| {}).await?;
         // No client waits for a pipeline run, so its warnings go only to the log.
         for warning in warnings.into_iter().chain(unflushed) {
             tracing::warn!(pipeline = pipeline.name, "{warning}");
@@ -195,7 +195,7 @@ impl RunnerState {
         let training = covey_features::dataset::manifest(&self.context, &caller, name, version).await?;
         let spec = ranges::holdout(&run.pipeline, &training.spec)?;
         let (holdout, warnings) =
-            covey_features::dataset::build(&self.context, &caller, spec, &|_| false, |_, _| {}).await?;
+            covey_features::dataset::build(&self.context, &caller, spec, &|_, _| false, |_, _| {}).await?;
         // Both versions are compared on the same sample.
         let sampled = covey_features::prediction_log::SAMPLED_LOG_WARNING;
         let warning = warnings.iter().find(|warning| !warning.starts_with(sampled));

@@ -1,0 +1,196 @@
+//! Reads the records that make up an object's [`Provenance`]. See [`covey_state::lineage`].
+
+use covey_cluster::Consistency;
+use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::deployment::{DefaultService, Deployment, Target};
+use covey_state::lineage::{Catalog, Provenance, TrainingLineage};
+use covey_state::registry::{ModelVersion, VersionId, VersionSpec};
+use covey_state::{ClusterVersion, Key, Record};
+
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::control::ControlState;
+use crate::error::Failure;
+
+impl ControlState {
+    /// The records that traces read.
+    pub fn lineage(&self) -> Catalog<'_> {
+        Catalog {
+            views: &self.views,
+            deleted_views: &self.deleted_views,
+            services: &self.services,
+            revisions: &self.revisions,
+            deployments: &self.deployments,
+            derived: &self.derived,
+        }
+    }
+}
+
+/// The manifest of a training set, even if its file was erased.
+pub async fn stored_manifest(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+    version: u64,
+) -> Result<Option<DatasetManifest>, Failure> {
+    // A copied version names its training set `CLUSTER/NAME`.
+    if name.contains('/') {
+        return Ok(None);
+    }
+    let record = immutable_record(context, caller, name, Key::Dataset(name.to_owned(), version)).await?;
+    Ok(record.and_then(|record| DatasetManifest::try_from(record).ok()))
+}
+
+/// Adds the training lineage to a version that predates it, if its training set is in this cluster.
+pub async fn complete(context: &Context, caller: &Caller, spec: &mut VersionSpec) -> Result<(), Failure> {
+    let (Some((name, version)), None) = (&spec.lineage.dataset, &spec.lineage.training) else {
+        return Ok(());
+    };
+    if let Some(manifest) = stored_manifest(context, caller, name, *version).await? {
+        let provenance = Provenance::of_dataset(&manifest.spec, manifest.service_revision);
+        let training = TrainingLineage::new(&manifest, provenance, spec);
+        spec.lineage.training = Some(Box::new(training));
+    }
+    Ok(())
+}
+
+/// The provenance of a training set, including that of the prediction log that its examples may come from.
+pub async fn of_dataset(
+    context: &Context,
+    caller: &Caller,
+    spec: &DatasetSpec,
+    service_revision: Option<u64>,
+) -> Result<Provenance, Failure> {
+    let mut provenance = Provenance::of_dataset(spec, service_revision);
+    if let Spine::Served { deployment, .. } = &spec.spine {
+        provenance.merge(of_log(context, caller, deployment, None).await?);
+    }
+    Ok(provenance)
+}
+
+/// The provenance of a deployment's prediction log and drift results: that of every current and deleted version of every model that
+/// it has served. `logged` names a model that a record refers to, because former models are unknown before cluster version 3.
+pub async fn of_log(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+    logged: Option<&str>,
+) -> Result<Provenance, Failure> {
+    let catalog = context.control.current();
+    let (mut provenance, mut models) = catalog.lineage().deployment(deployment);
+    models.extend(logged.map(str::to_owned));
+    let spec = catalog.deployments.get(deployment).map(|record| &record.spec);
+    for model in &models {
+        let mut versions = of_model(context, caller, model).await?;
+        // The labels of a deployment are not those of its steps.
+        if spec.is_some_and(|spec| is_step(spec, model)) && logged != Some(model.as_str()) {
+            versions.labels.clear();
+        }
+        provenance.merge(versions);
+    }
+    Ok(match models.len() > 1 {
+        true => provenance.with_all_revisions(),
+        false => provenance,
+    })
+}
+
+/// The provenance of a batch prediction with this primary version, shared or default service, and pinned deployment.
+pub async fn of_batch(
+    context: &Context,
+    caller: &Caller,
+    primary: &VersionId,
+    (service, deployment): (Option<&DefaultService>, Option<&Deployment>),
+) -> Result<Provenance, Failure> {
+    let mut provenance = of_version(context, caller, &primary.model, primary.number).await?;
+    let ensemble = deployment.and_then(|it| it.ensemble.as_ref());
+    let members = ensemble.map(|it| it.members()).unwrap_or_default();
+    for (_, member) in members {
+        if let Target::Version(number) = member.target {
+            provenance.merge(of_version(context, caller, &member.model, number).await?);
+        }
+    }
+    if let Some(service) = service {
+        provenance
+            .services
+            .insert((service.name.clone(), Some(service.revision)));
+    }
+    Ok(provenance)
+}
+
+fn is_step(spec: &Deployment, model: &str) -> bool {
+    let mut steps = spec.ensemble.iter().flat_map(|ensemble| &ensemble.steps);
+    spec.model != model && steps.any(|step| step.member.model == model)
+}
+
+async fn of_version(
+    context: &Context,
+    caller: &Caller,
+    model: &str,
+    number: u64,
+) -> Result<Provenance, Failure> {
+    let key = Key::ModelVersion(model.to_owned(), number);
+    match immutable_record(context, caller, model, key).await? {
+        Some(Record::ModelVersion(version)) => of_stored(context, caller, *version).await,
+        _ => Ok(of_deleted(context, caller, model)
+            .await?
+            .unwrap_or_else(Provenance::unknown)),
+    }
+}
+
+async fn of_model(context: &Context, caller: &Caller, model: &str) -> Result<Provenance, Failure> {
+    let mut provenance = Provenance::default();
+    let from = Key::ModelVersion(model.to_owned(), 0);
+    for (_, record) in context.groups.list(caller, from).await? {
+        if let Record::ModelVersion(version) = record {
+            provenance.merge(of_stored(context, caller, *version).await?);
+        }
+    }
+    // Read last, so that it includes a version that is deleted meanwhile.
+    provenance.merge(of_deleted(context, caller, model).await?.unwrap_or_default());
+    Ok(provenance)
+}
+
+async fn of_stored(
+    context: &Context,
+    caller: &Caller,
+    mut version: ModelVersion,
+) -> Result<Provenance, Failure> {
+    complete(context, caller, &mut version.spec).await?;
+    Ok(Provenance::of_version(&version.model, &version.spec))
+}
+
+async fn of_deleted(context: &Context, caller: &Caller, model: &str) -> Result<Option<Provenance>, Failure> {
+    // Older nodes neither delete versions nor know the key.
+    if context.control.current().version() < ClusterVersion::V3 {
+        return Ok(None);
+    }
+    let (group, key) = (
+        context.groups.group_of_name(model),
+        Key::DeletedVersions(model.to_owned()),
+    );
+    let record = context
+        .groups
+        .get(caller, group, key, Consistency::Linearizable)
+        .await?;
+    Ok(record.and_then(|record| Provenance::try_from(record).ok()))
+}
+
+/// A record whose lineage never changes, so that a local read is enough if it finds it.
+async fn immutable_record(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+    key: Key,
+) -> Result<Option<Record>, Failure> {
+    let group = context.groups.group_of_name(name);
+    for consistency in [Consistency::Local, Consistency::Linearizable] {
+        if let Some(record) = context
+            .groups
+            .get(caller, group, key.clone(), consistency)
+            .await?
+        {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
+}
