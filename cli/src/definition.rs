@@ -341,13 +341,17 @@ mod tests {
             error.contains("`home` and `survive` must be set together"),
             "{error}"
         );
-        let text = "kind: Namespace\nname: payments\nhome: eu\nsurvive: region\ngroups: 4\n";
+        let text =
+            "kind: Namespace\nname: payments\nhome: eu\nsurvive: region\ngroups: 4\nregions: [us, eu]\n";
         let objects = parse(Path::new("f"), text).unwrap();
         let expected = v1::PutNamespaceRequest {
             name: "payments".to_owned(),
             home: "eu".to_owned(),
             survive: v1::Survival::Region.into(),
             groups: 4,
+            regions: Some(v1::Regions {
+                names: vec!["eu".to_owned(), "us".to_owned()],
+            }),
         };
         assert_eq!(objects, [Object::Namespace(expected)]);
     }

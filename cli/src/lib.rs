@@ -5,6 +5,7 @@
 //! progress to stderr. Every error ends with a hint.
 
 pub mod access;
+pub mod residency;
 pub mod suppression_list;
 
 mod cell;

@@ -83,6 +83,7 @@ impl BackupCommand {
             } => {
                 let keys = key.read()?;
                 let client = access.connect().await?;
+                crate::residency::warn_about_copy(&client, "the backup").await;
                 let begun_at = covey_cli_core::clock::now().micros();
                 let backup = create(&client, (&folder, &keys), LogHistory::Included).await?;
                 card(&backup).print(access.output);

@@ -1,4 +1,4 @@
-//! `covey namespace`: manages namespaces, which have separate groups and declare the failures that these must survive.
+//! `covey namespace`: manages namespaces, which have separate groups and declare their regions and the failures to survive.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use covey_proto::v1;
 use covey_state::TimeSpan;
 
 use crate::access::Access;
+use crate::residency;
 
 /// The failure that a namespace must tolerate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -54,7 +55,7 @@ pub enum Namespace {
     /// List namespaces
     #[command(after_help = "Examples:\n  covey namespace list\n  covey namespace list --output json")]
     List,
-    /// Show a namespace and whether it meets its fault tolerance goal
+    /// Show a namespace and whether it meets its fault tolerance goal and region restriction
     #[command(after_help = "Examples:\n  covey namespace show default")]
     Show {
         /// Name of the namespace
@@ -73,6 +74,9 @@ pub enum Namespace {
         /// Number of Raft groups to partition the rows across. Must be a power of two. `covey namespace split` adds more later
         #[arg(long, default_value_t = 1, value_name = "NUMBER")]
         groups: u64,
+        /// Store and process the namespace's data only on nodes in these regions (comma-separated)
+        #[arg(long, value_name = "REGIONS", value_delimiter = ',')]
+        regions: Vec<String>,
         /// How long to wait for the groups to be created. Use 0s to return immediately
         #[arg(long, default_value = "2m", value_name = "LENGTH")]
         wait: TimeSpan,
@@ -86,6 +90,28 @@ pub enum Namespace {
         name: String,
         #[command(flatten)]
         policy: Policy,
+    },
+    /// Restrict a namespace's data to regions (data residency), and wait until none of it is stored elsewhere
+    #[command(after_help = "Examples:\n  \
+        covey namespace restrict payments --regions eu\n  \
+        covey namespace restrict payments --lift")]
+    Restrict {
+        /// Name of the namespace
+        name: String,
+        /// Regions whose nodes may store and process its data (comma-separated). Replaces the earlier ones
+        #[arg(
+            long,
+            value_name = "REGIONS",
+            value_delimiter = ',',
+            required_unless_present = "lift"
+        )]
+        regions: Vec<String>,
+        /// Remove the restriction
+        #[arg(long, conflicts_with = "regions")]
+        lift: bool,
+        /// How long to wait for data outside the regions to be moved and deleted. Use 0s to return immediately
+        #[arg(long, default_value = "10m", value_name = "LENGTH")]
+        wait: TimeSpan,
     },
     /// Split a namespace's Raft groups until it has the given number, while reads and writes continue
     #[command(after_help = "Examples:\n  covey namespace split default --groups 16\n\n\
@@ -112,29 +138,43 @@ pub enum Namespace {
     },
 }
 
+impl Policy {
+    /// The request that sets this policy and changes nothing else.
+    fn into_request(self, name: &str) -> v1::PutNamespaceRequest {
+        let survive = match self.survive {
+            None => v1::Survival::Unspecified,
+            Some(Survive::Zone) => v1::Survival::Zone,
+            Some(Survive::Region) => v1::Survival::Region,
+        };
+        v1::PutNamespaceRequest {
+            name: name.to_owned(),
+            home: self.home.unwrap_or_default(),
+            survive: survive.into(),
+            ..v1::PutNamespaceRequest::default()
+        }
+    }
+}
+
 impl Namespace {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
         match self {
-            Self::List => {
-                let mut listing = Listing::new(&["namespace", "groups", "home", "survive", "made", "broken"]);
-                for namespace in list(&client).await? {
-                    listing.row([
-                        namespace.name.clone().into(),
-                        groups_text(&namespace).into(),
-                        namespace.home.clone().into(),
-                        survive_text(&namespace).into(),
-                        namespace.made.into(),
-                        namespace.broken.clone().into(),
-                    ]);
-                }
-                listing.print(access.output);
+            Self::List => listing(&list(&client).await?).print(access.output),
+            Self::Show { name } => show(&client, &name).await?.print(access.output),
+            Self::Restrict {
+                name,
+                regions,
+                lift,
+                wait,
+            } => {
+                restrict(&client, &name, if lift { Vec::new() } else { regions }, wait).await?;
+                show(&client, &name).await?.print(access.output);
             }
-            Self::Show { name } => card(&find(&client, &name).await?).print(access.output),
             Self::Create {
                 name,
                 policy,
                 groups,
+                regions,
                 wait,
             } => {
                 if list(&client).await?.iter().any(|existing| existing.name == name) {
@@ -144,7 +184,12 @@ impl Namespace {
                         "change it with `covey namespace set`",
                     ));
                 }
-                put(&client, &name, policy, groups).await?;
+                let request = v1::PutNamespaceRequest {
+                    groups,
+                    regions: (!regions.is_empty()).then(|| residency::regions(regions)),
+                    ..policy.into_request(&name)
+                };
+                residency::put_namespace(&client, request).await?;
                 if wait.micros() > 0 {
                     wait_until_created(&client, &name, wait.duration()).await?;
                 }
@@ -152,7 +197,8 @@ impl Namespace {
             }
             Self::Set { name, policy } => {
                 find(&client, &name).await?;
-                card(&put(&client, &name, policy, 0).await?).print(access.output);
+                let changed = residency::put_namespace(&client, policy.into_request(&name)).await?;
+                card(&changed).print(access.output);
                 print_notice("replicas move automatically; see `covey status`");
             }
             Self::Split { name, groups, wait } => {
@@ -170,7 +216,7 @@ impl Namespace {
 
 /// All namespaces.
 pub(crate) async fn list(client: &Client) -> Result<Vec<v1::Namespace>, CliError> {
-    let request = v1::ListNamespacesRequest {};
+    let request = v1::ListNamespacesRequest::default();
     Ok(client
         .cluster()
         .list_namespaces(request)
@@ -257,20 +303,58 @@ async fn find(client: &Client, name: &str) -> Result<v1::Namespace, CliError> {
     })
 }
 
-async fn put(client: &Client, name: &str, policy: Policy, groups: u64) -> Result<v1::Namespace, CliError> {
-    let survive = match policy.survive {
-        None => v1::Survival::Unspecified,
-        Some(Survive::Zone) => v1::Survival::Zone,
-        Some(Survive::Region) => v1::Survival::Region,
-    };
+/// Replaces a namespace's regions, and keeps its policy.
+async fn restrict(client: &Client, name: &str, regions: Vec<String>, wait: TimeSpan) -> Result<(), CliError> {
+    let existing = find(client, name).await?;
     let request = v1::PutNamespaceRequest {
-        name: name.to_owned(),
-        home: policy.home.unwrap_or_default(),
-        survive: survive.into(),
-        groups,
+        name: existing.name,
+        home: existing.home,
+        survive: existing.survive,
+        groups: 0,
+        regions: Some(residency::regions(regions)),
     };
-    let reply = client.cluster().put_namespace(request).await?;
-    Ok(reply.into_inner().namespace.unwrap_or_default())
+    residency::put_namespace(client, request).await?;
+    if wait.micros() > 0 {
+        residency::wait_until_confined(client, name, wait.duration()).await?;
+    }
+    Ok(())
+}
+
+/// A namespace's card, with the state of its restriction.
+async fn show(client: &Client, name: &str) -> Result<Card, CliError> {
+    let namespace = find(client, name).await?;
+    let state = match namespace.regions.is_empty() {
+        true => None,
+        false => match residency::pending(client, name).await? {
+            pending if pending.is_empty() => Some("complete".to_owned()),
+            pending => Some(format!("incomplete: {}", pending.join("; "))),
+        },
+    };
+    Ok(card(&namespace).with("residency", state))
+}
+
+fn listing(namespaces: &[v1::Namespace]) -> Listing {
+    let mut listing = Listing::new(&[
+        "namespace",
+        "groups",
+        "home",
+        "survive",
+        "made",
+        "broken",
+        "regions",
+    ]);
+    for namespace in namespaces {
+        listing.row([
+            namespace.name.clone().into(),
+            groups_text(namespace).into(),
+            namespace.home.clone().into(),
+            survive_text(namespace).into(),
+            namespace.made.into(),
+            namespace.broken.clone().into(),
+            namespace.regions.join(",").into(),
+        ]);
+    }
+    listing
 }
 
 fn card(namespace: &v1::Namespace) -> Card {
@@ -287,6 +371,7 @@ fn card(namespace: &v1::Namespace) -> Card {
         .with("split above bytes", auto.map(|auto| auto.bytes).filter(nonzero))
         .with("split above load", auto.map(|auto| auto.load).filter(nonzero))
         .with("max groups", auto.and_then(|auto| auto.max_groups))
+        .with("regions", namespace.regions.join(","))
 }
 
 /// The groups as ranges, such as `1-4,9-9`.

@@ -156,6 +156,7 @@ pub(crate) async fn export_job(client: &Client, id: &str, location: &str) -> Res
 }
 
 async fn export(client: &Client, request: v1::ExportOutputRequest) -> Result<(), CliError> {
+    crate::residency::warn_about_copy(client, "an export of its data").await;
     let (bar, location) = (progress::bar(0, "exporting"), request.location.clone());
     let mut messages = client.registry().export_output(request).await?.into_inner();
     while let Some(message) = messages.message().await? {

@@ -25,6 +25,7 @@ pub(super) struct NamespaceDefinition {
     survive: Option<Survive>,
     #[serde(default, deserialize_with = "empty_is_default")]
     groups: u64,
+    regions: Option<Vec<String>>,
 }
 
 impl TryFrom<NamespaceDefinition> for v1::PutNamespaceRequest {
@@ -44,6 +45,7 @@ impl TryFrom<NamespaceDefinition> for v1::PutNamespaceRequest {
             home: namespace.home.unwrap_or_default(),
             survive: survive.into(),
             groups: namespace.groups,
+            regions: namespace.regions.map(crate::residency::regions),
         })
     }
 }

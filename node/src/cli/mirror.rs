@@ -12,6 +12,7 @@ use covey_runtime::config::{Config, Options};
 use covey_state::suppression::ListFile;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::run::RegionCheck;
 use crate::run::mirror::{Mirror, MirrorStatus};
 
 /// Subcommands of `covey mirror`.
@@ -41,6 +42,8 @@ pub(super) enum MirrorCommand {
         #[command(flatten)]
         lists: ListFiles,
         #[command(flatten)]
+        regions: RegionCheck,
+        #[command(flatten)]
         options: Options,
     },
     /// Make a cluster reject all writes after a failover. Reads and predictions continue
@@ -67,6 +70,7 @@ impl MirrorCommand {
             Self::Promote {
                 accept_loss,
                 lists,
+                regions,
                 options,
             } => {
                 promote(
@@ -74,6 +78,7 @@ impl MirrorCommand {
                     access,
                     accept_loss,
                     lists.read()?,
+                    regions,
                 )
                 .await
             }
@@ -98,6 +103,7 @@ impl MirrorCommand {
 
 async fn follow(config: Config, access: &Access) -> Result<(), CliError> {
     let source = access.connect().await?;
+    covey_cli::residency::warn_about_copy(&source, "the mirror").await;
     let mut mirror = Mirror::open(config).await.map_err(to_cli_error)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(|error| to_cli_error(error.into()))?;
     tokio::select! {
@@ -131,10 +137,17 @@ fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn promote(config: Config, access: &Access, accept_loss: bool, list: ListFile) -> Result<(), CliError> {
+async fn promote(
+    config: Config,
+    access: &Access,
+    accept_loss: bool,
+    list: ListFile,
+    regions: RegionCheck,
+) -> Result<(), CliError> {
     let data_dir = config.data_dir.display().to_string();
     read_mirror_state(&config.data_dir)?;
     let mut mirror = Mirror::open(config).await.map_err(to_cli_error)?;
+    mirror.check_regions(regions).map_err(to_cli_error)?;
     let caught_up = match access.connect().await {
         Ok(source) => mirror.catch_up(&source).await.map_err(to_cli_error),
         Err(unreachable) => Err(unreachable),

@@ -23,6 +23,8 @@ pub(super) struct Recover {
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
+    regions: run::RegionCheck,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -36,7 +38,7 @@ impl Recover {
             show(&run::inspect(&config).await.map_err(to_cli_error)?, output);
             return Ok(());
         }
-        let identity = run::recover(&config).await.map_err(to_cli_error)?;
+        let identity = run::recover(&config, self.regions).await.map_err(to_cli_error)?;
         let data_dir = config.data_dir.display().to_string();
         Card::default()
             .with("cluster", identity.cluster_id.to_string())

@@ -35,6 +35,8 @@ pub(super) struct Restore {
     #[arg(long)]
     ignore_newer_erasures: bool,
     #[command(flatten)]
+    regions: run::RegionCheck,
+    #[command(flatten)]
     options: Options,
 }
 
@@ -52,12 +54,14 @@ impl Restore {
             list: self.lists.read()?,
             follows_newer_backups: !self.ignore_newer_erasures,
         };
-        let restored = run::restore(&config, &point, erasures).await.map_err(|error| {
-            CliError::rejected(
-                format!("{error:#}"),
-                "fix the error and repeat the command, or choose another --data-dir",
-            )
-        })?;
+        let restored = run::restore(&config, &point, erasures, self.regions)
+            .await
+            .map_err(|error| {
+                CliError::rejected(
+                    format!("{error:#}"),
+                    "fix the error and repeat the command, or choose another --data-dir",
+                )
+            })?;
         let card = Card::default()
             .with("backup", point.base.name.clone())
             .with("as of", point.at.map(|at| format_timestamp(at.micros())))

@@ -133,6 +133,11 @@ impl Mirror {
         Ok(())
     }
 
+    /// Fails if a promotion would put restricted data outside its regions.
+    pub(crate) fn check_regions(&self, regions: super::RegionCheck) -> anyhow::Result<()> {
+        regions.run(&self.config, &self.stores)
+    }
+
     /// Promotes the mirror to the only node of a new cluster. Returns its identity, the time up to which its data is complete, and
     /// the result of applying the suppression list.
     pub(crate) async fn promote(

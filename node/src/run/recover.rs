@@ -22,6 +22,7 @@ use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::Encryption;
 
 use super::node::NodeStores;
+use super::regions::RegionCheck;
 use super::{encryption, restore, restore_splits};
 
 /// The cluster data that a node holds.
@@ -44,7 +45,7 @@ pub(crate) async fn inspect(config: &Config) -> anyhow::Result<RecoveryReport> {
 }
 
 /// Creates a cluster from this node's data and returns the node's new identity.
-pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
+pub(crate) async fn recover(config: &Config, regions: RegionCheck) -> anyhow::Result<Identity> {
     let (data, stores, encryption) = open(config).await?;
     let config = config.clone();
     let recovering = tokio::task::spawn_blocking(move || {
@@ -63,6 +64,7 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
                 cut.index
             );
         }
+        regions.run(&config, &stores)?;
         data.begin_recovery()?;
         let mut remaining: BTreeSet<GroupId> = report.groups.iter().map(|(found, _)| found.group).collect();
         let mut groups = BTreeSet::new();

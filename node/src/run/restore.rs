@@ -33,6 +33,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::node::NodeStores;
+use super::regions::RegionCheck;
 use super::restore_suppression::{self, Erasures};
 use super::{encryption, restore_splits};
 
@@ -56,6 +57,7 @@ pub(crate) async fn restore(
     config: &Config,
     restore_point: &RestorePoint,
     mut erasures: Erasures,
+    regions: RegionCheck,
 ) -> anyhow::Result<Restored> {
     let version = ClusterVersion::new(restore_point.base.manifest.cluster_version);
     if version > ClusterVersion::CURRENT {
@@ -79,7 +81,7 @@ pub(crate) async fn restore(
     let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
     let (settings, point) = (config.clone(), restore_point.clone());
     let restored = tokio::task::spawn_blocking(move || {
-        let identity = restore_stores(&settings, &point, &stores, &encryption)?;
+        let identity = restore_stores(&settings, &point, &stores, &encryption, regions)?;
         let notices = match erasures.follows_newer_backups {
             true => {
                 restore_suppression::add_newer_backup((&settings, &encryption), &point, &mut erasures.list)
@@ -103,8 +105,16 @@ fn restore_stores(
     restore_point: &RestorePoint,
     stores: &NodeStores,
     encryption: &Encryption,
+    regions: RegionCheck,
 ) -> anyhow::Result<Identity> {
     let (base, mut restored_files) = (&restore_point.base, BTreeSet::new());
+    // The control group comes first and has no rows, so a node outside their regions is rejected before it stores any.
+    for (group, groups) in &base.manifest.groups {
+        install_group(config, (base, *group, groups), stores, encryption)?;
+        if *group == GroupId::CONTROL.get() {
+            regions.run(config, stores)?;
+        }
+    }
     for from in [base].into_iter().chain(&restore_point.next) {
         for (sha256, bytes) in from
             .manifest
@@ -118,14 +128,6 @@ fn restore_stores(
                 (sha256, *bytes),
             )?;
         }
-    }
-    for (group, groups) in &base.manifest.groups {
-        let staging = config.store_path(STAGING);
-        let manifest = stage((base, *group, groups), &staging, encryption)
-            .with_context(|| format!("cannot restore group {group}"))?;
-        let installed = stores.statedb.group(manifest.group).install(&manifest, &staging);
-        installed.with_context(|| format!("cannot restore group {group}"))?;
-        fs::remove_dir_all(&staging).with_context(|| format!("cannot remove `{}`", staging.display()))?;
     }
     let mut groups: BTreeSet<GroupId> = base.manifest.groups.keys().copied().map(GroupId::new).collect();
     if let Some(at) = restore_point.at {
@@ -155,6 +157,21 @@ fn restore_stores(
     restore_splits::reconcile(stores)?;
     let groups: BTreeSet<GroupId> = stores.statedb.groups()?.into_iter().collect();
     reset_to_single_node(config, stores, &groups, encryption.is_enabled(), restore_point.at)
+}
+
+/// Installs a group's state from a backup.
+fn install_group(
+    config: &Config,
+    (base, group, files): (&Backup, u64, &Group),
+    stores: &NodeStores,
+    encryption: &Encryption,
+) -> anyhow::Result<()> {
+    let staging = config.store_path(STAGING);
+    let manifest = stage((base, group, files), &staging, encryption)
+        .with_context(|| format!("cannot restore group {group}"))?;
+    let installed = stores.statedb.group(manifest.group).install(&manifest, &staging);
+    installed.with_context(|| format!("cannot restore group {group}"))?;
+    fs::remove_dir_all(&staging).with_context(|| format!("cannot remove `{}`", staging.display()))
 }
 
 /// The groups that have been created, according to the control group in these stores.

@@ -72,7 +72,7 @@ impl Change {
     }
 }
 
-/// Whether a namespace exists as defined. A definition without a number of groups matches any number.
+/// Whether a namespace exists as defined. A definition without a number of groups, or without regions, matches any.
 fn is_same_namespace(desired: &Object, existing: &v1::PutNamespaceRequest) -> bool {
     let Object::Namespace(desired) = desired else {
         return false;
@@ -84,6 +84,7 @@ fn is_same_namespace(desired: &Object, existing: &v1::PutNamespaceRequest) -> bo
     };
     v1::PutNamespaceRequest {
         groups,
+        regions: desired.regions.clone().or_else(|| existing.regions.clone()),
         ..desired.clone()
     } == *existing
 }
@@ -257,6 +258,7 @@ async fn namespaces(client: &Client) -> Result<impl Iterator<Item = Object>, Cli
             home: known.home,
             survive: known.survive,
             groups: known.groups,
+            regions: Some(v1::Regions { names: known.regions }),
         })
     }))
 }

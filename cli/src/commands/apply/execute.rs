@@ -46,11 +46,23 @@ async fn declare_namespaces(
     for (position, object) in objects.iter().enumerate() {
         if let Object::Namespace(request) = object {
             let add_context = |error: CliError| error.during(&format!("Namespace `{}`", request.name));
-            let put = client.cluster().put_namespace(request.clone()).await;
-            put.map_err(|status| add_context(status.into()))?;
+            let put = crate::residency::put_namespace(client, request.clone()).await;
+            let is_restricted = !put.map_err(add_context)?.regions.is_empty();
             namespace::wait_until_created(client, &request.name, client.timeout())
                 .await
                 .map_err(add_context)?;
+            if is_restricted {
+                let moved =
+                    crate::residency::wait_until_confined(client, &request.name, client.timeout()).await;
+                // The restriction is in force, and a large move can take much longer.
+                if let Err(error) = moved {
+                    warn(&format!(
+                        "{}; see `covey namespace show {}`",
+                        error.message(),
+                        request.name
+                    ));
+                }
+            }
             on_applied(position, 0);
         }
     }

@@ -70,6 +70,7 @@ impl ScheduleCommand {
                     schedule: Some(declaration.into_message()),
                 };
                 client.cluster().put_backup_schedule(request).await?;
+                crate::residency::warn_about_copy(&client, "each backup").await;
                 print_notice(&format!("backup schedule `{name}` is set"));
                 print_notice("next: covey backup schedule list");
             }

@@ -1,0 +1,84 @@
+//! Data residency in the CLI: waits for a restriction to take effect, and warns about copies that it cannot cover.
+
+use std::time::Duration;
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::warn;
+use covey_cli_core::waiting::{PollOutcome, wait_for};
+use covey_client::Client;
+use covey_proto::v1;
+
+/// Warns that `copy`, such as "the backup", may take restricted data out of its regions. A caller that may not list namespaces gets no
+/// warning.
+pub async fn warn_about_copy(client: &Client, copy: &str) {
+    let request = v1::ListNamespacesRequest::default();
+    let Ok(reply) = client.cluster().list_namespaces(request).await else {
+        return;
+    };
+    for namespace in reply.into_inner().namespaces {
+        if !namespace.regions.is_empty() {
+            warn(&format!(
+                "namespace `{}` is restricted to {}, and Covey cannot verify that {copy} is stored there",
+                namespace.name,
+                namespace.regions.join(", ")
+            ));
+        }
+    }
+}
+
+/// The regions of a request, sorted as the cluster lists them.
+pub(crate) fn regions(mut names: Vec<String>) -> v1::Regions {
+    names.sort_unstable();
+    names.dedup();
+    v1::Regions { names }
+}
+
+/// Creates or changes a namespace. Fails if the node is too old to know about its regions.
+pub(crate) async fn put_namespace(
+    client: &Client,
+    request: v1::PutNamespaceRequest,
+) -> Result<v1::Namespace, CliError> {
+    let regions = request.regions.clone();
+    let reply = client.cluster().put_namespace(request).await?;
+    let namespace = reply.into_inner().namespace.unwrap_or_default();
+    if regions.is_some_and(|regions| regions.names != namespace.regions) {
+        return Err(CliError::rejected(
+            format!("the node ignored the regions of namespace `{}`", namespace.name),
+            "upgrade the cluster to release 0.3 or later",
+        ));
+    }
+    Ok(namespace)
+}
+
+/// Why some data of a namespace may still be outside its regions; empty if none is.
+pub(crate) async fn pending(client: &Client, name: &str) -> Result<Vec<String>, CliError> {
+    let request = v1::ListNamespacesRequest {
+        check_residency: true,
+    };
+    let listed = client
+        .cluster()
+        .list_namespaces(request)
+        .await?
+        .into_inner()
+        .namespaces;
+    let found = listed.into_iter().find(|namespace| namespace.name == name);
+    Ok(found
+        .map(|namespace| namespace.residency_pending)
+        .unwrap_or_default())
+}
+
+/// Waits until no data of a namespace is outside its regions.
+pub(crate) async fn wait_until_confined(client: &Client, name: &str, wait: Duration) -> Result<(), CliError> {
+    wait_for(
+        &format!("moving namespace {name} into its regions"),
+        wait,
+        async || {
+            let pending = pending(client, name).await?;
+            Ok(match pending.is_empty() {
+                true => PollOutcome::Reached(()),
+                false => PollOutcome::Pending(pending.join("; ")),
+            })
+        },
+    )
+    .await
+}
