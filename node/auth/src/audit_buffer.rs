@@ -1,8 +1,10 @@
-//! Buffers events from requests that write nothing themselves: denials and PII reads for the audit trail, and token last-use
-//! times.
+//! Buffers events from requests that write nothing themselves: denials, failed logins and reads for the audit log, and token
+//! last-use times.
 //!
 //! Events are flushed in batches every few seconds, so that rejected requests cannot flood the log. Unflushed events are lost if
-//! the node is killed.
+//! the node stops.
+
+mod pending;
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -11,103 +13,81 @@ use std::time::Duration;
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::chain;
-use covey_state::access::{AccessCommand, Action, Method, Object};
-use covey_state::audit::{Observation, Origin, Outcome};
+use covey_runtime::error::{Failure, chain};
+use covey_state::access::{AccessCommand, Action, Object, ObjectKind};
+use covey_state::audit::{AGGREGATION_WINDOW_MICROS, Observation, Operation, Origin, Outcome, recordable};
+use covey_state::plan::OBSERVATIONS_MAX;
 use covey_state::window::MINUTE;
-use covey_state::{Command, GroupId, RequestId, Timestamp};
+use covey_state::{ClusterVersion, Command, GroupId, RequestId, Timestamp};
 use tokio::time::sleep;
 
 use super::Requester;
+pub(crate) use pending::{ANONYMOUS, Event, Pending};
 
 /// The interval between flushes.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum staleness of an active token's last-use time.
 const LAST_USE_RESOLUTION_MICROS: i64 = 5 * MINUTE;
-/// The maximum number of distinct buffered events, which is the capacity of one log entry.
-const EVENTS_MAX: usize = 1_000;
-
-/// The key by which requests are aggregated.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct EventKey {
-    by: String,
-    method: Method,
-    source: String,
-    action: Action,
-    object: Object,
-    outcome: Outcome,
-}
-
-/// The latest request id and the request count.
-type EventCount = (RequestId, u64);
-
-#[derive(Debug, Default)]
-struct PendingEvents {
-    events: BTreeMap<EventKey, EventCount>,
-    /// Requests dropped because the buffer was full.
-    dropped: u64,
-    uses: BTreeMap<String, Timestamp>,
-}
 
 /// A node's unflushed audit events. Clones share the buffer.
 #[derive(Debug, Clone, Default)]
-pub struct AuditBuffer(Arc<Mutex<PendingEvents>>);
+pub struct AuditBuffer(Arc<Buffers>);
+
+#[derive(Debug, Default)]
+struct Buffers {
+    events: Mutex<Pending>,
+    /// The last use of each token.
+    uses: Mutex<BTreeMap<String, Timestamp>>,
+}
 
 impl AuditBuffer {
-    /// Records a denied request.
+    /// Records the permission that a request lacks. Admission control adds the call when the request ends.
     pub(super) fn record_denial(
         &self,
         requester: &Requester,
         permission: (Action, Object),
         request: RequestId,
     ) {
-        self.record(requester, permission, (Outcome::Denied, request));
+        let event = event(requester, permission, Outcome::Denied);
+        self.events().open_denial(event, request);
     }
 
     /// Records a read of a PII column, or of a file of this object.
     pub(super) fn record_read(&self, requester: &Requester, object: Object, request: RequestId) {
-        self.record(requester, (Action::Read, object), (Outcome::Done, request));
-    }
-
-    fn record(
-        &self,
-        requester: &Requester,
-        (action, object): (Action, Object),
-        (outcome, request): (Outcome, RequestId),
-    ) {
-        let event = EventKey {
-            by: requester.principal.name.clone(),
-            method: requester.principal.method,
-            source: requester.source.clone(),
-            action,
-            object: object.recordable(),
-            outcome,
-        };
-        self.count(event, request, 1);
+        let mut event = event(requester, (Action::Read, object), Outcome::Done);
+        if event.object.kind != ObjectKind::Column {
+            event.operation = Operation::new("download", "");
+        }
+        self.events().add(event, request);
     }
 
     /// Records that a token was used.
     pub(super) fn record_token_use(&self, token: &str, now: Timestamp) {
-        let mut pending = self.lock();
-        match pending.uses.get_mut(token) {
+        let mut uses = self.uses();
+        match uses.get_mut(token) {
             Some(last) => *last = now,
-            None => drop(pending.uses.insert(token.to_owned(), now)),
+            None => drop(uses.insert(token.to_owned(), now)),
         }
     }
 
-    fn count(&self, event: EventKey, request: RequestId, times: u64) {
-        let mut pending = self.lock();
-        if let Some(recorded) = pending.events.get_mut(&event) {
-            *recorded = (request, recorded.1 + times);
-        } else if pending.events.len() < EVENTS_MAX {
-            pending.events.insert(event, (request, times));
-        } else {
-            pending.dropped += times;
-        }
+    pub(super) fn events(&self) -> MutexGuard<'_, Pending> {
+        self.0.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> MutexGuard<'_, PendingEvents> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn uses(&self) -> MutexGuard<'_, BTreeMap<String, Timestamp>> {
+        self.0.uses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn event(requester: &Requester, (action, object): (Action, Object), outcome: Outcome) -> Event {
+    Event {
+        by: recordable(&requester.principal.name),
+        method: requester.principal.method,
+        source: requester.source.clone(),
+        action,
+        outcome,
+        operation: Operation::of_permission(action, &object),
+        object: object.recordable(),
     }
 }
 
@@ -116,62 +96,75 @@ pub async fn run_audit_flusher(context: Context, buffer: AuditBuffer) {
     loop {
         // sleep: batches a burst of requests into one log entry.
         sleep(FLUSH_INTERVAL).await;
-        flush_events(&context, &buffer).await;
+        // Cluster version 1 has no audit log.
+        if context.control.current().version() >= ClusterVersion::V2 {
+            flush_events(&context, &buffer).await;
+        }
         flush_token_uses(&context, &buffer).await;
     }
 }
 
 async fn flush_events(context: &Context, buffer: &AuditBuffer) {
-    let (events, left_out) = {
-        let mut pending = buffer.lock();
-        (take(&mut pending.events), take(&mut pending.dropped))
-    };
+    let window = context.clock.now().floor_to(AGGREGATION_WINDOW_MICROS);
+    let (events, left_out) = buffer.events().drain(window);
     if left_out > 0 {
         tracing::warn!(
             left_out,
-            "audit buffer is full; dropped records of denials or PII reads"
+            "audit buffer is full; dropped records of denials or reads"
         );
     }
-    let mut by_group: BTreeMap<GroupId, Vec<(EventKey, EventCount)>> = BTreeMap::new();
-    for (events, counted) in events {
-        let name = events.object.name.as_deref();
+    let mut by_group: BTreeMap<GroupId, Vec<(Event, (RequestId, u64))>> = BTreeMap::new();
+    for (event, counted) in events {
+        let name = event.object.name.as_deref();
         let group = name.map_or(GroupId::CONTROL, |name| context.groups.group_of_name(name));
-        by_group.entry(group).or_default().push((events, counted));
+        by_group.entry(group).or_default().push((event, counted));
     }
     for (group, events) in by_group {
-        let kept_micros = context.control.current().access.settings.audit_kept_micros;
-        let all = events.iter().cloned();
-        let all = all.map(|(events, counted)| observation(events, counted, kept_micros));
-        let command = Command::Observe(all.collect());
-        let caller = Caller::internal("access");
-        if let Err(failure) = context.groups.propose_unique(&caller, group, command).await {
-            tracing::warn!(%group, reason = chain(&failure), "failed to write audit records; retrying");
-            for (events, (request, times)) in events {
-                buffer.count(events, request, times);
+        for batch in events.chunks(OBSERVATIONS_MAX) {
+            let command = Command::Observe(observations(context, batch));
+            let caller = Caller::internal("access");
+            let Err(failure) = context.groups.propose_unique(&caller, group, command).await else {
+                continue;
+            };
+            tracing::warn!(%group, reason = chain(&failure), "failed to write audit records");
+            // A rejected batch would be rejected again.
+            if !matches!(failure, Failure::Rejected(_)) {
+                for (event, counted) in batch {
+                    buffer.events().add_times(event.clone(), counted.clone());
+                }
             }
         }
     }
 }
 
-fn observation(event: EventKey, (request, times): EventCount, kept_micros: i64) -> Observation {
-    Observation {
-        by: event.by,
-        origin: Origin {
-            method: event.method,
-            source: event.source,
-            action: event.action,
-            object: event.object,
-            kept_micros,
-        },
-        outcome: event.outcome,
-        request,
-        times,
-    }
+fn observations(context: &Context, events: &[(Event, (RequestId, u64))]) -> Vec<Observation> {
+    let control = context.control.current();
+    let has_operations = control.version() >= ClusterVersion::V3;
+    let all = events
+        .iter()
+        .cloned()
+        .map(|(event, (request, times))| Observation {
+            by: event.by,
+            origin: Origin {
+                method: event.method,
+                source: event.source,
+                action: event.action,
+                object: event.object,
+                kept_micros: control.access.settings.audit_kept_micros,
+                operation: has_operations.then_some(event.operation),
+                on_behalf_of: None,
+                creators: Vec::new(),
+            },
+            outcome: event.outcome,
+            request,
+            times,
+        });
+    all.collect()
 }
 
 /// Updates the last-use times that are stale.
 async fn flush_token_uses(context: &Context, buffer: &AuditBuffer) {
-    let uses = take(&mut buffer.lock().uses);
+    let uses = take(&mut *buffer.uses());
     let control = context.control.current();
     let is_stale = |(name, at): &(String, Timestamp)| {
         let recorded = control.access.token_named(name).and_then(|token| token.used_at);
@@ -190,40 +183,5 @@ async fn flush_token_uses(context: &Context, buffer: &AuditBuffer) {
     {
         // The token's next use updates it.
         tracing::debug!(reason = chain(&failure), "failed to record token last-use times");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use covey_state::access::{ObjectKind, Principal};
-
-    use super::*;
-
-    #[test]
-    fn identical_requests_are_aggregated_and_buffer_is_bounded() {
-        let buffer = AuditBuffer::default();
-        let requester = |name: String| {
-            Requester::from_principal(Principal {
-                name,
-                method: Method::Token,
-                groups: [].into(),
-                role: None,
-                project: None,
-            })
-        };
-        let deny = |name: String, id| {
-            let permission = (Action::Alter, Object::all(ObjectKind::Cluster));
-            buffer.record_denial(&requester(name), permission, RequestId::Unique(id, 0));
-        };
-        deny("ci".to_owned(), 1);
-        deny("ci".to_owned(), 2);
-        let counted: Vec<_> = buffer.lock().events.values().cloned().collect();
-        assert_eq!(counted, [(RequestId::Unique(2, 0), 2)]);
-        for number in 0..EVENTS_MAX {
-            deny(format!("t{number}"), 3);
-        }
-        deny("ci".to_owned(), 4);
-        let pending = buffer.lock();
-        assert_eq!((pending.events.len(), pending.dropped), (EVENTS_MAX, 1));
     }
 }

@@ -341,6 +341,10 @@ impl Authorizer {
         &self.0.context
     }
 
+    pub(super) fn audit_buffer(&self) -> &AuditBuffer {
+        &self.0.audit_buffer
+    }
+
     pub(super) fn owner_cache(&self) -> &OwnerCache {
         &self.0.owner_cache
     }

@@ -4,6 +4,7 @@
 //! Invariant: while authentication is on, an unauthenticated request has no effect and reaches no service.
 
 mod audit_buffer;
+mod audit_calls;
 mod audit_trail;
 mod authorizer;
 mod credentials;
@@ -18,6 +19,7 @@ mod scope;
 mod visibility;
 
 pub use audit_buffer::{AuditBuffer, run_audit_flusher};
+pub use audit_calls::Presented;
 pub use audit_trail::{AuditFilter, list as list_audit, newest as newest_audit, verify as verify_audit};
 pub use authorizer::{Authorizer, ConnectionInfo, Requester};
 pub use files::FileAccess;

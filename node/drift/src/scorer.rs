@@ -287,7 +287,8 @@ impl ScorerState {
             alert.version,
             alert.window.micros()
         );
-        let caller = pipeline_trigger::deterministic_caller(&identity, "drift");
+        let caller = pipeline_trigger::deterministic_caller(&identity, "drift")
+            .on_behalf_of("drift", format!("monitor {}", monitor.name));
         let trigger = format!("drift of deployment {name}, version {}", alert.version);
         match pipeline_trigger::start(&self.context, &caller, pipeline, as_of, trigger).await {
             Ok(run) => tracing::info!(pipeline, run, "pipeline started by drift"),

@@ -1,6 +1,7 @@
 //! Admission middleware for every request: authenticates and authorizes it, sets its deadline and span, reserves memory, and
 //! records metrics.
 
+mod audit;
 mod call;
 mod connect;
 mod csrf;
@@ -38,6 +39,7 @@ use crate::connection::Delivery;
 use crate::idle::{BodyLimits, PUBLIC_REQUEST_BYTES_MAX, bounded};
 use crate::inflate::Encoding;
 use crate::{body, intake};
+pub(crate) use audit::page_rejected;
 use call::{Call, METHODS, Streams};
 use guard::PortKind;
 pub(crate) use guard::check_page;
@@ -189,7 +191,7 @@ pub async fn admit(
     };
     let span = request_span(&call, id, &caller.by);
     request.extensions_mut().insert(caller.clone());
-
+    let presented = audit::presented(authorizer, (&call, &caller), &request, admitted.is_err());
     let result = match admitted {
         Err(failure) => {
             discard(request.into_body()).await;
@@ -202,10 +204,10 @@ pub async fn admit(
             handled.map(|response| slot.send(response, (caller.clone(), delivery), streams))
         }
     };
-    let mut response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
+    let response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
+    let mut response = audit::observe(authorizer, (&call, &caller), presented.as_deref(), response);
     annotate(&admission, (&caller, id), response.headers_mut());
-    let code = code_of(&response);
-    let seconds = started.elapsed().as_secs_f64();
+    let (code, seconds) = (code_of(&response), started.elapsed().as_secs_f64());
     let metrics = &admission.context.metrics;
     admission.outcomes.count(metrics, (&call, &code), seconds);
     if let Some(hop) = hop {

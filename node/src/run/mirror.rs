@@ -19,6 +19,7 @@ use covey_proto::v1;
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
+use covey_state::audit::Operation;
 use covey_state::suppression::ListFile;
 use covey_state::{GroupId, Timestamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -175,7 +176,13 @@ impl Mirror {
             &self.stores,
             &created,
             statedb.encryption().is_enabled(),
-            Some(as_of),
+            (
+                Some(as_of),
+                Operation::new(
+                    "promote mirror",
+                    &format!("of cluster {}", self.status.cluster_id),
+                ),
+            ),
         )?;
         self.data.store(&identity)?;
         Ok(identity)

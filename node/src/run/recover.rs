@@ -16,6 +16,7 @@ use covey_cluster::salvage::{self, SurvivingReplica};
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
+use covey_state::audit::Operation;
 use covey_state::clock::GroupClock;
 use covey_state::split::{Cut, ShardState, SlotTable};
 use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
@@ -77,8 +78,9 @@ pub(crate) async fn recover(config: &Config, regions: RegionCheck) -> anyhow::Re
         let listed = restore_splits::update_catalog(&stores)?;
         check_all_kept(&stores.statedb.groups()?, &listed)?;
         let groups = &groups & &restore_splits::reconcile(&stores)?;
+        let cause = (None, Operation::new("recover", ""));
         let identity =
-            restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled(), None)?;
+            restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled(), cause)?;
         data.end_recovery(&identity)?;
         Ok(identity)
     });

@@ -25,6 +25,7 @@ use covey_runtime::config::Config;
 use covey_runtime::control::ControlState;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
+use covey_state::audit::{Operation, recordable};
 use covey_state::restore;
 use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::artifacts::CHUNK_BYTES;
@@ -156,7 +157,14 @@ fn restore_stores(
     }
     restore_splits::reconcile(stores)?;
     let groups: BTreeSet<GroupId> = stores.statedb.groups()?.into_iter().collect();
-    reset_to_single_node(config, stores, &groups, encryption.is_enabled(), restore_point.at)
+    let operation = Operation::new("restore", &format!("backup {}", base.name));
+    reset_to_single_node(
+        config,
+        stores,
+        &groups,
+        encryption.is_enabled(),
+        (restore_point.at, operation),
+    )
 }
 
 /// Installs a group's state from a backup.
@@ -182,12 +190,13 @@ pub(super) fn created_groups(stores: &NodeStores) -> anyhow::Result<BTreeSet<Gro
 
 /// Makes this node the sole member of a cluster with a new id, and of every group in these stores. No group may be missing.
 /// `as_of` is the time up to which all groups are complete. Without it, the group with the oldest last entry determines that.
+/// The audit log records `operation`.
 pub(super) fn reset_to_single_node(
     config: &Config,
     stores: &NodeStores,
     groups: &BTreeSet<GroupId>,
     encrypted: bool,
-    as_of: Option<Timestamp>,
+    (as_of, operation): (Option<Timestamp>, Operation),
 ) -> anyhow::Result<Identity> {
     let mut times = Vec::new();
     for group in groups {
@@ -196,8 +205,12 @@ pub(super) fn reset_to_single_node(
     let as_of = as_of.or_else(|| times.into_iter().min());
     let cluster_id = Uuid::new_v4();
     let control = stores.statedb.group(GroupId::CONTROL).read();
-    let reset = restore::plan_restore(&control, cluster_id.as_u128(), &node_spec(config), as_of)?
+    let mut reset = restore::plan_restore(&control, cluster_id.as_u128(), &node_spec(config), as_of)?
         .ok_or_else(|| anyhow!("the data contains no cluster"))?;
+    let event = restore_event(operation);
+    reset
+        .changes
+        .extend(restore::audit_restore(&control, cluster_id.as_u128(), &event)?);
     let authentication = match control.get(&Key::AccessSettings)? {
         Some(Record::AccessSettings(settings)) => settings.authentication,
         _ => false,
@@ -230,6 +243,16 @@ pub(super) fn reset_to_single_node(
     }
     stores.statedb.flush().context("cannot write the states")?;
     Ok(identity)
+}
+
+/// An operation that this process performs now.
+fn restore_event(operation: Operation) -> restore::RestoreEvent {
+    let account = std::env::var("USER").ok().filter(|name| !name.is_empty());
+    restore::RestoreEvent {
+        operation,
+        by: recordable(account.as_deref().unwrap_or("anonymous")),
+        at: covey_cli_core::clock::now(),
+    }
 }
 
 /// Copies a group's files to the staging directory, using this node's encryption.

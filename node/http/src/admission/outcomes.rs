@@ -45,11 +45,16 @@ impl Outcomes {
     }
 }
 
-/// The gRPC code of a response. A stream that fails later counts as successful.
-pub(super) fn code_of(response: &Response) -> Cow<'static, str> {
+/// The gRPC code that a response carries in its head, if any.
+pub(super) fn status_code(response: &Response) -> Option<Code> {
     let status = response.headers().get("grpc-status");
     let code = status.map(|value| Code::from_bytes(value.as_bytes()));
-    match code.or_else(|| response.extensions().get::<Code>().copied()) {
+    code.or_else(|| response.extensions().get::<Code>().copied())
+}
+
+/// The metric label for the code of a response. A stream that fails later counts as successful.
+pub(super) fn code_of(response: &Response) -> Cow<'static, str> {
+    match status_code(response) {
         None if response.status().is_success() => SUCCESS.into(),
         Some(Code::Ok) => SUCCESS.into(),
         Some(code) => format!("{code:?}").into(),

@@ -128,6 +128,15 @@ impl Session {
         let result = timeout_at(deadline, self.admit_and_read(&mut caller, message)).await;
         let result = result.unwrap_or_else(|_| Err(deadline_error(&call.method)));
         let result = result.map_err(Status::from);
+        if let Err(status) = &result {
+            // The stream's credentials may have become invalid since it was opened.
+            let sender = if caller.sender().is_some() {
+                &caller
+            } else {
+                stream
+            };
+            super::audit::rejected(&control.authorizer, (call.label(), sender), None, status.code());
+        }
         let error_code = result.as_ref().err().map(|status| format!("{:?}", status.code()));
         let code = error_code.as_deref().unwrap_or(SUCCESS);
         let seconds = started.elapsed().as_secs_f64();
