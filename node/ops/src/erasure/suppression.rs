@@ -1,0 +1,342 @@
+//! Maintains the suppression list (ADR 0069): records erasures, removes entries, and exports and imports the list.
+//!
+//! Invariants: the groups enforce an entry before its entity's rows are erased; an entry stays pending until that has ended, so a
+//! repeated import finishes an interrupted one.
+
+mod search;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use covey_features::group::KeyLayout;
+use covey_features::suppression::{header, list, replicate};
+use covey_membership::admin::fresh_catalog;
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_state::catalog::{Entity, InstalledView};
+use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::output::CommandOutput;
+use covey_state::project::{Scope, project_of};
+use covey_state::suppression::{
+    HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel,
+};
+use covey_state::{Command, DataType, Digest, GroupId, Rejection, RequestId, Timestamp, Value};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use uuid::Uuid;
+
+use self::search::Wanted;
+use super::target::ENTITIES_MAX;
+
+/// The size of an exported chunk.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// The latest event time to erase, for each entity.
+pub(super) type Cutoffs = BTreeMap<EntityKey, Timestamp>;
+
+/// Adds entities to the list, and returns their hashes once the groups of their projects enforce them.
+pub(super) async fn record(
+    ctx: &Context,
+    caller: &Caller,
+    entities: &[(Entity, BTreeSet<EntityKey>)],
+    level: SuppressionLevel,
+) -> Result<Vec<Digest>, Failure> {
+    let caller = &internal(caller);
+    let (key, mut hashes) = (own_key(ctx, caller).await?, BTreeSet::new());
+    for (entity, keys) in entities {
+        let names = key_names(entity);
+        for parts in keys {
+            let values: Vec<Value> = parts.0.iter().map(Value::from).collect();
+            hashes.insert(key.hash(project_of(&entity.name), &names, &values));
+        }
+    }
+    let hashes: Vec<Digest> = hashes.into_iter().collect();
+    let projects = entities
+        .iter()
+        .map(|(entity, _)| project_of(&entity.name))
+        .collect();
+    set(ctx, caller, (&hashes, level), &projects).await?;
+    Ok(hashes)
+}
+
+/// Records that the entities with these hashes have been erased.
+pub(super) async fn complete(ctx: &Context, caller: &Caller, hashes: &[Digest]) -> Result<(), Failure> {
+    let caller = &internal(caller);
+    for batch in hashes.chunks(SUPPRESSION_BATCH_MAX) {
+        let command = SuppressionCommand::Complete(batch.iter().copied().collect());
+        propose(ctx, caller, command).await?;
+    }
+    Ok(())
+}
+
+/// Removes the entries of the caller's project with these join keys, one entity in each row. Returns their number.
+pub async fn remove(ctx: &Context, caller: &Caller, entities: &TableRows) -> Result<u64, Failure> {
+    if entities.is_empty() {
+        return Err(Failure::invalid("entities", "it names no entity"));
+    }
+    if entities.len() > ENTITIES_MAX {
+        let (what, limit) = ("entities in one request".to_owned(), ENTITIES_MAX as u64);
+        return Err(Failure::Rejected(Rejection::Limit { what, limit }));
+    }
+    let Some(stored) = header(ctx, caller, GroupId::CONTROL).await? else {
+        return Ok(0);
+    };
+    let (project, mut hashes) = (caller.scope().project(), Vec::new());
+    for row in 0..entities.len() {
+        let values: Vec<Value> = entities
+            .columns()
+            .iter()
+            .map(|column| column[row].clone())
+            .collect();
+        hashes.extend(
+            stored
+                .keys
+                .iter()
+                .map(|key| key.hash(project, entities.names(), &values)),
+        );
+    }
+    set(
+        ctx,
+        caller,
+        (&hashes, SuppressionLevel::Removed),
+        &BTreeSet::from([project]),
+    )
+    .await
+}
+
+/// The list as the chunks of a file.
+pub async fn export(ctx: &Context, caller: &Caller) -> Result<Vec<v1::SuppressionListChunk>, Failure> {
+    let all = list(ctx, caller).await?;
+    let content = ctx.compute.run(move || all.encode()).await;
+    // The file is ASCII, so any byte is a character boundary.
+    let chunk = |bytes: &[u8]| v1::SuppressionListChunk {
+        content: String::from_utf8_lossy(bytes).into_owned(),
+    };
+    Ok(content.as_bytes().chunks(CHUNK_BYTES).map(chunk).collect())
+}
+
+/// Adds a list, and erases the entities of all pending entries, except for their later rows.
+pub async fn import(
+    ctx: &Context,
+    caller: &Caller,
+    file: ListFile,
+) -> Result<v1::ImportSuppressionListReply, Failure> {
+    let mut reply = v1::ImportSuppressionListReply::default();
+    let entries: Vec<_> = file.entries.into_iter().collect();
+    for batch in entries.chunks(SUPPRESSION_BATCH_MAX) {
+        let command = SuppressionCommand::Import(file.keys.clone(), batch.iter().copied().collect());
+        reply.added += propose(ctx, caller, command).await?;
+    }
+    let (mut pending, catalog) = (list(ctx, caller).await?, fresh_catalog(ctx, caller).await?);
+    pending.entries.retain(|_, entry| entry.is_pending);
+    // Prediction logs may be in a namespace without views.
+    let namespaces = catalog
+        .namespaces
+        .values()
+        .filter(|namespace| !namespace.is_deleted());
+    let mut roots: BTreeSet<GroupId> = namespaces.flat_map(|namespace| namespace.span.roots()).collect();
+    roots.extend(ctx.groups.data_groups());
+    let roots = created(&catalog, roots);
+    replicate(ctx, &internal(caller), roots.clone()).await?;
+    if pending.entries.is_empty() {
+        return Ok(reply);
+    }
+    let wanted = Arc::new(Wanted {
+        list: pending,
+        layouts: catalog
+            .entities
+            .values()
+            .map(|entity| layout(&catalog, entity))
+            .collect(),
+    });
+    let (found, mut matched) = (search::find(ctx, caller, &wanted, roots).await?, BTreeSet::new());
+    for (position, entity) in catalog.entities.values().enumerate() {
+        let mut cutoffs = Vec::new();
+        for strings in found.entities.iter().filter(|(layout, _)| *layout == position) {
+            let entries = wanted.entries_of(strings);
+            if let Some(cutoff) = entity_key(entity, &strings.1).zip(entries.values().copied().max()) {
+                cutoffs.push(cutoff);
+                matched.extend(entries.into_keys());
+            }
+        }
+        for batch in cutoffs.chunks(ENTITIES_MAX) {
+            let erased = erase(ctx, caller, entity, batch.iter().cloned().collect()).await?;
+            add_report(&mut reply, erased);
+        }
+    }
+    let hashes: Vec<Digest> = wanted.list.entries.keys().copied().collect();
+    (reply.matched, reply.unmatched) = (matched.len() as u64, (hashes.len() - matched.len()) as u64);
+    if reply.unmatched > 0 {
+        reply.left.push(format!(
+            "{} listed entities match no stored join key; models and training sets without join keys were not searched for them",
+            reply.unmatched
+        ));
+    }
+    // Otherwise a later import must search again.
+    if found.unreadable.is_empty() {
+        complete(ctx, caller, &hashes).await?;
+    }
+    reply.left.extend(found.unreadable);
+    Ok(reply)
+}
+
+/// Runs the normal erasure in the entity's project.
+async fn erase(
+    ctx: &Context,
+    caller: &Caller,
+    entity: &Entity,
+    cutoffs: Cutoffs,
+) -> Result<v1::EraseEntitiesReply, Failure> {
+    let column = |position: usize| cutoffs.keys().map(|key| Value::from(&key.0[position])).collect();
+    let columns: Vec<Vec<Value>> = (0..entity.join_keys.len()).map(column).collect();
+    let entities = TableRows::new("entities", key_names(entity), columns)?;
+    let mut caller = caller.clone();
+    caller.set_scope(Scope::new(project_of(&entity.name)));
+    super::erase_listed(ctx, &caller, &entities, (entity, cutoffs)).await
+}
+
+fn add_report(reply: &mut v1::ImportSuppressionListReply, report: v1::EraseEntitiesReply) {
+    for item in report.erased {
+        let mut known = reply.erased.iter_mut();
+        match known.find(|known| known.kind == item.kind && known.name == item.name) {
+            Some(known) => known.count += item.count,
+            None => reply.erased.push(item),
+        }
+    }
+    let unpurged = report.nodes.into_iter().filter(|node| !node.obstacle.is_empty());
+    let unpurged =
+        unpurged.map(|node| format!("files on {}, until they are purged: {}", node.node, node.obstacle));
+    for line in report.left.into_iter().chain(report.unsearched).chain(unpurged) {
+        if !reply.left.contains(&line) {
+            reply.left.push(line);
+        }
+    }
+}
+
+/// Sets the level of entries, and updates the groups with views of these projects. Returns the number of changed entries.
+async fn set(
+    ctx: &Context,
+    caller: &Caller,
+    (hashes, level): (&[Digest], SuppressionLevel),
+    projects: &BTreeSet<&str>,
+) -> Result<u64, Failure> {
+    let mut changed = 0;
+    for batch in hashes.chunks(SUPPRESSION_BATCH_MAX) {
+        let command = SuppressionCommand::Set(batch.iter().copied().collect(), level);
+        changed += propose(ctx, caller, command).await?;
+    }
+    // The installer of a view that this catalog lacks reads the list after the change.
+    let (catalog, mut roots) = (fresh_catalog(ctx, caller).await?, BTreeSet::new());
+    for view in catalog.views.values() {
+        if projects.contains(project_of(&view.definition.entity)) {
+            roots.extend(view.span.roots());
+        }
+    }
+    replicate(ctx, &internal(caller), created(&catalog, roots)).await?;
+    Ok(changed)
+}
+
+/// The key for new entries, which the first erasure creates.
+async fn own_key(ctx: &Context, caller: &Caller) -> Result<HashKey, Failure> {
+    let what = "creating the suppression list's key";
+    if header(ctx, caller, GroupId::CONTROL).await?.is_none() {
+        let mut bytes = [0; 32];
+        let filled = SystemRandom::new().fill(&mut bytes);
+        filled.map_err(|_| Failure::internal(what, "the system has no random numbers"))?;
+        propose(ctx, caller, SuppressionCommand::CreateKey(HashKey::new(bytes))).await?;
+    }
+    let stored = header(ctx, caller, GroupId::CONTROL).await?;
+    let key = stored.and_then(|stored| stored.keys.first().copied());
+    key.ok_or_else(|| Failure::internal(what, "the control group has not stored it"))
+}
+
+/// Proposes a command under a new id, because a repeated request must not get cached responses.
+async fn propose(ctx: &Context, caller: &Caller, command: SuppressionCommand) -> Result<u64, Failure> {
+    let (id, command) = (
+        RequestId::Unique(Uuid::new_v4().as_u128(), 0),
+        Command::Suppress(command),
+    );
+    match ctx
+        .groups
+        .propose(caller, GroupId::CONTROL, id, command)
+        .await?
+        .response
+    {
+        CommandOutput::Number(count) => Ok(count),
+        other => Err(Failure::internal(
+            "changing the suppression list",
+            format!("{other:?} is not a number"),
+        )),
+    }
+}
+
+/// A caller for steps that the audit log covers through their request.
+fn internal(caller: &Caller) -> Caller {
+    Caller::internal("erasure").restart(caller.deadline)
+}
+
+/// The groups that exist. The others receive the list with their first schema.
+fn created(catalog: &ControlState, roots: BTreeSet<GroupId>) -> Vec<GroupId> {
+    catalog
+        .created_groups()
+        .filter(|group| roots.contains(group))
+        .collect()
+}
+
+fn key_names(entity: &Entity) -> Vec<String> {
+    entity.join_keys.iter().map(|key| key.name.clone()).collect()
+}
+
+/// The key with these values; `None` if one is not of its declared type.
+fn entity_key(entity: &Entity, strings: &[String]) -> Option<EntityKey> {
+    let mut parts = Vec::with_capacity(strings.len());
+    for (key, text) in entity.join_keys.iter().zip(strings) {
+        parts.push(match key.data_type {
+            DataType::Int64 => KeyPart::Int64(
+                text.parse()
+                    .ok()
+                    .filter(|number: &i64| number.to_string() == *text)?,
+            ),
+            _ => KeyPart::String(text.clone()),
+        });
+    }
+    (parts.len() == entity.join_keys.len()).then_some(EntityKey(parts))
+}
+
+/// Where the catalog's views and services keep an entity's join keys.
+fn layout(catalog: &ControlState, entity: &Entity) -> KeyLayout {
+    let is_own =
+        |view: &&InstalledView| view.definition.entity == entity.name && view.join_keys == entity.join_keys;
+    let views: Vec<&InstalledView> = catalog
+        .views
+        .values()
+        .chain(&catalog.deleted_views)
+        .filter(is_own)
+        .collect();
+    let revisions = catalog.revisions.values().flat_map(BTreeMap::values);
+    let services = catalog
+        .services
+        .values()
+        .chain(revisions.map(|revision| &revision.service));
+    let names = key_names(entity);
+    let mut aliases = BTreeSet::from([names.clone()]);
+    for selection in services.flat_map(|service| &service.views) {
+        if views.iter().any(|view| view.definition.name == selection.view) {
+            aliases.insert(
+                names
+                    .iter()
+                    .map(|name| selection.key_name(name).to_owned())
+                    .collect(),
+            );
+        }
+    }
+    KeyLayout {
+        project: project_of(&entity.name).to_owned(),
+        names,
+        aliases,
+        views: views.iter().flat_map(|view| view.ids()).collect(),
+    }
+}
