@@ -64,6 +64,13 @@ serviceMonitor:
   # With authentication: the Secret whose key `token` is a token of the `viewer` role.
   tokenSecret: ""
 
+# Single sign-on. See docs/security/single-sign-on.md.
+oidc:
+  # The identity providers, such as {issuer: "https://id.example.org", client-id: covey}.
+  issuers: []
+  # The ConfigMap with their CA bundles. It is mounted at /etc/covey/oidc, for the `ca` of an issuer.
+  caConfigMap: ""
+
 # The Secret whose key `receivers.yaml` defines the alert receivers.
 alertReceiversSecret: ""
 

@@ -3,6 +3,8 @@
 {{- $name := printf "%s%s" .Release.Name .suffix }}
 {{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
 {{- $seeds := printf "%s-nodes.%s.svc" .Release.Name .Release.Namespace }}
+{{- /* `helm upgrade --reuse-values` does not add the defaults of newer values. */}}
+{{- $oidc := .Values.oidc | default dict }}
 {{- $scheme := ternary "HTTP" "HTTPS" .Values.insecure -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -92,6 +94,9 @@ spec:
             {{- if .Values.alertReceiversSecret }}
             - {name: COVEY_ALERT_RECEIVERS, value: /etc/covey/alerts/receivers.yaml}
             {{- end }}
+            {{- with $oidc.issuers }}
+            - {name: COVEY_OIDC_ISSUERS, value: {{ toJson . | quote }}}
+            {{- end }}
             {{- if .Values.insecure }}
             - {name: COVEY_INSECURE, value: "true"}
             {{- else }}
@@ -136,6 +141,9 @@ spec:
             {{- if .Values.alertReceiversSecret }}
             - {name: alert-receivers, mountPath: /etc/covey/alerts, readOnly: true}
             {{- end }}
+            {{- if $oidc.caConfigMap }}
+            - {name: oidc-ca, mountPath: /etc/covey/oidc, readOnly: true}
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -149,6 +157,9 @@ spec:
         {{- end }}
         {{- with .Values.alertReceiversSecret }}
         - {name: alert-receivers, secret: {secretName: {{ . | quote }}, defaultMode: 0440}}
+        {{- end }}
+        {{- with $oidc.caConfigMap }}
+        - {name: oidc-ca, configMap: {name: {{ . | quote }}}}
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}

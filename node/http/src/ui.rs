@@ -47,7 +47,7 @@ macro_rules! files {
 static FILES: LazyLock<Vec<Asset>> = LazyLock::new(|| {
     let files = files![
         "index.html" "style.css" "icon.svg"
-        "app.js" "api.js" "route.js" "dom.js" "words.js" "parts.js" "controls.js" "live.js" "chart.js"
+        "app.js" "api.js" "login.js" "route.js" "dom.js" "words.js" "parts.js" "controls.js" "live.js" "chart.js"
         "overview.js" "problems.js" "cluster.js" "usage.js" "audit.js"
         "sources.js" "letters.js" "features.js" "datasets.js" "lineage.js" "layout.js"
         "jobs.js" "runs.js" "history.js" "artifacts.js" "models.js" "pipelines.js"

@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from .arguments import names
 from .errors import Error, InvalidError
 from .lengths import duration_seconds
+from .session import Session
 
 DEFAULT_ENDPOINT = "http://127.0.0.1:7400"
 DEFAULT_PORT = 7400
@@ -35,6 +36,12 @@ class Access:
     certificate: tuple[Path, Path] | None = None
     user: str = "python"
     timeout: float = 30.0
+    # The single sign-on session, which applies if there is no token.
+    session: Session | None = field(default=None, repr=False, compare=False)
+
+    def bearer(self) -> str | None:
+        """The token for the next request."""
+        return self.token or (self.session.token() if self.session else None)
 
 
 def access(
@@ -61,6 +68,7 @@ def access(
         saved = {}
     ca = ca or saved.get("ca")
     certificate = _cert_and_key(cert or _env("COVEY_CERT"), key or _env("COVEY_KEY"))
+    session = None if certificate else _session(saved, endpoints)
     certificate = certificate or _cert_and_key(*(saved.get("certificate") or (None, None)))
     if certificate and not ca:
         raise InvalidError("a certificate needs `ca`", "pass the cluster's CA certificate")
@@ -74,15 +82,20 @@ def access(
         certificate=certificate,
         user=user or _env("COVEY_USER") or _os_user(),
         timeout=duration_seconds("timeout", timeout or _env("COVEY_TIMEOUT") or 30.0),
+        session=session,
     )
 
 
 def local_access(endpoint: str, timeout: float | str | None) -> Access:
     """Returns the settings for a local node, ignoring environment settings for other clusters."""
-    token = _find_context([endpoint], None).get("token")
+    saved = _find_context([endpoint], None)
     seconds = 30.0 if timeout is None else duration_seconds("timeout", timeout)
     return Access(
-        (normalize_endpoint(endpoint, is_secure=False),), token=token, user=_os_user(), timeout=seconds
+        (normalize_endpoint(endpoint, is_secure=False),),
+        token=saved.get("token"),
+        user=_os_user(),
+        timeout=seconds,
+        session=_session(saved, [endpoint]),
     )
 
 
@@ -130,6 +143,13 @@ def _cert_and_key(cert: Any, key: Any) -> tuple[Path, Path] | None:
     return Path(cert), Path(key)
 
 
+def _session(saved: dict[str, Any], endpoints: list[str]) -> Session | None:
+    """A context's single sign-on session, unless requests may go to another endpoint."""
+    if "session" not in saved or {_address(each) for each in endpoints} != {_address(saved["endpoint"])}:
+        return None
+    return Session(_contexts_path(), saved["name"], saved["endpoint"])
+
+
 def _find_context(endpoints: list[str], name: str | None) -> dict[str, Any]:
     """Returns the named context, the endpoint's context or the current one; empty if there is none."""
     try:
@@ -139,7 +159,7 @@ def _find_context(endpoints: list[str], name: str | None) -> dict[str, Any]:
         if endpoints and name is None:
             return {}
         raise
-    contexts: dict[str, dict[str, Any]] = config.get("contexts", {})
+    contexts = {key: {**each, "name": key} for key, each in config.get("contexts", {}).items()}
     if name is None and endpoints:
         addresses = {_address(each) for each in endpoints}
         return next((each for each in contexts.values() if _address(each["endpoint"]) in addresses), {})
@@ -152,10 +172,14 @@ def _find_context(endpoints: list[str], name: str | None) -> dict[str, Any]:
     return contexts[name]
 
 
+def _contexts_path() -> Path:
+    config_home = _env("XDG_CONFIG_HOME") or Path.home() / ".config"
+    return Path(_env("COVEY_CONTEXTS") or Path(config_home) / "covey" / "contexts.json")
+
+
 def _load_contexts() -> dict[str, Any]:
     """Loads the contexts saved by `covey login`."""
-    config_home = _env("XDG_CONFIG_HOME") or Path.home() / ".config"
-    path = Path(_env("COVEY_CONTEXTS") or Path(config_home) / "covey" / "contexts.json")
+    path = _contexts_path()
     try:
         if path.stat().st_mode & _GROUP_OTHER_BITS:
             next_step = f"chmod 600 {path}; if it was exposed, create new tokens with `covey token create`"

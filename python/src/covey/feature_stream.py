@@ -62,6 +62,9 @@ class FeatureStream:
         with self._lock:
             if self._is_closed:
                 raise _closed()
+            if self._stream and self._stream.token != access.bearer():
+                # The node validates the stream's token for every request, and it is about to expire.
+                self._stream.close()
             if self._stream is None or not self._stream.is_open:
                 self._stream = _Stream(self._connection.channel, access)
             stream = self._stream
@@ -108,6 +111,10 @@ class AsyncFeatureStream:
         if self._is_closed:
             raise _closed()
         access = self._connection.access
+        if self._stream and self._stream.token != access.bearer():
+            await self._stream.close()
+            if self._is_closed:
+                raise _closed()
         if self._stream is None or not self._stream.is_open:
             self._stream = _AsyncStream(self._connection.channel, access)
         stream = self._stream
@@ -136,6 +143,7 @@ class _Stream:
 
     def __init__(self, channel: grpc.Channel, access: Access) -> None:
         self.is_open = True
+        self.token = access.bearer()
         self._lock = threading.Lock()
         self._requests: SimpleQueue[bytes | None] = SimpleQueue()
         self._waiting: deque[futures.Future[bytes | None]] = deque()
@@ -177,6 +185,7 @@ class _AsyncStream:
 
     def __init__(self, channel: grpc.aio.Channel, access: Access) -> None:
         self.is_open = True
+        self.token = access.bearer()
         self._requests: asyncio.Queue[bytes | None] = asyncio.Queue()
         self._waiting: deque[asyncio.Future[bytes | None]] = deque()
         method: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(

@@ -107,7 +107,8 @@ def convert_errors() -> Iterator[None]:
 def metadata(access: Access) -> Metadata:
     """Builds request metadata: the request ID and the caller's identity."""
     headers = (("covey-request-id", uuid.uuid4().hex), ("covey-user", access.user))
-    return (*headers, ("authorization", f"Bearer {access.token}")) if access.token else headers
+    token = access.bearer()
+    return (*headers, ("authorization", f"Bearer {token}")) if token else headers
 
 
 def options() -> list[tuple[str, int]]:

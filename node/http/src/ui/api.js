@@ -1,5 +1,7 @@
 // Client for the public JSON-over-HTTP API; see docs/reference/api.md.
 
+import { sessionToken } from './login.js';
+
 /** An API response. 64-bit integers are strings, and default values are omitted. @typedef {any} Reply */
 
 /** The token's key in per-tab session storage. */
@@ -40,7 +42,8 @@ export const token = {
  * @param {RequestInit & {headers?: Record<string, string>}} [request]
  */
 export async function send(path, request = {}) {
-  const headers = { ...request.headers, ...(token.get() && { authorization: `Bearer ${token.get()}` }) };
+  const bearer = token.get() || (await sessionToken());
+  const headers = { ...request.headers, ...(bearer && { authorization: `Bearer ${bearer}` }) };
   const response = await fetch(path, { ...request, headers }).catch(() => {
     throw new ApiError('unavailable', 'The node is not responding.');
   });

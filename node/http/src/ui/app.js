@@ -11,6 +11,7 @@ import { features } from './features.js';
 import { jobs } from './jobs.js';
 import { lineage } from './lineage.js';
 import { clearSamples, needsSecondSample, sample } from './live.js';
+import { endLogin, finishLogin, hasSession, listIssuers, startLogin } from './login.js';
 import { models } from './models.js';
 import { overview } from './overview.js';
 import { badge, empty, head, prose } from './parts.js';
@@ -106,10 +107,16 @@ function errorView(failure) {
 
 /**
  * The sign-in form.
- * @param {string} reason
+ * @param {string} reason Why the current credentials were rejected, if there are any.
+ * @param {string} [failure] Why single sign-on failed.
  */
-function loginForm(reason) {
-  const had = token.get() !== '';
+async function loginForm(reason, failure) {
+  const error = failure ?? (token.get() || hasSession() ? reason : '');
+  const issuers = await listIssuers();
+  const signOn = (/** @type {string} */ issuer) => {
+    token.set('');
+    startLogin(issuer).catch(async ({ message }) => content.replaceChildren(await loginForm(reason, message)));
+  };
   const field = /** @type {HTMLInputElement} */ (
     h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, spellcheck: 'false' })
   );
@@ -124,11 +131,12 @@ function loginForm(reason) {
     'form.login.denied',
     { onsubmit: signIn },
     h('h1', 'Sign in'),
-    h('p', 'This cluster requires a token. It is stored for this tab only.'),
+    issuers.map(({ name, issuer }) => h('button', { type: 'button', onclick: () => signOn(issuer) }, `Continue with ${name}`)),
+    h('p', issuers.length ? 'Or use a token. Credentials are stored for this tab only.' : 'This cluster requires a token. It is stored for this tab only.'),
     h('label', { for: 'token' }, 'Token'),
     field,
     h('button', 'Sign in'),
-    had ? h('p.error', { role: 'alert' }, reason) : null,
+    error && h('p.error', { role: 'alert' }, error),
     h('p.quiet', 'An administrator can create a token with:'),
     h('code', 'covey token create my-browser --role viewer --expires 30d'),
   );
@@ -136,13 +144,14 @@ function loginForm(reason) {
 
 /** Signs in with a token, or out with an empty one. @param {string} text */
 function changeUser(text) {
+  endLogin();
   token.set(text);
   clearSamples();
   return initialize();
 }
 
-/** Identifies the user and renders the whole UI. */
-async function initialize() {
+/** Identifies the user and renders the whole UI. @param {string} [failure] Why single sign-on failed. */
+async function initialize(failure) {
   shown = '';
   const who = await call('Access/WhoAmI').catch((error) => error);
   const isAuthenticated = who.code !== 'unauthenticated';
@@ -150,7 +159,7 @@ async function initialize() {
   session = { name: status?.name ?? '', who: who instanceof ApiError ? null : who };
   menu();
   if (isAuthenticated) await refresh();
-  else content.replaceChildren(loginForm(who.message));
+  else content.replaceChildren(await loginForm(who.message, failure));
 }
 
 /** Renders the navigation and highlights the current section. */
@@ -169,7 +178,7 @@ function menu() {
     h(
       'footer',
       who && h('p', who.name, ' ', who.role && badge(who.role)),
-      token.get() && h('button', { onclick: () => changeUser('') }, 'Sign out'),
+      (token.get() || hasSession()) && h('button', { onclick: () => changeUser('') }, 'Sign out'),
       h('button', { onclick: cycleTheme }, `Theme: ${document.documentElement.dataset.theme ?? 'system'}`),
       h('p', h('a', { href: 'openapi.json' }, 'API')),
     ),
@@ -214,4 +223,7 @@ addEventListener('keydown', (event) => {
 });
 
 setTheme(localStorage.getItem(THEME_KEY));
-initialize();
+finishLogin().then(
+  () => initialize(),
+  ({ message }) => initialize(message),
+);

@@ -88,6 +88,8 @@ class Cluster:
     def of(cls, client: Client, *, direct: bool = True) -> Cluster:
         """The cluster and the credentials of a client."""
         access = client._connection.access  # noqa: SLF001 (not part of the client's public API)
+        # Executors cannot refresh a single sign-on session.
+        access = replace(access, token=access.bearer(), session=None)
         if access.ca:
             access = replace(access, ca=_embedded(access.ca))
         if access.certificate:
