@@ -368,6 +368,18 @@ impl Features for FeaturesApi {
         ))
     }
 
+    async fn suppress_pushes(
+        &self,
+        request: Request<v1::SuppressPushesRequest>,
+    ) -> Result<Response<v1::SuppressPushesReply>, Status> {
+        let caller = Caller::of(&request);
+        let mut entities = request.into_inner().entities;
+        self.unpack(&caller, "entities", &mut entities)?;
+        let entities = TableRows::from_wire("entities", entities.unwrap_or_default())?;
+        erasure::suppression::suppress_pushes(&self.ctx, &caller, &entities).await?;
+        Ok(Response::new(v1::SuppressPushesReply {}))
+    }
+
     async fn remove_suppressions(
         &self,
         request: Request<v1::RemoveSuppressionsRequest>,

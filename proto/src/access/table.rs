@@ -247,6 +247,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Features/ExportSuppressionList", COPY_GROUP),
     row("covey.v1.Features/ImportSuppressionList", COPY_GROUP),
     row("covey.v1.Features/RemoveSuppressions", &[all(Alter, Entity), all(Alter, View)]),
+    row("covey.v1.Features/SuppressPushes", &[all(Alter, Entity), all(Alter, View)]),
     // Affects every object that holds the entities, and is irreversible.
     row("covey.v1.Features/EraseEntities", &[
         all(Alter, Entity),

@@ -8,7 +8,7 @@ mod search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use covey_features::group::KeyLayout;
+use covey_features::group::{KeyLayout, key_to_string};
 use covey_features::suppression::{header, list, replicate};
 use covey_membership::admin::fresh_catalog;
 use covey_proto::v1;
@@ -17,7 +17,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::catalog::{Entity, InstalledView};
+use covey_state::catalog::{Entity, InstalledView, JoinKey};
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::output::CommandOutput;
 use covey_state::project::{Scope, project_of};
@@ -29,13 +29,22 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use uuid::Uuid;
 
 use self::search::Wanted;
-use super::target::ENTITIES_MAX;
 
 /// The size of an exported chunk.
 const CHUNK_BYTES: usize = 1 << 20;
+/// The maximum number of entities per request, and per erasure of an import.
+const ENTITIES_MAX: usize = 1_000;
 
-/// The latest event time to erase, for each entity.
-pub(super) type Cutoffs = BTreeMap<EntityKey, Timestamp>;
+/// For an import, the latest event time to erase of each entity, by the names and values of its join keys.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Cutoffs(BTreeMap<BTreeMap<String, KeyPart>, Timestamp>);
+
+impl Cutoffs {
+    /// The time for the entity with these join keys, in any declared order.
+    pub(super) fn of(&self, join_keys: &[JoinKey], entity: &EntityKey) -> Option<Timestamp> {
+        self.0.get(&named_parts(join_keys, entity)).copied()
+    }
+}
 
 /// Adds entities to the list, and returns their hashes once the groups of their projects enforce them.
 pub(super) async fn record(
@@ -44,8 +53,14 @@ pub(super) async fn record(
     entities: &[(Entity, BTreeSet<EntityKey>)],
     level: SuppressionLevel,
 ) -> Result<Vec<Digest>, Failure> {
-    let caller = &internal(caller);
-    let (key, mut hashes) = (own_key(ctx, caller).await?, BTreeSet::new());
+    let internal = internal(caller);
+    let (key, mut hashes) = (own_key(ctx, &internal).await?, BTreeSet::new());
+    // An erasure is audited through the data that it erases.
+    let caller = if level == SuppressionLevel::Pushes {
+        caller
+    } else {
+        &internal
+    };
     for (entity, keys) in entities {
         let names = key_names(entity);
         for parts in keys {
@@ -72,15 +87,22 @@ pub(super) async fn complete(ctx: &Context, caller: &Caller, hashes: &[Digest]) 
     Ok(())
 }
 
+/// Adds entities of the caller's project to the list so that their old rows are also dropped from pushes. It erases nothing.
+pub async fn suppress_pushes(ctx: &Context, caller: &Caller, entities: &TableRows) -> Result<(), Failure> {
+    check_size(entities)?;
+    let entities = declared(
+        &fresh_catalog(ctx, caller).await?,
+        caller.scope().project(),
+        entities,
+    )?;
+    record(ctx, caller, &entities, SuppressionLevel::Pushes)
+        .await
+        .map(drop)
+}
+
 /// Removes the entries of the caller's project with these join keys, one entity in each row. Returns their number.
 pub async fn remove(ctx: &Context, caller: &Caller, entities: &TableRows) -> Result<u64, Failure> {
-    if entities.is_empty() {
-        return Err(Failure::invalid("entities", "it names no entity"));
-    }
-    if entities.len() > ENTITIES_MAX {
-        let (what, limit) = ("entities in one request".to_owned(), ENTITIES_MAX as u64);
-        return Err(Failure::Rejected(Rejection::Limit { what, limit }));
-    }
+    check_size(entities)?;
     let Some(stored) = header(ctx, caller, GroupId::CONTROL).await? else {
         return Ok(0);
     };
@@ -163,7 +185,7 @@ pub async fn import(
             }
         }
         for batch in cutoffs.chunks(ENTITIES_MAX) {
-            let erased = erase(ctx, caller, entity, batch.iter().cloned().collect()).await?;
+            let erased = erase(ctx, caller, entity, batch).await?;
             add_report(&mut reply, erased);
         }
     }
@@ -188,14 +210,19 @@ async fn erase(
     ctx: &Context,
     caller: &Caller,
     entity: &Entity,
-    cutoffs: Cutoffs,
+    batch: &[(EntityKey, Timestamp)],
 ) -> Result<v1::EraseEntitiesReply, Failure> {
-    let column = |position: usize| cutoffs.keys().map(|key| Value::from(&key.0[position])).collect();
-    let columns: Vec<Vec<Value>> = (0..entity.join_keys.len()).map(column).collect();
+    let (mut columns, mut cutoffs) = (vec![Vec::new(); entity.join_keys.len()], Cutoffs::default());
+    for (key, at) in batch {
+        cutoffs.0.insert(named_parts(&entity.join_keys, key), *at);
+        for (column, part) in columns.iter_mut().zip(&key.0) {
+            column.push(Value::from(part));
+        }
+    }
     let entities = TableRows::new("entities", key_names(entity), columns)?;
     let mut caller = caller.clone();
     caller.set_scope(Scope::new(project_of(&entity.name)));
-    super::erase_listed(ctx, &caller, &entities, (entity, cutoffs)).await
+    super::erase_listed(ctx, &caller, &entities, cutoffs).await
 }
 
 fn add_report(reply: &mut v1::ImportSuppressionListReply, report: v1::EraseEntitiesReply) {
@@ -284,6 +311,61 @@ fn created(catalog: &ControlState, roots: BTreeSet<GroupId>) -> Vec<GroupId> {
         .created_groups()
         .filter(|group| roots.contains(group))
         .collect()
+}
+
+fn named_parts(join_keys: &[JoinKey], entity: &EntityKey) -> BTreeMap<String, KeyPart> {
+    let names = join_keys.iter().map(|key| key.name.clone());
+    names.zip(entity.0.iter().cloned()).collect()
+}
+
+/// The entities of a project that have the table's join keys, each with the keys of its rows.
+fn declared(
+    catalog: &ControlState,
+    project: &str,
+    table: &TableRows,
+) -> Result<Vec<(Entity, BTreeSet<EntityKey>)>, Failure> {
+    let mut entities = Vec::new();
+    for entity in catalog.entities.values() {
+        let columns: Option<Vec<_>> = entity
+            .join_keys
+            .iter()
+            .map(|key| table.column(&key.name))
+            .collect();
+        let columns = columns.filter(|columns| columns.len() == table.names().len());
+        let Some(columns) = columns.filter(|_| project_of(&entity.name) == project) else {
+            continue;
+        };
+        let mut keys = BTreeSet::new();
+        for row in 0..table.len() {
+            let strings: Vec<String> = columns.iter().map(|column| key_to_string(&column[row])).collect();
+            let key =
+                entity_key(entity, &strings).filter(|_| columns.iter().all(|column| !column[row].is_null()));
+            let invalid = || {
+                Failure::invalid(
+                    "entities",
+                    format!("row {} has a null or mistyped join key", row + 1),
+                )
+            };
+            keys.insert(key.ok_or_else(invalid)?);
+        }
+        entities.push((entity.clone(), keys));
+    }
+    if entities.is_empty() {
+        let reason = format!("no entity has the join keys {}", table.quoted_names());
+        return Err(Failure::invalid("entities", reason));
+    }
+    Ok(entities)
+}
+
+fn check_size(entities: &TableRows) -> Result<(), Failure> {
+    if entities.is_empty() {
+        return Err(Failure::invalid("entities", "it names no entity"));
+    }
+    if entities.len() > ENTITIES_MAX {
+        let (what, limit) = ("entities in one request".to_owned(), ENTITIES_MAX as u64);
+        return Err(Failure::Rejected(Rejection::Limit { what, limit }));
+    }
+    Ok(())
 }
 
 fn key_names(entity: &Entity) -> Vec<String> {
