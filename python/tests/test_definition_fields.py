@@ -33,7 +33,8 @@ CHECKED = {
 
 # Fields that take effect, or are rejected in each combination in which they would not.
 EFFECTIVE = {
-    "PutNamespaceRequest": "name home survive groups",
+    "PutNamespaceRequest": "name home survive groups regions",
+    "Regions": "names",
     "Entity": "name description join_keys namespace owner tags",
     "JoinKey": "name data_type",
     "FeatureView": (

@@ -174,8 +174,14 @@ def _apply_one(definition: Definition, on_progress: ProgressCallback) -> Plan[in
 
 def _apply_namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
     """Applies namespaces, which entities may reference, and waits until their groups are created."""
+    restricted = set()
     for namespace in desired:
-        yield from effects.call(api.PUT_NAMESPACE, namespace.wire())
+        stored = (yield from effects.call(api.PUT_NAMESPACE, namespace.wire())).namespace
+        if namespace.regions is not None and set(namespace.regions) != set(stored.regions):
+            reason = f"the node ignored the regions of namespace `{namespace.name}`"
+            raise UnsupportedError(reason, "upgrade the cluster to release 0.3 or later")
+        if stored.regions:
+            restricted.add(namespace.name)
     names = {namespace.name for namespace in desired}
 
     def are_created() -> Plan[bool]:
@@ -184,7 +190,26 @@ def _apply_namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
 
     if names:
         yield from _wait_until(are_created, "timed out waiting for the namespace's groups to be created")
+    if restricted:
+        yield from _await_regions(restricted)
     return [Applied("Namespace", namespace.name) for namespace in desired]
+
+
+def _await_regions(names: set[str]) -> Plan[None]:
+    """Waits until no data of these namespaces is outside their regions, and warns if that takes too long."""
+    pending: list[str] = []
+
+    def are_confined() -> Plan[bool]:
+        request = cluster.ListNamespacesRequest(check_residency=True)
+        reply = yield from effects.call(api.LIST_NAMESPACES, request)
+        listed = [each for each in reply.namespaces if each.name in names]
+        pending[:] = [f"`{each.name}`: {reason}" for each in listed for reason in each.residency_pending]
+        return not pending
+
+    try:
+        yield from _wait_until(are_confined, "timed out waiting for data to move into its regions")
+    except DeadlineError:
+        warn(f"data may still be outside its regions ({'; '.join(pending)}); see `covey namespace show`")
 
 
 def _apply_atomically(ordered: list[Definition]) -> Plan[list[Applied]]:

@@ -38,12 +38,17 @@ Function: TypeAlias = Literal[
 
 @dataclass(frozen=True, kw_only=True)
 class Namespace(Normalized):
-    """Dedicated groups for the rows of some entities, with a survival goal."""
+    """Dedicated groups for the data of some entities and projects, with a survival goal.
+
+    `regions` restricts the data to nodes in these regions. `None` keeps the current restriction, and an
+    empty list lifts it.
+    """
 
     name: str
     groups: int = 0
     home: str | None = None
     survive: Literal["zone", "region"] | None = None
+    regions: Sequence[str] | None = None
 
     def wire(self) -> cluster.PutNamespaceRequest:
         """Converts this definition to its protobuf message."""
@@ -52,8 +57,9 @@ class Namespace(Normalized):
                 f"namespace `{self.name}`: `home` and `survive` belong together", "pass both, or none"
             )
         survive = f"SURVIVAL_{(self.survive or 'unspecified').upper()}"
+        regions = None if self.regions is None else cluster.Regions(names=self.regions)
         return cluster.PutNamespaceRequest(
-            name=self.name, home=self.home or "", survive=survive, groups=self.groups
+            name=self.name, home=self.home or "", survive=survive, groups=self.groups, regions=regions
         )
 
 
