@@ -108,7 +108,8 @@ pub enum Feature {
         covey feature erase --file leavers.csv --output json\n\n\
         Deletes the entities' rows, history, window aggregates, dead letters and logged predictions, and\n\
         any training sets that contain them. This cannot be undone. The output lists the data that was\n\
-        erased and the locations that were not searched. Data ingested later is stored as usual.")]
+        erased and the locations that were not searched. Sources then skip their rows up to\n\
+        the time of the erasure; later events are stored as usual.")]
     Erase(erase::Erase),
     /// Manage the suppression list, which keeps the rows of erased entities from returning
     #[command(

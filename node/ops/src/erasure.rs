@@ -15,6 +15,7 @@ mod exports;
 mod models;
 mod purge;
 mod records;
+pub mod suppression;
 mod target;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use covey_state::access::{Object, ObjectKind};
 use covey_state::erasure::Erasure;
 use covey_state::output::CommandOutput;
 use covey_state::source::{Source, SourceRecord};
+use covey_state::suppression::SuppressionLevel;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
 
@@ -71,7 +73,7 @@ async fn describe_sources(ctx: &Context, caller: &Caller, target: &Target) -> Re
             .any(|(view, _)| view.definition.is_fed_by(&source.view))
     };
     let describe = |Source { name, from, .. }| {
-        format!("`{from}`, from which source `{name}` may ingest their rows again")
+        format!("`{from}`, from which source `{name}` reads: delete their rows there")
     };
     Ok(sources
         .map(|stored| stored.source)
@@ -90,8 +92,29 @@ pub async fn erase(
     check_cluster(catalog.version())?;
     let target =
         Target::resolve(&catalog, entities).map_err(|failure| ctx.control.adjust_not_found(failure))?;
+    let hashes = match catalog.version() >= ClusterVersion::V3 {
+        true => suppression::record(ctx, caller, &target.entities, SuppressionLevel::Sources).await?,
+        false => Vec::new(),
+    };
+    let reply = run(ctx, caller, target).await?;
+    suppression::complete(ctx, caller, &hashes).await?;
+    Ok(reply)
+}
+
+/// Erases entities that are on the suppression list already, and keeps their rows after the cutoffs.
+async fn erase_listed(
+    ctx: &Context,
+    caller: &Caller,
+    entities: &TableRows,
+    cutoffs: suppression::Cutoffs,
+) -> Result<v1::EraseEntitiesReply, Failure> {
+    let target = Target::resolve(&ctx.control.current(), entities)?;
+    run(ctx, caller, Target { cutoffs, ..target }).await
+}
+
+async fn run(ctx: &Context, caller: &Caller, target: Target) -> Result<v1::EraseEntitiesReply, Failure> {
     let mut report = Report {
-        remaining: target.related_objects(&catalog),
+        remaining: target.related_objects(&ctx.control.current()),
         ..Report::default()
     };
     report

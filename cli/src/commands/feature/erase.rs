@@ -31,6 +31,9 @@ pub struct Erase {
     /// the entities
     #[arg(long, value_name = "FOLDER")]
     replace_backups: Option<PathBuf>,
+    /// Also drop pushed rows of the entities whose event time is not after the erasure, as sources always do
+    #[arg(long)]
+    suppress_pushes: bool,
     #[command(flatten)]
     key: KeyFile,
 }
@@ -50,6 +53,15 @@ impl Erase {
         };
         let batch = rows.read(join_key_types(&catalog(client).await?))?;
         let entities = Some(table::to_wire(batch.names, batch.columns));
+        if self.suppress_pushes {
+            let request = v1::SuppressPushesRequest {
+                entities: entities.clone(),
+            };
+            client
+                .features()
+                .suppress_pushes(with_long_timeout(request))
+                .await?;
+        }
         let request = with_long_timeout(v1::EraseEntitiesRequest { entities });
         let reply = client.features().erase_entities(request).await?.into_inner();
         print(&reply, output);

@@ -34,7 +34,8 @@ pub(super) async fn erase_rows(
     for (view, id, keys) in with_ids.collect::<Vec<_>>() {
         let name = &view.definition.name;
         for entity in keys {
-            let rows = erase_entity(ctx, caller, (view, id), entity, report).await?;
+            let until = target.cutoffs.of(&view.join_keys, entity);
+            let rows = erase_entity(ctx, caller, (view, id), (entity, until), report).await?;
             report.record("rows", name, rows);
         }
         let key_strings = |key: &EntityKey| key.0.iter().map(ToString::to_string).collect();
@@ -51,7 +52,7 @@ async fn erase_entity(
     ctx: &Context,
     caller: &Caller,
     (view, id): (&InstalledView, ViewId),
-    entity: &EntityKey,
+    (entity, until): (&EntityKey, Option<Timestamp>),
     report: &mut Report,
 ) -> Result<u64, Failure> {
     let (mut next, mut erased) = (Some(view.span.root_of_entity(entity)), 0);
@@ -64,16 +65,24 @@ async fn erase_entity(
             return Err(unexpected_response());
         };
         // During a split, the parent and the child may count the same rows.
-        erased = rows.max(erased);
-        let erasure = Erasure::Rows {
-            view: id,
-            entity: entity.clone(),
+        erased = if until.is_none() { rows.max(erased) } else { erased };
+        let erasure = match until {
+            None => Erasure::Rows {
+                view: id,
+                entity: entity.clone(),
+            },
+            Some(until) => Erasure::RowsUntil {
+                view: id,
+                entity: entity.clone(),
+                until,
+            },
         };
         let object = (ObjectKind::View, view.definition.name.as_str());
         match report.propose(ctx, caller, (group, object), erasure).await {
             // A load may have ended before the group learned of it.
             Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => {}
-            result => drop(result?),
+            // Only the group knows how many rows precede the cutoff.
+            result => erased = erased.max(result? * u64::from(until.is_some())),
         }
         let cuts = ctx.groups.cuts(caller, group).await?;
         next = cuts

@@ -24,6 +24,10 @@ pub(super) struct Target {
     pub(super) keys: BTreeSet<Vec<String>>,
     /// The entities' views, with the row keys.
     pub(super) views: Vec<(InstalledView, BTreeSet<EntityKey>)>,
+    /// The declared entities, with the row keys.
+    pub(super) entities: Vec<(Entity, BTreeSet<EntityKey>)>,
+    /// For an imported suppression list, the times after which rows are kept.
+    pub(super) cutoffs: super::suppression::Cutoffs,
 }
 
 impl Target {
@@ -54,7 +58,7 @@ impl Target {
             );
             return Err(Failure::invalid("entities", reason));
         }
-        let mut views = Vec::new();
+        let (mut views, mut entities) = (Vec::new(), Vec::new());
         for entity in declared {
             let keys = (0..table.len()).map(|row| entity_key(&entity.join_keys, table, row));
             let keys: BTreeSet<EntityKey> = keys.collect::<Result<_, _>>()?;
@@ -69,6 +73,7 @@ impl Target {
                 )
                 .filter(|view| view.definition.entity == entity.name);
             views.extend(entity_views.map(|view| (view.clone(), keys.clone())));
+            entities.push((entity.clone(), keys));
         }
         let key_strings = |row: usize| {
             table
@@ -82,6 +87,8 @@ impl Target {
             names: table.names().to_vec(),
             keys: (0..table.len()).map(key_strings).collect(),
             views,
+            entities,
+            cutoffs: Default::default(),
         })
     }
 
