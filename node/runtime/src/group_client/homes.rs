@@ -116,10 +116,10 @@ impl GroupClient {
         if control.current().version() < ClusterVersion::V3 {
             return Ok(control.current());
         }
-        let read = self
-            .parts
-            .host
-            .read(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
+        let fresh = self
+            .choose_consistency(caller, GroupId::CONTROL, Consistency::Linearizable)
+            .await?;
+        let read = self.parts.host.read(GroupId::CONTROL, fresh, caller.deadline);
         let index = read.await?.index;
         control
             .wait_for(move |catalog| catalog.index >= index, caller.deadline)
