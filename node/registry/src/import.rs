@@ -182,13 +182,8 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
     if let Some(reference) = &import.reference {
         let files = (artifacts[0].digest, reference);
         let profile = profile(context, caller, (scorer, &signature, has_vectors), files).await?;
-        artifacts.push(
-            context
-                .artifacts
-                .of(&import.model)
-                .store(PROFILE_FILE, profile)
-                .await?,
-        );
+        let store = context.artifacts.of(&import.model);
+        artifacts.push(store.store(PROFILE_FILE, profile).await?);
     }
     let profile = artifacts.get(1).map(|profile| profile.digest);
     artifacts.extend(files);
