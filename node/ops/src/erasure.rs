@@ -88,7 +88,8 @@ pub async fn erase(
     caller: &Caller,
     entities: &TableRows,
 ) -> Result<v1::EraseEntitiesReply, Failure> {
-    let catalog = ctx.control.current();
+    // An erasure must search the home of every project.
+    let catalog = ctx.groups.sync_catalog(caller).await?;
     check_cluster(catalog.version())?;
     let target =
         Target::resolve(&catalog, entities).map_err(|failure| ctx.control.adjust_not_found(failure))?;
