@@ -5,7 +5,7 @@
 # One option adds further prerequisites:
 #   --python   Python's venv module
 #   --nextest  cargo-nextest
-#   --jepsen   network and clock fault injection tools, venv, Chromium, and Helm if micromamba can install it
+#   --jepsen   network and clock fault injection tools, venv, Chromium, Node.js, and Helm if micromamba can install it
 #   --java     Java 17 or newer, for Spark
 #   --tansu    the Tansu broker, built with Cargo
 #   --bench    etcd, Redis, libfaketime and the other benchmark baselines
@@ -33,6 +33,8 @@ has_faketime() { any_file '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
 has_venv() { python3 -c 'import ensurepip, venv' >/dev/null 2>&1; }
 
 lacks_browser() { [ "$against" = --jepsen ] && ! { has chromium || has chromium-browser || has google-chrome; }; }
+
+lacks_node() { [ "$against" = --jepsen ] && ! { has node && has npm; }; }
 
 # RocksDB's bindings are generated at build time, which loads libclang and reads the compiler's own headers.
 has_libclang() {
@@ -90,10 +92,11 @@ missing_packages() {
     fi
 }
 
-# Chromium is optional: without it, the web UI tests are skipped.
+# Chromium and Node.js are optional: without them, the web UI and single sign-on tests are skipped.
 wanted_packages() {
     missing_packages
     if lacks_browser; then echo chromium; fi
+    if lacks_node; then printf '%s\n' nodejs npm; fi
 }
 
 install_packages() {
@@ -203,6 +206,7 @@ main() {
         stop_and_name_what_is_missing
     fi
     if lacks_browser; then say "The web UI tests are skipped without Chromium. As root: apt-get install -y chromium"; fi
+    if lacks_node; then say "The single sign-on tests are skipped without Node.js. As root: apt-get install -y nodejs npm"; fi
     if [ "$against" = --jepsen ]; then install_helm; fi
     if [ "$against" = --nextest ]; then install_nextest; fi
     if [ "$against" = --tansu ]; then install_tansu; fi

@@ -74,6 +74,7 @@ def test_the_chart_rejects_conflicting_values_and_malformed_quantities(shell: Sh
 
 @needs_helm
 def test_optional_values_reach_both_pools(shell: Shell) -> None:
+    issuers = [{"issuer": "https://id.example.org", "client-id": "covey", "ca": "/etc/covey/oidc/ca.crt"}]
     values = {
         "image": {"repository": "covey"},
         "tlsSecret": "tls",
@@ -86,6 +87,7 @@ def test_optional_values_reach_both_pools(shell: Shell) -> None:
         "podLabels": {"tier": "ml"},
         "backup": {"allow": ["/backups", "s3://lake/b"], "keySecret": "key"},
         "alertReceiversSecret": "alerts",
+        "oidc": {"issuers": issuers, "caConfigMap": "providers"},
         "extraVolumes": [{"name": "shared", "emptyDir": {}}],
         "extraVolumeMounts": [{"name": "shared", "mountPath": "/backups"}],
     }
@@ -99,6 +101,7 @@ def test_optional_values_reach_both_pools(shell: Shell) -> None:
         assert variables[f"COVEY_{variable}"] == value
         assert variables["COVEY_ALLOW_BACKUP"] == "/backups s3://lake/b"
         assert variables["COVEY_ALERT_RECEIVERS"] == "/etc/covey/alerts/receivers.yaml"
+        assert yaml.safe_load(variables["COVEY_OIDC_ISSUERS"]) == issuers
         assert variables["JOIN"].startswith("covey-0.covey-nodes.")
         volumes = {"data", *(each["name"] for each in pod["spec"]["volumes"])}
         assert {each["name"] for each in container["volumeMounts"]} == volumes >= {"shared", "backup-key"}
