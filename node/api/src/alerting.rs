@@ -1,14 +1,23 @@
-//! The `Alerting` service: alert rules, their alerts and silences. It only converts requests and replies.
+//! The `Alerting` service: alert rules, their alerts and silences.
+//!
+//! A rule of the default project watches the whole cluster. Any other rule watches its own project, whose members manage it.
 
+use covey_auth::Visibility;
+use covey_http::admission::Guard;
 use covey_ops::alerts;
 use covey_proto::v1;
 use covey_proto::v1::alerting_server::Alerting;
 use covey_runtime::caller::Caller;
+use covey_runtime::config::AlertTransport;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::alerting::{AlertRule, CopyKind};
+use covey_state::project::{DEFAULT_PROJECT, project_of};
 use tonic::{Request, Response, Status};
+
+use crate::{locations, references};
 
 /// The implementation of the service.
 pub struct AlertingApi {
@@ -20,6 +29,55 @@ impl AlertingApi {
     pub fn new(context: Context) -> Self {
         Self { context }
     }
+
+    /// Checks that the caller may send alerts to a rule's receivers: their URLs are locations of its project.
+    fn authorize_receivers(&self, visibility: &Visibility, rule: &AlertRule) -> Result<(), Failure> {
+        let url = |name: &String| match self.context.config.receivers.get(name).map(|it| &it.transport) {
+            Some(AlertTransport::Webhook(webhook)) => webhook.location(),
+            Some(AlertTransport::Mail(_)) | None => String::new(),
+        };
+        let urls: Vec<String> = rule.receivers.iter().map(url).collect();
+        locations::authorize(
+            visibility,
+            project_of(&rule.name),
+            urls.iter().map(String::as_str),
+        )
+    }
+}
+
+/// Whether the caller may read the rule with this name.
+pub(crate) fn may_describe(visibility: &Visibility, rule: &str) -> bool {
+    match project_of(rule) {
+        DEFAULT_PROJECT => visibility.sees_cluster(),
+        project => visibility.allows(
+            Action::Describe,
+            &Object::in_project(ObjectKind::Deployment, project),
+        ),
+    }
+}
+
+/// Checks that the caller may change the rule with this name.
+fn authorize(visibility: &Visibility, rule: &str) -> Result<(), Failure> {
+    let (cluster, project) = (Object::all(ObjectKind::Cluster), project_of(rule));
+    match project == DEFAULT_PROJECT || visibility.allows(Action::Alter, &cluster) {
+        true => visibility.require(Action::Alter, cluster),
+        false => visibility.require(Action::Alter, Object::in_project(ObjectKind::Deployment, project)),
+    }
+}
+
+/// The rules that the request lists, without the alerts about objects that the caller may not know of.
+fn listed(
+    visibility: &Visibility,
+    mut rules: Vec<v1::list_alert_rules_reply::Listed>,
+) -> Vec<v1::list_alert_rules_reply::Listed> {
+    rules.retain_mut(|listed| {
+        listed.raised.retain(|alert| {
+            references::of_subject(&alert.subject).is_none_or(|(kind, name)| visibility.knows(kind, name))
+        });
+        let name = listed.rule.as_ref().map_or("", |rule| rule.name.as_str());
+        visibility.covers(ObjectKind::Deployment, name) && may_describe(visibility, name)
+    });
+    rules
 }
 
 impl Alerting for AlertingApi {
@@ -27,9 +85,11 @@ impl Alerting for AlertingApi {
         &self,
         request: Request<v1::ApplyAlertRuleRequest>,
     ) -> Result<Response<v1::AlertRule>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let rule = request.into_inner().rule.unwrap_or_default();
+        authorize(&visibility, &rule.name)?;
         let rule = AlertRule::try_from(rule).map_err(Failure::from)?;
+        self.authorize_receivers(&visibility, &rule)?;
         let rule = alerts::apply(&self.context, &caller, rule).await?;
         Ok(Response::new(rule.into()))
     }
@@ -39,6 +99,7 @@ impl Alerting for AlertingApi {
         request: Request<v1::ListAlertRulesRequest>,
     ) -> Result<Response<v1::ListAlertRulesReply>, Status> {
         let rules = alerts::list(&self.context, &Caller::of(&request)).await?;
+        let rules = listed(&Guard::visibility(request.extensions())?, rules);
         Ok(Response::new(v1::ListAlertRulesReply { rules }))
     }
 
@@ -47,6 +108,7 @@ impl Alerting for AlertingApi {
         request: Request<v1::SilenceAlertRuleRequest>,
     ) -> Result<Response<v1::SilenceAlertRuleReply>, Status> {
         let caller = Caller::of(&request);
+        authorize(&Guard::visibility(request.extensions())?, &request.get_ref().name)?;
         let v1::SilenceAlertRuleRequest { name, until_micros } = request.into_inner();
         let until = Timestamp::from_micros(until_micros);
         alerts::silence(&self.context, &caller, name, until).await?;
@@ -58,6 +120,7 @@ impl Alerting for AlertingApi {
         request: Request<v1::RemoveAlertRuleRequest>,
     ) -> Result<Response<v1::RemoveAlertRuleReply>, Status> {
         let caller = Caller::of(&request);
+        authorize(&Guard::visibility(request.extensions())?, &request.get_ref().name)?;
         alerts::remove(&self.context, &caller, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveAlertRuleReply {}))
     }

@@ -1,13 +1,17 @@
 //! The `Cluster` and `Admin` services. They only convert requests and replies; other modules do the work.
 
+use covey_auth::Visibility;
+use covey_http::admission::Guard;
 use covey_membership::{PeerDiscovery, activity, admin, groups, namespaces, replication, report};
 use covey_membership::{backup, splits, upgrade, verify};
 use covey_ops::{cost, doctor};
+use covey_proto::access::names::kind_of;
 use covey_proto::v1;
 use covey_proto::v1::admin_server::{Admin, AdminServer};
 use covey_proto::v1::cluster_server::{Cluster, ClusterServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_state::access::ObjectKind;
 use covey_state::backup::BackupCommand;
 use covey_state::topology::NodeSpec;
 use covey_tls::TlsConnectInfo;
@@ -39,6 +43,17 @@ impl ClusterApi {
     /// The `Admin` service.
     pub fn admin(&self) -> AdminServer<Self> {
         AdminServer::new(self.clone())
+    }
+}
+
+/// Whether the request lists a finding about the cluster, a deployment, a source or a view.
+fn is_listed(visibility: &Visibility, finding: &v1::Finding) -> bool {
+    match finding.topic.as_str() {
+        "deployment" => visibility.lists(ObjectKind::Deployment, &finding.subject),
+        // The nodes' settings hold the locations and receivers of every project.
+        "settings" => visibility.sees_cluster(),
+        _ => crate::references::of_subject(&finding.subject)
+            .is_none_or(|(kind, name)| visibility.lists(kind, name)),
     }
 }
 
@@ -94,9 +109,15 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetGroupRequest>,
     ) -> Result<Response<v1::GroupDetail>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let group = covey_state::GroupId::new(request.into_inner().group);
-        Ok(Response::new(groups::show(&self.context, &caller, group).await?))
+        let mut detail = groups::show(&self.context, &caller, group).await?;
+        let is_visible =
+            visibility.sees_cluster() || visibility.describes(ObjectKind::Namespace, &detail.namespace);
+        if !is_visible && !detail.namespace.is_empty() {
+            "(hidden)".clone_into(&mut detail.namespace);
+        }
+        Ok(Response::new(detail))
     }
 
     async fn move_replica(
@@ -224,7 +245,11 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ListNamespacesRequest>,
     ) -> Result<Response<v1::ListNamespacesReply>, Status> {
-        let reply = namespaces::list(&self.context, &Caller::of(&request), *request.get_ref()).await?;
+        let visibility = Guard::visibility(request.extensions())?;
+        let mut reply = namespaces::list(&self.context, &Caller::of(&request), *request.get_ref()).await?;
+        reply
+            .namespaces
+            .retain(|it| visibility.lists(ObjectKind::Namespace, &it.name));
         Ok(Response::new(reply))
     }
 
@@ -269,7 +294,11 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetUpgradeRequest>,
     ) -> Result<Response<v1::Upgrade>, Status> {
-        let status = upgrade::status(&self.context, &Caller::of(&request)).await?;
+        let visibility = Guard::visibility(request.extensions())?;
+        let mut status = upgrade::status(&self.context, &Caller::of(&request)).await?;
+        status
+            .changes
+            .retain(|it| kind_of(&it.kind).is_none_or(|kind| visibility.describes(kind, &it.name)));
         Ok(Response::new(status))
     }
 
@@ -285,7 +314,12 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetActivityRequest>,
     ) -> Result<Response<v1::GetActivityReply>, Status> {
-        let nodes = activity::collect_all(&self.context, &Caller::of(&request)).await;
+        let visibility = Guard::visibility(request.extensions())?;
+        let mut nodes = activity::collect_all(&self.context, &Caller::of(&request)).await;
+        for node in &mut nodes {
+            node.deployments
+                .retain(|it| visibility.lists(ObjectKind::Deployment, &it.deployment));
+        }
         Ok(Response::new(v1::GetActivityReply { nodes }))
     }
 
@@ -301,13 +335,15 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineReply>, Status> {
-        let caller = Caller::of(&request);
-        let settings = crate::settings::Audit::new(&self.context, &request).findings();
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let settings = crate::settings::Audit::new(&self.context, &request)?.findings();
         let cluster = doctor::examine(&self.context, &caller, doctor::ArtifactCounts::Fresh);
         let deployments = covey_serving::findings(&self.context, &caller);
         let sources = covey_features::sources::findings(&self.context, &caller);
         let (cluster, deployments, sources, settings) = tokio::join!(cluster, deployments, sources, settings);
-        let mut findings = [cluster?, deployments, sources, settings].concat();
+        let mut findings = [cluster?, deployments, sources].concat();
+        findings.retain(|finding| is_listed(&visibility, finding));
+        findings.extend(settings);
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         Ok(Response::new(v1::ExamineReply { findings }))
     }
@@ -323,8 +359,16 @@ impl Cluster for ClusterApi {
 }
 
 impl Admin for ClusterApi {
-    async fn get_node(&self, _: Request<v1::GetNodeRequest>) -> Result<Response<v1::GetNodeReply>, Status> {
-        Ok(Response::new(admin::describe(&self.context)))
+    async fn get_node(
+        &self,
+        request: Request<v1::GetNodeRequest>,
+    ) -> Result<Response<v1::GetNodeReply>, Status> {
+        let mut node = admin::describe(&self.context);
+        // It holds the locations and receivers of every project.
+        if !Guard::visibility(request.extensions())?.sees_cluster() {
+            node.config.clear();
+        }
+        Ok(Response::new(node))
     }
 
     async fn take_snapshot(

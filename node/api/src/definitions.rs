@@ -1,5 +1,6 @@
 //! The gRPC service `covey.v1.Definitions`: dry runs, impact analysis, lineage and deletion.
 
+use covey_http::admission::Guard;
 use covey_proto::convert::InvalidField;
 use covey_proto::convert::cluster::policy;
 use covey_proto::v1;
@@ -38,7 +39,9 @@ impl DefinitionsApi {
         request: Request<v1::CheckDefinitionsRequest>,
         needs_graph: &(dyn Fn(&Command) -> bool + Sync),
     ) -> Result<(Vec<v1::PlannedChange>, DryRun), Failure> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let visibility = Guard::visibility(request.extensions())?;
+        let (caller, mut request) = (Caller::of(&request), request.into_inner());
+        crate::features::place_entities(visibility.rules(), &mut request.entities);
         let mode = if request.atomic {
             Mode::Atomic
         } else {
@@ -62,13 +65,13 @@ impl DefinitionsApi {
             command.map_err(|error| Failure::from(error).to_string())?;
             let edit = edits.next().expect("every valid command has an edit");
             impact
-                .describe(edit.as_ref().map_err(ToString::to_string)?)
+                .describe(edit.as_ref().map_err(ToString::to_string)?, &visibility)
                 .map_err(|rejection| rejection.to_string())
         });
         let changes = changes
             .map(|change| {
-                change.unwrap_or_else(|rejection| v1::PlannedChange {
-                    rejection,
+                change.unwrap_or_else(|rejection: String| v1::PlannedChange {
+                    rejection: visibility.conceal(&rejection),
                     ..Default::default()
                 })
             })
@@ -106,7 +109,7 @@ impl Definitions for DefinitionsApi {
         request: Request<v1::CheckDefinitionsRequest>,
     ) -> Result<Response<v1::PlanDefinitionsReply>, Status> {
         let needs_graph = |command: &Command| matches!(command, Command::PutView(_) | Command::PutService(_));
-        let audit = Audit::new(&self.context, &request);
+        let audit = Audit::new(&self.context, &request)?;
         let (changes, run) = self.plan(request, &needs_graph).await?;
         let settings = Some(audit.planned(&run).await);
         Ok(Response::new(v1::PlanDefinitionsReply { changes, settings }))
@@ -116,7 +119,7 @@ impl Definitions for DefinitionsApi {
         &self,
         request: Request<v1::CheckSettingsRequest>,
     ) -> Result<Response<v1::SettingsReport>, Status> {
-        let audit = Audit::new(&self.context, &request);
+        let audit = Audit::new(&self.context, &request)?;
         Ok(Response::new(audit.applied(request.into_inner().objects).await))
     }
 
@@ -124,8 +127,9 @@ impl Definitions for DefinitionsApi {
         &self,
         request: Request<v1::GetLineageRequest>,
     ) -> Result<Response<v1::GetLineageReply>, Status> {
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let lineage =
-            dependencies::lineage(&self.context, &Caller::of(&request), &request.get_ref().object).await?;
+            dependencies::lineage(&self.context, &caller, &visibility, &request.get_ref().object).await?;
         Ok(Response::new(lineage))
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_auth::Visibility;
 use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -10,11 +11,14 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::access::ObjectKind;
 use covey_state::dataset::Spine;
 use covey_state::graph::{Graph, Kind, Vertex};
 use covey_state::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::registry::VersionSpec;
 use covey_state::{Command, GroupId, Record};
+
+use crate::references::of_vertex;
 
 /// The graph, with the signatures of its model versions.
 #[derive(Debug, Default)]
@@ -75,15 +79,30 @@ impl Dependencies {
     }
 }
 
-/// The edges that are upstream or downstream of an object; all edges if `object` is empty.
+/// Whether the caller may describe the object of a vertex.
+pub(crate) fn is_visible(visibility: &Visibility, vertex: &Vertex) -> bool {
+    let (kind, name) = of_vertex(vertex);
+    visibility.describes(kind, name)
+}
+
+/// The visible edges that are upstream or downstream of an object; those of the request's project if `object` is empty.
 pub(crate) async fn lineage(
     context: &Context,
     caller: &Caller,
+    visibility: &Visibility,
     object: &str,
 ) -> Result<v1::GetLineageReply, Failure> {
     let graph = Dependencies::read(context, caller).await?.graph;
     let mut edges: Vec<_> = graph.edges().collect();
-    if !object.is_empty() {
+    edges.retain(|(dependent, dependency)| {
+        is_visible(visibility, dependent) && is_visible(visibility, dependency)
+    });
+    if object.is_empty() {
+        edges.retain(|(dependent, _)| match of_vertex(dependent) {
+            (ObjectKind::Project, name) => caller.lists_all_projects() || name == caller.scope().project(),
+            (kind, name) => visibility.covers(kind, name),
+        });
+    } else {
         if !object.contains('/') {
             return Err(Failure::invalid(
                 "object",
@@ -92,6 +111,7 @@ pub(crate) async fn lineage(
         }
         let vertex = graph
             .find(object)
+            .filter(|vertex| is_visible(visibility, vertex))
             .ok_or_else(|| Failure::not_found("object", object))?;
         let (upstream, downstream) = (graph.upstream(&vertex), graph.downstream(&vertex));
         edges.retain(|(dependent, dependency)| {

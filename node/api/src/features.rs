@@ -23,8 +23,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::access::{ObjectKind, Rules};
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::lifecycle::Declarations;
+use covey_state::project::project_of;
 use covey_state::suppression::ListFile;
 use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
@@ -71,10 +73,14 @@ impl FeaturesApi {
 impl Features for FeaturesApi {
     async fn apply_catalog(
         &self,
-        request: Request<v1::ApplyCatalogRequest>,
+        mut request: Request<v1::ApplyCatalogRequest>,
     ) -> Result<Response<v1::ApplyCatalogReply>, Status> {
         let caller = Caller::of(&request);
         let pii_policy = Guard::pii_policy(request.extensions());
+        place_entities(
+            &self.ctx.control.current().access.rules,
+            &mut request.get_mut().entities,
+        );
         let (is_atomic, declared) = (request.get_ref().atomic, declarations(request.into_inner())?);
         masking::check_marks(&declared.views, &pii_policy)?;
         masking::check_transformations(&declared.services, &pii_policy)?;
@@ -97,7 +103,9 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::GetCatalogRequest>,
     ) -> Result<Response<v1::Catalog>, Status> {
-        let declared = catalog::read(&self.ctx, &Caller::of(&request)).await?;
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let declared = catalog::read(&self.ctx, &caller).await?;
+        let declared = crate::schemas::visible(&self.ctx, &caller, &visibility, declared).await?;
         let with_indexes = |view: covey_state::catalog::InstalledView| v1::InstalledView {
             indexes: vector_index::statuses(&self.ctx, &view),
             ..view.into()
@@ -329,8 +337,10 @@ impl Features for FeaturesApi {
             Caller::of(&request).for_listing(),
             Guard::pii_policy(request.extensions()),
         );
+        let visibility = Guard::visibility(request.extensions())?;
         let v1::ListDatasetsRequest { name, chunks_of } = request.into_inner();
         let mut datasets = dataset::list(&self.ctx, &caller, &name).await?;
+        datasets.retain(|it| !name.is_empty() || visibility.lists(ObjectKind::Dataset, &it.spec.name));
         crate::outputs::omit_chunks(&mut datasets, &name, chunks_of);
         let datasets = datasets
             .into_iter()
@@ -424,6 +434,15 @@ pub async fn scan(
         .map_or(Timestamp::MAX, Timestamp::from_micros);
     let is_hidden = |column: &str| pii_policy.hides_in_view(&request.view, column);
     Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await
+}
+
+/// Gives the entities without a namespace that of their project.
+pub(crate) fn place_entities(rules: &Rules, entities: &mut [v1::Entity]) {
+    for entity in entities.iter_mut().filter(|entity| entity.namespace.is_empty()) {
+        if let Some(project) = rules.project(project_of(&entity.name)) {
+            entity.namespace.clone_from(&project.namespace);
+        }
+    }
 }
 
 fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failure> {

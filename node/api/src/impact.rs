@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use covey_auth::Visibility;
 use covey_proto::diff::{self, Fields};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -9,6 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::access::ObjectKind;
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::graph::{Kind, Vertex};
 use covey_state::lifecycle::Declarations;
@@ -17,7 +19,7 @@ use covey_state::revision::ServiceRef;
 use covey_state::window::format_time_span;
 use covey_state::{ClusterVersion, Command, Record, Rejection};
 
-use crate::dependencies::Dependencies;
+use crate::dependencies::{Dependencies, is_visible};
 use crate::dry_run::{self, DryRun, Edit, Mode};
 
 /// Rejects view changes that would discard data that a deployed version reads.
@@ -78,9 +80,14 @@ pub(crate) struct Impact<'a> {
 }
 
 impl Impact<'_> {
-    /// Describes one edit of the dry run.
-    pub(crate) fn describe(&self, edit: &Edit) -> Result<v1::PlannedChange, Rejection> {
+    /// Describes one edit of the dry run, and the visible objects that it affects.
+    pub(crate) fn describe(
+        &self,
+        edit: &Edit,
+        visibility: &Visibility,
+    ) -> Result<v1::PlannedChange, Rejection> {
         self.check(edit)?;
+        check_replaced(edit, visibility)?;
         let Some(before) = &edit.before else {
             return Ok(v1::PlannedChange {
                 action: "create".to_owned(),
@@ -99,7 +106,7 @@ impl Impact<'_> {
         let object = match after {
             Record::View(view) => {
                 change.backfills = view.backfill().map(|it| it.features.clone()).unwrap_or_default();
-                change.warnings = self.warnings(&view.definition);
+                change.warnings = self.warnings(&view.definition, visibility);
                 Kind::View.named(&view.definition.name)
             }
             Record::Service(service) => Kind::Service.named(&service.name),
@@ -109,6 +116,7 @@ impl Impact<'_> {
         for (dataset, revision) in self.dependencies.graph.edges() {
             if (dataset.kind, revision.kind) == (Kind::Dataset, Kind::Revision)
                 && downstream.contains(revision)
+                && is_visible(visibility, dataset)
                 && !self
                     .redefined(ServiceRef::pinned(&revision.name, revision.version))
                     .is_empty()
@@ -127,15 +135,19 @@ impl Impact<'_> {
             }
         }
         change.deployments.dedup();
+        change
+            .deployments
+            .retain(|name| visibility.describes(ObjectKind::Deployment, name));
         Ok(change)
     }
 
     /// Describes the data that a view's new declaration discards, and names the versions that need it.
-    fn warnings(&self, next: &FeatureView) -> Vec<String> {
+    fn warnings(&self, next: &FeatureView, visibility: &Visibility) -> Vec<String> {
         let before = self.run.before.views.get(&next.name);
         let retention = before.and_then(|view| shortened_retention(&view.definition, next));
         let (mut datasets, mut broken, mut limited) = (Vec::new(), Vec::new(), Vec::new());
-        for object in self.dependencies.graph.downstream(&Kind::View.named(&next.name)) {
+        let downstream = self.dependencies.graph.downstream(&Kind::View.named(&next.name));
+        for object in downstream.into_iter().filter(|it| is_visible(visibility, it)) {
             if retention.is_some() && self.dependencies.joined_datasets.contains(&object) {
                 datasets.push(object.label());
             }
@@ -277,6 +289,23 @@ impl Impact<'_> {
         }
         found
     }
+}
+
+/// Rejects an edit of a monitor or alert rule whose stored fields the caller may not read.
+fn check_replaced(edit: &Edit, visibility: &Visibility) -> Result<(), Rejection> {
+    let (kind, name) = match &edit.before {
+        Some(Record::Monitor(it)) if !visibility.describes(ObjectKind::Deployment, &it.deployment) => {
+            ("monitor", &it.name)
+        }
+        Some(Record::AlertRule(it)) if !crate::alerting::may_describe(visibility, &it.rule.name) => {
+            ("alert rule", &it.rule.name)
+        }
+        _ => return Ok(()),
+    };
+    Err(Rejection::Exists {
+        kind: kind.to_owned(),
+        name: name.clone(),
+    })
 }
 
 /// The declared fields of a record.

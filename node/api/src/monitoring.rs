@@ -5,17 +5,19 @@ mod pii;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use covey_auth::Visibility;
 use covey_batch::export;
+use covey_cluster::Consistency;
 use covey_http::admission::Guard;
 use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::access::{Object, ObjectKind};
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
-use covey_state::{ClusterVersion, Timestamp};
+use covey_state::{ClusterVersion, GroupId, Key, Record, Timestamp};
 use covey_training::{custom_jobs, pipelines};
 use futures::{Stream, TryStreamExt};
 use tonic::{Request, Response, Status};
@@ -41,6 +43,50 @@ impl MonitoringApi {
         }
         wire
     }
+
+    /// Checks that the caller may take a monitor away from the deployment that it is stored with, if any.
+    async fn authorize_replacement(
+        &self,
+        caller: &Caller,
+        visibility: &Visibility,
+        name: &str,
+    ) -> Result<(), Failure> {
+        if visibility.allows(Action::Alter, &Object::all(ObjectKind::Deployment)) {
+            return Ok(());
+        }
+        let (groups, key) = (&self.context.groups, Key::Monitor(name.to_owned()));
+        let stored = groups
+            .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
+            .await?;
+        let Some(Record::Monitor(stored)) = stored else {
+            return Ok(());
+        };
+        let allowed = visibility.require(
+            Action::Alter,
+            Object::named(ObjectKind::Deployment, &stored.deployment),
+        );
+        allowed.map_err(|failure| match failure {
+            Failure::Denied { .. } => Failure::Denied {
+                reason: format!(
+                    "monitor `{name}` belongs to a deployment that you may not alter; choose another name"
+                ),
+            },
+            other => other,
+        })
+    }
+
+    /// The deployments to flush for a request. An empty name stands for all that the caller may write.
+    fn flushed(&self, visibility: &Visibility, name: String) -> Vec<String> {
+        if !name.is_empty() || visibility.allows(Action::Write, &Object::all(ObjectKind::Deployment)) {
+            return vec![name];
+        }
+        let is_writable = |name: &&String| {
+            let deployment = Object::named(ObjectKind::Deployment, name.as_str());
+            visibility.covers(ObjectKind::Deployment, name) && visibility.allows(Action::Write, &deployment)
+        };
+        let control = self.context.control.current();
+        control.deployments.keys().filter(is_writable).cloned().collect()
+    }
 }
 
 impl Monitoring for MonitoringApi {
@@ -52,18 +98,22 @@ impl Monitoring for MonitoringApi {
         declared
             .map_or(Ok(()), covey_drift::check_quality_settings)
             .map_err(Failure::from)?;
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let monitor = Monitor::from(request.into_inner().monitor.unwrap_or_default());
+        self.authorize_replacement(&caller, &visibility, &monitor.name)
+            .await?;
         let monitor = covey_drift::apply_monitor(&self.context, &caller, monitor).await?;
         Ok(Response::new(self.monitor_to_wire(monitor)))
     }
 
     async fn list_monitors(
         &self,
-        _: Request<v1::ListMonitorsRequest>,
+        request: Request<v1::ListMonitorsRequest>,
     ) -> Result<Response<v1::ListMonitorsReply>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
         let monitors = covey_drift::monitors(&self.context)
             .into_iter()
+            .filter(|monitor| visibility.lists(ObjectKind::Deployment, &monitor.deployment))
             .map(|monitor| self.monitor_to_wire(monitor))
             .collect();
         Ok(Response::new(v1::ListMonitorsReply { monitors }))
@@ -73,6 +123,7 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListDriftReply>, Status> {
+        let is_listed = listed_deployments(&request)?;
         let (caller, pii_policy) = (
             Caller::of(&request).for_listing(),
             Guard::pii_policy(request.extensions()),
@@ -82,7 +133,7 @@ impl Monitoring for MonitoringApi {
             DriftMask::new(&self.context, &caller, &pii_policy),
         );
         mask.check_filter(&request.deployment, &request.segment).await?;
-        let mut reports = covey_drift::reports(&self.context, &caller, &request).await?;
+        let mut reports = covey_drift::listed_reports(&self.context, &caller, &request, &is_listed).await?;
         mask.reports(&mut reports).await?;
         Ok(Response::new(v1::ListDriftReply { reports }))
     }
@@ -91,6 +142,7 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListAlertsReply>, Status> {
+        let is_listed = listed_deployments(&request)?;
         let (caller, pii_policy) = (
             Caller::of(&request).for_listing(),
             Guard::pii_policy(request.extensions()),
@@ -101,6 +153,7 @@ impl Monitoring for MonitoringApi {
         );
         mask.check_filter(&request.deployment, &request.segment).await?;
         let mut alerts = covey_drift::alerts(&self.context, &caller, &request).await?;
+        alerts.retain(|alert| is_listed(&alert.deployment));
         mask.alerts(&mut alerts).await?;
         Ok(Response::new(v1::ListAlertsReply { alerts }))
     }
@@ -124,9 +177,11 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::FlushDriftRequest>,
     ) -> Result<Response<v1::FlushDriftReply>, Status> {
-        let caller = Caller::of(&request);
-        let rows =
-            covey_drift::flush_cluster(&self.context, &caller, &request.into_inner().deployment).await?;
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let mut rows = 0;
+        for deployment in self.flushed(&visibility, request.into_inner().deployment) {
+            rows += covey_drift::flush_cluster(&self.context, &caller, &deployment).await?;
+        }
         Ok(Response::new(v1::FlushDriftReply { rows }))
     }
 
@@ -210,10 +265,12 @@ impl Monitoring for MonitoringApi {
 
     async fn list_pipelines(
         &self,
-        _: Request<v1::ListPipelinesRequest>,
+        request: Request<v1::ListPipelinesRequest>,
     ) -> Result<Response<v1::ListPipelinesReply>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
         let pipelines = pipelines::list(&self.context)
             .into_iter()
+            .filter(|pipeline| visibility.lists(ObjectKind::Pipeline, &pipeline.name))
             .map(v1::Pipeline::from)
             .collect();
         Ok(Response::new(v1::ListPipelinesReply { pipelines }))
@@ -247,10 +304,24 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListPipelineRunsRequest>,
     ) -> Result<Response<v1::ListPipelineRunsReply>, Status> {
         let caller = Caller::of(&request).for_listing();
-        let runs = pipelines::runs(&self.context, &caller, &request.into_inner().pipeline).await?;
+        let (visibility, name) = (
+            Guard::visibility(request.extensions())?,
+            request.into_inner().pipeline,
+        );
+        let mut runs = pipelines::runs(&self.context, &caller, &name).await?;
+        runs.retain(|run| !name.is_empty() || visibility.lists(ObjectKind::Pipeline, &run.pipeline.name));
         let runs = runs.into_iter().map(v1::PipelineRun::from).collect();
         Ok(Response::new(v1::ListPipelineRunsReply { runs }))
     }
+}
+
+/// Selects the deployments whose reports or alerts a request lists. One that it names has been authorized.
+fn listed_deployments(
+    request: &Request<v1::ListDriftRequest>,
+) -> Result<impl Fn(&str) -> bool + use<>, Failure> {
+    let visibility = Guard::visibility(request.extensions())?;
+    let is_named = !request.get_ref().deployment.is_empty();
+    Ok(move |name: &str| is_named || visibility.lists(ObjectKind::Deployment, name))
 }
 
 /// The request id in the message, or the caller's if the message has none.
@@ -261,5 +332,5 @@ fn parse_request_id(bytes: &[u8], caller: &Caller) -> Result<u128, Failure> {
     let id = <[u8; 16]>::try_from(bytes);
     let id =
         id.map_err(|_| Failure::invalid("request_id", format!("expected 16 bytes, got {}", bytes.len())))?;
-    Ok(u128::from_be_bytes(id))
+    Ok(caller.isolated_id(u128::from_be_bytes(id)))
 }

@@ -14,6 +14,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
+use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::project::project_of;
 use covey_state::registry::{Artifact, Model, ModelVersion, ProtectionCommand, ProtectionStep, VersionSpec};
 use futures::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
@@ -27,6 +29,18 @@ impl RegistryApi {
     /// The service of a running node.
     pub fn new(context: Context) -> Self {
         Self { context }
+    }
+
+    /// Checks that the caller may describe a version's model, or predict with it. Returns whether it may describe it.
+    fn authorize_version(&self, request: &Request<v1::GetVersionRequest>) -> Result<bool, Failure> {
+        let (visibility, model) = (Guard::visibility(request.extensions())?, &request.get_ref().model);
+        if !visibility.describes(ObjectKind::Model, model)
+            && crate::schemas::may_predict_with(&self.context, &visibility, model)
+        {
+            return Ok(false);
+        }
+        visibility.require(Action::Describe, Object::named(ObjectKind::Model, model))?;
+        Ok(true)
     }
 
     /// The version that a request names.
@@ -56,6 +70,16 @@ fn model_reply(model: Model, aliases: BTreeMap<String, u64>) -> v1::Model {
     let mut reply = v1::Model::from(model);
     reply.aliases = aliases.into_iter().collect();
     reply
+}
+
+/// Checks that the caller may write to the location of an export.
+fn authorize_export(request: &Request<v1::ExportOutputRequest>) -> Result<(), Failure> {
+    let (visibility, export) = (Guard::visibility(request.extensions())?, request.get_ref());
+    let project = match export.job.as_str() {
+        "" => project_of(&export.dataset),
+        job => visibility.rules().project_of(ObjectKind::Job, job),
+    };
+    crate::locations::authorize(&visibility, project, [export.location.as_str()])
 }
 
 impl Registry for RegistryApi {
@@ -113,7 +137,11 @@ impl Registry for RegistryApi {
         request: Request<v1::GetVersionRequest>,
     ) -> Result<Response<v1::ModelVersion>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let is_described = self.authorize_version(&request)?;
         let version = self.version(&caller, request.into_inner()).await?;
+        if !is_described {
+            return Ok(Response::new(crate::schemas::inputs_only(version)));
+        }
         let hidden = pii_policy
             .hidden_in_model(&self.context, &caller, &version.spec)
             .await?;
@@ -137,9 +165,11 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::ListModelsRequest>,
     ) -> Result<Response<v1::ListModelsReply>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
         let models = registry::models(&self.context, &Caller::of(&request).for_listing()).await?;
         let models = models
             .into_iter()
+            .filter(|(model, _)| visibility.lists(ObjectKind::Model, &model.name))
             .map(|(model, aliases)| model_reply(model, aliases))
             .collect();
         Ok(Response::new(v1::ListModelsReply { models }))
@@ -154,7 +184,13 @@ impl Registry for RegistryApi {
             Guard::pii_policy(request.extensions()),
         );
         let mut versions = Vec::new();
-        for version in registry::versions(&self.context, &caller, &request.into_inner().model).await? {
+        let (visibility, model) = (
+            Guard::visibility(request.extensions())?,
+            request.into_inner().model,
+        );
+        let mut stored = registry::versions(&self.context, &caller, &model).await?;
+        stored.retain(|it| !model.is_empty() || visibility.lists(ObjectKind::Model, &it.model));
+        for version in stored {
             let hidden = pii_policy
                 .hidden_in_model(&self.context, &caller, &version.spec)
                 .await?;
@@ -197,6 +233,7 @@ impl Registry for RegistryApi {
         request: Request<v1::ProtectAliasRequest>,
     ) -> Result<Response<v1::ProtectAliasReply>, Status> {
         let caller = Caller::of(&request);
+        Guard::visibility(request.extensions())?.require_admin(project_of(&request.get_ref().model))?;
         let v1::ProtectAliasRequest { model, alias, lift } = request.into_inner();
         let step = if lift {
             ProtectionStep::Unprotect
@@ -269,6 +306,7 @@ impl Registry for RegistryApi {
         request: Request<v1::ExportOutputRequest>,
     ) -> Result<Response<Self::ExportOutputStream>, Status> {
         let (caller, files) = (Caller::of(&request), Guard::files(request.extensions())?);
+        authorize_export(&request)?;
         let request = request.into_inner();
         let export = crate::outputs::open(&self.context, &caller, &files, &request).await?;
         let progress = export.start(&self.context, &caller, &request.location).await?;

@@ -9,6 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_serving::{PredictQuery, ReplicaTable};
+use covey_state::access::ObjectKind;
 use covey_state::deployment::Deployment;
 use covey_state::rollout::ManualAction;
 use tokio::sync::OnceCell;
@@ -56,8 +57,13 @@ impl Serving for ServingApi {
         &self,
         request: Request<v1::ListDeploymentsRequest>,
     ) -> Result<Response<v1::ListDeploymentsReply>, Status> {
-        let caller = Caller::of(&request);
-        let deployments = covey_serving::list(&self.context, &caller, &request.into_inner().name).await?;
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let name = request.into_inner().name;
+        let mut deployments = covey_serving::list(&self.context, &caller, &name).await?;
+        let is_listed = |spec: &v1::DeploymentSpec| {
+            !name.is_empty() || visibility.lists(ObjectKind::Deployment, &spec.name)
+        };
+        deployments.retain(|deployment| deployment.spec.as_ref().is_some_and(is_listed));
         Ok(Response::new(v1::ListDeploymentsReply { deployments }))
     }
 

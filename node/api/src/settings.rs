@@ -10,17 +10,18 @@ mod spelling;
 mod training;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
+use covey_auth::Visibility;
 use covey_http::admission::Guard;
+use covey_proto::access::names::kind_of;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_state::Record;
-use covey_state::access::{Action, Object, ObjectKind, Principal, Role};
+use covey_state::access::{Action, Object, ObjectKind, Role};
 use covey_state::alerting::AlertRule;
 use covey_state::registry::VersionId;
 use tokio::time::{Instant, timeout_at};
@@ -46,9 +47,9 @@ const TRAINING: &str = "Training";
 pub(crate) struct Audit {
     context: Context,
     caller: Caller,
-    /// `None` while authentication is off.
-    principal: Option<Principal>,
-    /// The kinds and names to check; `None` for all.
+    /// By the current rules, never by those of a dry run.
+    visibility: Visibility,
+    /// The kinds and names to check; `None` for all that the request lists.
     scope: Option<BTreeSet<(String, String)>>,
     report: v1::SettingsReport,
 }
@@ -73,22 +74,26 @@ fn ineffective(field: &str, problem: impl Into<String>, fix: impl Into<String>) 
 
 impl Audit {
     /// An audit with the permissions of the request's sender.
-    pub(crate) fn new<T>(context: &Context, request: &Request<T>) -> Self {
-        let guard = request.extensions().get::<Arc<Guard>>();
-        let requester = guard.map(|guard| guard.requester());
-        Self {
+    pub(crate) fn new<T>(context: &Context, request: &Request<T>) -> Result<Self, Failure> {
+        Ok(Self {
             context: context.clone(),
             caller: Caller::of(request),
-            principal: requester
-                .filter(|requester| requester.is_authenticated())
-                .map(|requester| requester.principal.clone()),
+            visibility: Guard::visibility(request.extensions())?,
             scope: None,
             report: v1::SettingsReport::default(),
-        }
+        })
     }
 
     /// Checks the named objects, including jobs and model versions, which cannot be corrected later.
-    pub(crate) async fn applied(mut self, objects: Vec<v1::AppliedObject>) -> v1::SettingsReport {
+    pub(crate) async fn applied(mut self, mut objects: Vec<v1::AppliedObject>) -> v1::SettingsReport {
+        for object in &mut objects {
+            let scope = self.caller.scope();
+            object.name = match kind_of(&object.kind) {
+                Some(ObjectKind::Job) => scope.resolve_label(&object.name).into_owned(),
+                Some(_) => scope.resolve(&object.name).into_owned(),
+                None => continue,
+            };
+        }
         self.start(Some(
             objects
                 .iter()
@@ -192,12 +197,12 @@ impl Audit {
         }
         let catalog = self.context.control.current();
         self.check_catalog(&catalog, &rules, &declared).await;
-        if self.covers_kind(SOURCE) && self.may_describe_all(ObjectKind::View) {
+        if self.covers_kind(SOURCE) {
             let listed = self
                 .in_time(covey_features::sources::list(&self.context, &self.caller))
                 .await;
             for source in self.or_incomplete(listed).into_iter().filter_map(|it| it.source) {
-                if self.covers(SOURCE, &source.name) {
+                if self.covers(SOURCE, &source.name) && self.visibility.describes_destination(&source.view) {
                     self.record(SOURCE, &source.name, Ok(check_source(&source)));
                 }
             }
@@ -227,10 +232,13 @@ impl Audit {
         }
         let mut receivers = None;
         for rule in rules {
-            if !self.covers(ALERT_RULE, &rule.name) {
+            if !self.covers(ALERT_RULE, &rule.name)
+                || !crate::alerting::may_describe(&self.visibility, &rule.name)
+            {
                 continue;
             }
-            if receivers.is_none() && !rule.receivers.is_empty() {
+            // A warning suggests the names of other receivers.
+            if receivers.is_none() && !rule.receivers.is_empty() && self.visibility.sees_cluster() {
                 receivers = Some(covey_ops::alerts::receivers_by_node(&self.context, &self.caller).await);
             }
             if let Some(by_node) = &receivers {
@@ -253,8 +261,10 @@ impl Audit {
     }
 
     fn covers(&self, kind: &str, name: &str) -> bool {
-        let scope = self.scope.as_ref();
-        scope.is_none_or(|scope| scope.contains(&(kind.to_owned(), name.to_owned())))
+        match &self.scope {
+            Some(scope) => scope.contains(&(kind.to_owned(), name.to_owned())),
+            None => kind_of(kind).is_none_or(|kind| self.visibility.covers(kind, name)),
+        }
     }
 
     fn covers_kind(&self, kind: &str) -> bool {
@@ -263,23 +273,11 @@ impl Audit {
     }
 
     fn may_describe(&self, kind: ObjectKind, name: &str) -> bool {
-        self.is_visible(&Object::named(kind, name))
+        self.visibility.describes(kind, name)
     }
 
     fn may_describe_all(&self, kind: ObjectKind) -> bool {
-        self.is_visible(&Object::all(kind))
-    }
-
-    /// Uses the current rules, never those of a dry run.
-    fn is_visible(&self, object: &Object) -> bool {
-        self.principal.as_ref().is_none_or(|principal| {
-            let control = self.context.control.current();
-            control
-                .access
-                .rules
-                .decide(principal, Action::Describe, object)
-                .is_allowed()
-        })
+        self.visibility.allows(Action::Describe, &Object::all(kind))
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

@@ -1,14 +1,20 @@
-//! The `Sources` service: ingestion sources. It only converts requests and replies.
+//! The `Sources` service: ingestion sources. A source is visible with its view.
 
+use covey_auth::Visibility;
 use covey_features::sources;
+use covey_http::admission::Guard;
 use covey_proto::convert::required;
 use covey_proto::v1;
 use covey_proto::v1::sources_server::Sources;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::project::project_of;
 use covey_state::source::Source;
 use tonic::{Request, Response, Status};
+
+use crate::locations;
 
 /// The implementation of the service.
 pub struct SourcesApi {
@@ -20,6 +26,60 @@ impl SourcesApi {
     pub fn new(context: Context) -> Self {
         Self { context }
     }
+
+    /// A source with its status. One whose view the caller may not describe is not found.
+    async fn find(
+        &self,
+        caller: &Caller,
+        visibility: &Visibility,
+        name: &str,
+    ) -> Result<v1::GetSourceReply, Failure> {
+        let found = sources::get(&self.context, caller, name).await?;
+        let source = found.source.as_ref().and_then(|listed| listed.source.as_ref());
+        match source.is_some_and(|source| visibility.describes_destination(&source.view)) {
+            true => Ok(found),
+            false => Err(Failure::not_found("source", name)),
+        }
+    }
+
+    /// Checks that the caller could have declared a source, unless it may alter the cluster.
+    async fn authorize_removal(
+        &self,
+        caller: &Caller,
+        visibility: &Visibility,
+        name: &str,
+    ) -> Result<(), Failure> {
+        let cluster = Object::all(ObjectKind::Cluster);
+        if visibility.allows(Action::Alter, &cluster)
+            || visibility.rules().project(project_of(name)).is_none()
+        {
+            return visibility.require(Action::Alter, cluster);
+        }
+        let found = self.find(caller, visibility, name).await?.source;
+        let source = found.and_then(|listed| listed.source).unwrap_or_default();
+        visibility.require(Action::Write, Object::named(ObjectKind::View, &source.view))?;
+        authorize_locations(visibility, &source)
+    }
+}
+
+/// Whether the request lists a source.
+pub(crate) fn is_listed(visibility: &Visibility, source: &v1::Source) -> bool {
+    visibility.covers(ObjectKind::View, &source.name) && visibility.describes_destination(&source.view)
+}
+
+/// Checks that the caller may use every address that a source reads.
+fn authorize_locations(visibility: &Visibility, source: &v1::Source) -> Result<(), Failure> {
+    let options = source.options.as_ref();
+    let catalog = options
+        .and_then(|it| it.catalog.as_ref())
+        .map(|it| it.url.as_str());
+    let registry = options.map(|it| it.schema_registry.as_str());
+    let others = catalog.into_iter().chain(registry).filter(|url| !url.is_empty());
+    locations::authorize(
+        visibility,
+        project_of(&source.name),
+        others.chain([source.from.as_str()]),
+    )
 }
 
 impl Sources for SourcesApi {
@@ -27,8 +87,9 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::ApplySourceRequest>,
     ) -> Result<Response<v1::Source>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let source = required(request.into_inner().source, "source").map_err(Failure::from)?;
+        authorize_locations(&visibility, &source)?;
         let declared = Source::try_from(source.clone()).map_err(Failure::from)?;
         sources::apply(&self.context, &caller, declared).await?;
         Ok(Response::new(source))
@@ -38,7 +99,14 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::ListSourcesRequest>,
     ) -> Result<Response<v1::ListSourcesReply>, Status> {
-        let sources = sources::list(&self.context, &Caller::of(&request).for_listing()).await?;
+        let visibility = Guard::visibility(request.extensions())?;
+        let mut sources = sources::list(&self.context, &Caller::of(&request).for_listing()).await?;
+        sources.retain(|listed| {
+            listed
+                .source
+                .as_ref()
+                .is_some_and(|it| is_listed(&visibility, it))
+        });
         Ok(Response::new(v1::ListSourcesReply { sources }))
     }
 
@@ -46,8 +114,8 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::GetSourceRequest>,
     ) -> Result<Response<v1::GetSourceReply>, Status> {
-        let caller = Caller::of(&request);
-        let source = sources::get(&self.context, &caller, &request.into_inner().name).await?;
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let source = self.find(&caller, &visibility, &request.get_ref().name).await?;
         Ok(Response::new(source))
     }
 
@@ -55,7 +123,9 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::RemoveSourceRequest>,
     ) -> Result<Response<v1::RemoveSourceReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        self.authorize_removal(&caller, &visibility, &request.get_ref().name)
+            .await?;
         sources::remove(&self.context, &caller, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveSourceReply {}))
     }

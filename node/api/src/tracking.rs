@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use covey_auth::Visibility;
 use covey_http::admission::Guard;
 use covey_proto::convert::tracking::run_status;
 use covey_proto::v1;
@@ -9,12 +10,13 @@ use covey_proto::v1::tracking_server::Tracking;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::Artifact;
 use covey_state::tracking::{
     Batch, Experiment, ExperimentChange, Lifecycle, Point, RunContent, RunKind, RunSpec, RunUpdate, Search,
     filter,
 };
-use covey_state::{Key, Timestamp};
+use covey_state::{Key, Rejection, Timestamp};
 use covey_tracking::PAGE_POINTS_MAX;
 use tonic::{Request, Response, Status};
 
@@ -39,29 +41,70 @@ impl TrackingApi {
         Ok(Response::new(in_experiment(run, experiment.name)))
     }
 
-    /// Rejects a run that is not in the experiment that the caller named and was authorized for.
-    async fn check_experiment(&self, caller: &Caller, run: &str, experiment: &str) -> Result<(), Failure> {
-        if experiment.is_empty() {
+    /// Authorizes an action on a run by the run's experiment. One that the request names has been authorized, and must be the run's.
+    async fn authorize_run(
+        &self,
+        (caller, visibility): (&Caller, &Visibility),
+        action: Action,
+        run: &str,
+        experiment: &str,
+    ) -> Result<(), Failure> {
+        if experiment.is_empty() && visibility.allows(action, &Object::all(ObjectKind::Experiment)) {
             return Ok(());
         }
-        let found = covey_tracking::run(&self.context, caller, run)
+        let id = covey_tracking::run(&self.context, caller, run)
             .await?
             .run
             .experiment;
-        match covey_tracking::experiment(&self.context, caller, found).await? {
-            stored if stored.name == experiment => Ok(()),
-            _ => Err(Failure::not_found("run", run)),
+        let stored = covey_tracking::experiment(&self.context, caller, id).await?.name;
+        if stored == experiment {
+            return Ok(());
+        }
+        if !experiment.is_empty() || !visibility.describes(ObjectKind::Experiment, &stored) {
+            return Err(Failure::not_found("run", run));
+        }
+        visibility.require(action, Object::named(ObjectKind::Experiment, stored))
+    }
+
+    /// The experiment of a new run. A project's default experiment is created on first use.
+    async fn experiment_for_run(
+        &self,
+        (caller, visibility): (&Caller, &Visibility),
+        name: &str,
+    ) -> Result<Experiment, Failure> {
+        let default = caller.scope().resolve_label(Experiment::DEFAULT_NAME);
+        let name = if name.is_empty() { &*default } else { name };
+        visibility.require(Action::Write, Object::named(ObjectKind::Experiment, name))?;
+        match covey_tracking::experiment_named(&self.context, caller, name).await {
+            Err(Failure::NotFound { .. }) if name == default => {}
+            found => return found,
+        }
+        let options = covey_tracking::ExperimentOptions::default();
+        match covey_tracking::create_experiment(&self.context, caller, name, options).await {
+            Err(Failure::Rejected(Rejection::Exists { .. })) => {
+                covey_tracking::experiment_named(&self.context, caller, name).await
+            }
+            created => created,
         }
     }
 
-    async fn experiments(&self, caller: &Caller, names: &[String]) -> Result<Vec<Experiment>, Failure> {
+    /// The experiments with these names, or else all that the request covers and may read.
+    async fn experiments(
+        &self,
+        (caller, visibility): (&Caller, &Visibility),
+        names: &[String],
+    ) -> Result<Vec<Experiment>, Failure> {
         let mut stored = covey_tracking::experiments(&self.context, caller).await?;
         for name in names {
             if !stored.iter().any(|experiment| experiment.name == *name) {
                 return Err(Failure::not_found("experiment", name));
             }
         }
-        stored.retain(|experiment| names.is_empty() || names.contains(&experiment.name));
+        let is_readable = |name: &str| {
+            let experiment = Object::named(ObjectKind::Experiment, name);
+            visibility.covers(ObjectKind::Experiment, name) && visibility.allows(Action::Read, &experiment)
+        };
+        stored.retain(|it| names.contains(&it.name) || names.is_empty() && is_readable(&it.name));
         Ok(stored)
     }
 }
@@ -128,6 +171,8 @@ impl Tracking for TrackingApi {
         request: Request<v1::ListExperimentsRequest>,
     ) -> Result<Response<v1::ListExperimentsReply>, Status> {
         let mut experiments = covey_tracking::experiments(&self.context, &Caller::of(&request)).await?;
+        let visibility = Guard::visibility(request.extensions())?;
+        experiments.retain(|experiment| visibility.lists(ObjectKind::Experiment, &experiment.name));
         let with_deleted = request.into_inner().deleted;
         experiments.retain(|experiment| with_deleted || experiment.deleted_at.is_none());
         let experiments = experiments.into_iter().map(v1::Experiment::from).collect();
@@ -164,14 +209,12 @@ impl Tracking for TrackingApi {
     }
 
     async fn create_run(&self, request: Request<v1::CreateRunRequest>) -> Result<Response<v1::Run>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
-        let experiment = match request.experiment.as_str() {
-            "" => Experiment::DEFAULT_NAME,
-            name => name,
-        };
-        let experiment = covey_tracking::experiment_named(&self.context, &caller, experiment).await?;
         let id = covey_tracking::new_id(&caller, RunKind::Run);
+        let experiment = self
+            .experiment_for_run((&caller, &visibility), &request.experiment)
+            .await?;
         let name = if request.name.is_empty() {
             format!("run-{}", &id[..8])
         } else {
@@ -189,17 +232,19 @@ impl Tracking for TrackingApi {
     }
 
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::Run>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let v1::GetRunRequest { run, experiment } = request.into_inner();
-        self.check_experiment(&caller, &run, &experiment).await?;
+        self.authorize_run((&caller, &visibility), Action::Read, &run, &experiment)
+            .await?;
         Ok(self.run_response(&caller, &run).await?)
     }
 
     async fn change_run(&self, request: Request<v1::ChangeRunRequest>) -> Result<Response<v1::Run>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
         let (context, run) = (&self.context, &request.run);
-        self.check_experiment(&caller, run, &request.experiment).await?;
+        self.authorize_run((&caller, &visibility), Action::Write, run, &request.experiment)
+            .await?;
         if request.deleted == Some(false) {
             covey_tracking::restore_run(context, &caller, run).await?;
         }
@@ -228,10 +273,15 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::LogBatchRequest>,
     ) -> Result<Response<v1::LogBatchReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment)
-            .await?;
+        self.authorize_run(
+            (&caller, &visibility),
+            Action::Write,
+            &request.run,
+            &request.experiment,
+        )
+        .await?;
         let batch = batch(request.params, request.tags, request.points);
         covey_tracking::log(&self.context, &caller, &request.run, batch).await?;
         Ok(Response::new(v1::LogBatchReply {}))
@@ -241,9 +291,11 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::SearchRunsRequest>,
     ) -> Result<Response<v1::SearchRunsReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
-        let experiments = self.experiments(&caller, &request.experiments).await?;
+        let experiments = self
+            .experiments((&caller, &visibility), &request.experiments)
+            .await?;
         let search = parse_search(&request, &experiments)?;
         let page = (page_size(request.limit, PAGE_RUNS), request.page_token.as_str());
         let page = covey_tracking::search(&self.context, &caller, &search, page).await?;
@@ -265,10 +317,15 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::GetMetricHistoryRequest>,
     ) -> Result<Response<v1::GetMetricHistoryReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment)
-            .await?;
+        self.authorize_run(
+            (&caller, &visibility),
+            Action::Read,
+            &request.run,
+            &request.experiment,
+        )
+        .await?;
         let page = (
             page_size(request.limit, PAGE_POINTS_MAX),
             request.page_token.as_str(),
@@ -285,10 +342,15 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::ListRunFilesRequest>,
     ) -> Result<Response<v1::ListRunFilesReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment)
-            .await?;
+        self.authorize_run(
+            (&caller, &visibility),
+            Action::Read,
+            &request.run,
+            &request.experiment,
+        )
+        .await?;
         let entries = covey_tracking::files(&self.context, &caller, &request.run, &request.folder).await?;
         let entries = entries.into_iter().map(v1::RunFileEntry::from).collect();
         Ok(Response::new(v1::ListRunFilesReply { entries }))
@@ -298,11 +360,16 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::PutRunFileRequest>,
     ) -> Result<Response<v1::PutRunFileReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment)
-            .await?;
+        self.authorize_run(
+            (&caller, &visibility),
+            Action::Write,
+            &request.run,
+            &request.experiment,
+        )
+        .await?;
         let content = Artifact::try_from(request.content.unwrap_or_default()).map_err(Failure::from)?;
         files.check_inputs(std::slice::from_ref(&content)).await?;
         covey_tracking::put_file(&self.context, &caller, (&request.run, &request.path), content).await?;
@@ -313,11 +380,16 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::GetRunFileRequest>,
     ) -> Result<Response<v1::Artifact>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment)
-            .await?;
+        self.authorize_run(
+            (&caller, &visibility),
+            Action::Read,
+            &request.run,
+            &request.experiment,
+        )
+        .await?;
         let file = covey_tracking::file(&self.context, &caller, &request.run, &request.path).await?;
         files.expect_download(&Key::RunFile(request.run, request.path), &file.content);
         Ok(Response::new(file.content.into()))

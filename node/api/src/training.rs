@@ -12,8 +12,10 @@ use covey_proto::v1::training_server::Training;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::job::{Job, JobSpec};
 use covey_state::pipeline::Pipeline;
+use covey_state::project::{project_of, qualify};
 use covey_training::{WEIGHT_PARAMETERS, custom_jobs};
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
@@ -118,13 +120,8 @@ impl Training for TrainingApi {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let files = Guard::files(request.extensions())?;
-        let v1::SubmitJobRequest { id, spec } = request.into_inner();
-        let id = if id.is_empty() {
-            // The id is derived from the request id, so a retry of the request finds the same job.
-            format!("job-{:032x}", caller.request_id)
-        } else {
-            id
-        };
+        let id = job_id(&request)?;
+        let spec = request.into_inner().spec;
         let spec = JobSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
         if self.outputs_hidden_columns(&caller, &spec, &pii_policy).await?
             || self.has_hidden_weights(&caller, &spec, &pii_policy).await?
@@ -192,7 +189,9 @@ impl Training for TrainingApi {
             Guard::pii_policy(request.extensions()),
         );
         let (mut jobs, include_builds) = (Vec::new(), request.get_ref().include_builds);
-        let all = covey_training::jobs(&self.context, &caller).await?;
+        let visibility = Guard::visibility(request.extensions())?;
+        let mut all = covey_training::jobs(&self.context, &caller).await?;
+        all.retain(|job| visibility.lists(ObjectKind::Job, &job.id));
         for job in all
             .into_iter()
             .filter(|job| include_builds || job.spec.build.is_none())
@@ -267,6 +266,33 @@ pub(crate) async fn check_pipeline_weights(
         }
     }
     Ok(())
+}
+
+/// The ID of a submitted job. If the request has none, it is derived from the request ID, so that a retry finds the same job. For a
+/// role that is limited to some names, it then starts with the name of the job's model or deployment.
+fn job_id(request: &Request<v1::SubmitJobRequest>) -> Result<String, Failure> {
+    let v1::SubmitJobRequest { id, spec } = request.get_ref();
+    if !id.is_empty() {
+        return Ok(id.clone());
+    }
+    let visibility = Guard::visibility(request.extensions())?;
+    let generated = format!("job-{:032x}", Caller::of(request).request_id);
+    let owner = spec.as_ref().map_or("", |spec| match &spec.batch {
+        Some(batch) => batch.deployment.as_str(),
+        None => spec.model.as_str(),
+    });
+    let candidates = match owner {
+        "" => vec![qualify(visibility.scope().project(), &generated)],
+        owner => vec![
+            qualify(project_of(owner), &generated),
+            format!("{owner}-{generated}"),
+        ],
+    };
+    let is_allowed =
+        |id: &&String| visibility.allows(Action::Write, &Object::named(ObjectKind::Job, id.as_str()));
+    let id = candidates.iter().find(is_allowed).unwrap_or(&candidates[0]);
+    visibility.require(Action::Write, Object::named(ObjectKind::Job, id))?;
+    Ok(id.clone())
 }
 
 fn hidden_dataset_error(dataset: &str) -> Failure {

@@ -7,6 +7,7 @@
 mod files;
 mod findings;
 mod health;
+mod locations;
 mod reader;
 mod session;
 mod share;

@@ -22,7 +22,7 @@ use super::fields::{Malformed, Messages, take_content};
 const NAMES_MAX: usize = 100_000;
 
 /// The words by which references, findings and errors call the objects of a project, and the kind whose permissions cover each.
-const KINDS: [(&str, ObjectKind); 17] = [
+const KINDS: [(&str, ObjectKind); 19] = [
     ("entity", ObjectKind::Entity),
     ("view", ObjectKind::View),
     ("FeatureView", ObjectKind::View),
@@ -37,8 +37,10 @@ const KINDS: [(&str, ObjectKind); 17] = [
     ("alias", ObjectKind::Model),
     ("deployment", ObjectKind::Deployment),
     ("monitor", ObjectKind::Deployment),
+    ("AlertRule", ObjectKind::Deployment),
     ("pipeline", ObjectKind::Pipeline),
     ("job", ObjectKind::Job),
+    ("Training", ObjectKind::Job),
     ("experiment", ObjectKind::Experiment),
 ];
 

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_ops::alerts;
 use covey_runtime::control::ControlState;
 use covey_state::NodeId;
-use covey_state::access::ObjectKind;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::alerting::AlertRule;
+use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
 
 use super::spelling::suggest;
 use super::{Audit, Checked, Ineffective, ineffective};
@@ -48,7 +49,14 @@ pub(super) fn check_receivers(
 pub(super) async fn check_condition(audit: &Audit, catalog: &ControlState, rule: &AlertRule) -> Checked {
     let stored = audit.context.control.current();
     let is_stored = std::ptr::eq(catalog, &*stored) || subjects_match(catalog, &stored);
-    if !is_stored || !SUBJECT_KINDS.iter().all(|kind| audit.may_describe_all(*kind)) {
+    let project = project_of(&rule.name);
+    let is_visible = |kind: &ObjectKind| match project {
+        DEFAULT_PROJECT => audit.may_describe_all(*kind),
+        project => audit
+            .visibility
+            .allows(Action::Describe, &Object::in_project(*kind, project)),
+    };
+    if !is_stored || !SUBJECT_KINDS.iter().all(is_visible) {
         return Ok(Vec::new());
     }
     let reasons = alerts::ineffective_settings(&audit.context, &audit.caller, rule).await?;
@@ -57,7 +65,10 @@ pub(super) async fn check_condition(audit: &Audit, catalog: &ControlState, rule:
         .keys()
         .chain(catalog.views.keys())
         .chain(catalog.pipelines.keys());
-    let names: Vec<String> = names.filter(|name| !rule.applies_to(name)).cloned().collect();
+    let scope = Scope::new(project);
+    let names =
+        names.filter(|name| !rule.applies_to(name) && (scope.is_default() || project_of(name) == project));
+    let names: Vec<String> = names.map(|name| scope.display_label(name).to_owned()).collect();
     let found = reasons.into_iter().map(|reason| match reason {
         ("of", problem) => ineffective(
             "of",

@@ -63,7 +63,10 @@ pub(super) async fn read(
 }
 
 fn open(session: &IngestSession, directory: StorageLocation) -> Result<Table, IngestError> {
-    let access = Access::Listed(session.context.config.allowed_sources.clone());
+    let access = Access::Listed(super::locations::readable(
+        &session.context,
+        &session.record.source,
+    ));
     let Some(catalog) = &session.record.source.options.catalog else {
         return Ok(Table::open(directory, access)?);
     };
