@@ -83,7 +83,7 @@ impl Features for FeaturesApi {
         );
         let (is_atomic, declared) = (request.get_ref().atomic, declarations(request.into_inner())?);
         masking::check_marks(&declared.views, &pii_policy)?;
-        masking::check_transformations(&declared.services, &pii_policy)?;
+        masking::check_services(&declared.services, &pii_policy)?;
         crate::impact::check_views(&self.ctx, &caller, &declared).await?;
         let applied = match is_atomic {
             true => catalog::apply_atomically(&self.ctx, &caller, declared).await?,
@@ -217,7 +217,7 @@ impl Features for FeaturesApi {
     ) -> Result<Response<v1::ViewProfile>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let view = request.into_inner().view;
-        let is_hidden = |column: &str| pii_policy.hides_column(Some(&view), column);
+        let is_hidden = |column: &str| pii_policy.hides_in_view(&view, column);
         let found = profile::compute(&self.ctx, &caller, &view, is_hidden).await?;
         Ok(Response::new(found))
     }
@@ -234,7 +234,7 @@ impl Features for FeaturesApi {
             .take_if(|entity| format == TableFormat::Arrow && entity.columns.is_empty());
         self.unpack(&caller, "exclude", &mut request.exclude)?;
         let view = request.view.clone();
-        let is_hidden = move |column: &str| pii_policy.hides_column(Some(&view), column);
+        let is_hidden = move |column: &str| pii_policy.hides_in_view(&view, column);
         let mut found = nearest::find(&self.ctx, &caller, request, is_hidden).await?;
         found.entities = format.encode(found.entities)?;
         Ok(Response::new(found))
@@ -299,7 +299,10 @@ impl Features for FeaturesApi {
         let manifest = dataset::manifest(&self.ctx, &caller, &name, (version > 0).then_some(version)).await?;
         let rebuilt = dataset::rebuild(&self.ctx, &caller, &manifest).await?;
         // A hash would let the caller test guesses of the hidden values.
-        let is_visible = pii_policy.hidden_in_dataset(&manifest).is_empty();
+        let is_visible = pii_policy
+            .hidden_in_dataset(&self.ctx, &caller, &manifest)
+            .await?
+            .is_empty();
         let mask = |digest: Digest| match is_visible {
             true => digest.to_string(),
             false => String::new(),
@@ -342,14 +345,17 @@ impl Features for FeaturesApi {
         let mut datasets = dataset::list(&self.ctx, &caller, &name).await?;
         datasets.retain(|it| !name.is_empty() || visibility.lists(ObjectKind::Dataset, &it.spec.name));
         crate::outputs::omit_chunks(&mut datasets, &name, chunks_of);
-        let datasets = datasets
-            .into_iter()
-            .map(|manifest| v1::DatasetManifest {
+        let mut listed = Vec::with_capacity(datasets.len());
+        for manifest in datasets {
+            let hidden = pii_policy
+                .hidden_in_dataset(&self.ctx, &caller, &manifest)
+                .await?;
+            listed.push(v1::DatasetManifest {
                 stale_features: self.ctx.control.current().stale_features(&manifest),
-                ..masking::dataset(manifest, &pii_policy)
-            })
-            .collect();
-        Ok(Response::new(v1::ListDatasetsReply { datasets }))
+                ..masking::dataset(manifest, hidden)
+            });
+        }
+        Ok(Response::new(v1::ListDatasetsReply { datasets: listed }))
     }
 
     type ExportSuppressionListStream =

@@ -134,7 +134,7 @@ impl Monitoring for MonitoringApi {
         );
         mask.check_filter(&request.deployment, &request.segment).await?;
         let mut reports = covey_drift::listed_reports(&self.context, &caller, &request, &is_listed).await?;
-        mask.reports(&mut reports).await?;
+        mask.reports(&request.deployment, &mut reports).await?;
         Ok(Response::new(v1::ListDriftReply { reports }))
     }
 
@@ -169,7 +169,7 @@ impl Monitoring for MonitoringApi {
         );
         mask.check_filter(&request.deployment, &request.segment).await?;
         let mut distribution = covey_drift::distribution(&self.context, &caller, &request).await?;
-        mask.distribution(&mut distribution).await?;
+        mask.distribution(&request.deployment, &mut distribution).await?;
         Ok(Response::new(distribution))
     }
 

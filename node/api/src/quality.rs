@@ -8,6 +8,7 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::lineage::{Owner, Provenance};
 
 /// The live quality of a deployment, as the caller may see it.
 pub(crate) async fn performance(
@@ -32,31 +33,45 @@ pub(crate) async fn performance(
     if pii_policy.is_unrestricted() {
         return Ok(reply);
     }
+    let deployment = request.deployment.as_str();
+    let log = pii_policy
+        .log_provenance(context, caller, deployment, None)
+        .await?;
     let mut by_version: BTreeMap<(String, u64), Option<HiddenInModel>> = BTreeMap::new();
     for window in &mut reply.windows {
         let hidden = match by_version.entry((window.model.clone(), window.version)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => {
                 let hidden = match registry::version(context, caller, &window.model, window.version).await {
-                    Ok(stored) => Some(pii_policy.hidden_in_model(context, caller, &stored.spec).await?),
+                    Ok(stored) => Some(
+                        pii_policy
+                            .hidden_in_results(context, caller, deployment, &stored)
+                            .await?,
+                    ),
                     Err(Failure::NotFound { .. }) => None,
                     Err(failure) => return Err(failure),
                 };
                 unknown.insert(hidden)
             }
         };
-        mask(window, hidden.as_ref(), pii_policy);
+        mask(window, hidden.as_ref(), &log, pii_policy);
     }
     Ok(reply)
 }
 
 /// Masks a window like a model report: segments hold values of a column, and class metrics and calibration bins hold values of the
 /// label. `hidden` is `None` for a deleted version, whose label may have been PII.
-fn mask(window: &mut v1::Performance, hidden: Option<&HiddenInModel>, pii_policy: &PiiPolicy) {
-    let hides_label = hidden.is_some_and(|hidden| hidden.label.is_some());
+fn mask(
+    window: &mut v1::Performance,
+    hidden: Option<&HiddenInModel>,
+    log: &Provenance,
+    pii_policy: &PiiPolicy,
+) {
+    let hides_label =
+        hidden.is_some_and(|hidden| hidden.label.is_some()) || pii_policy.hidden_label(log).is_some();
     for breakdown in &mut window.breakdowns {
-        let is_hidden_input = hidden.is_some_and(|hidden| hidden.inputs.contains(&breakdown.column));
-        if hides_label || is_hidden_input || pii_policy.hides(&breakdown.column) {
+        let is_hidden_input = hidden.is_some() && pii_policy.hides_input(hidden, &breakdown.column);
+        if hides_label || is_hidden_input || pii_policy.hides(Owner::Stored(log), &breakdown.column) {
             breakdown.segments.clear();
             breakdown.masked = true;
         }
@@ -99,7 +114,12 @@ mod tests {
             }],
             ..v1::Performance::default()
         };
-        mask(&mut window, hidden, &PiiPolicy::unrestricted());
+        mask(
+            &mut window,
+            hidden,
+            &Provenance::default(),
+            &PiiPolicy::unrestricted(),
+        );
         let breakdown = &window.breakdowns[0];
         assert_eq!(breakdown.masked, breakdown.segments.is_empty());
         let names = window
@@ -117,12 +137,12 @@ mod tests {
         assert_eq!(visible(Some(&HiddenInModel::default())), (all.clone(), 1));
         let input = HiddenInModel {
             inputs: vec!["town".to_owned()],
-            label: None,
+            ..HiddenInModel::default()
         };
         assert_eq!(visible(Some(&input)), (all.clone(), 0));
         let label = HiddenInModel {
-            inputs: Vec::new(),
             label: Some("diagnosis".to_owned()),
+            ..HiddenInModel::default()
         };
         assert_eq!(visible(Some(&label)), (all[..1].to_vec(), 0));
         assert_eq!(visible(None), (all[..1].to_vec(), 1));

@@ -9,6 +9,8 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_serving::ReplicaTable;
+use covey_state::lineage::{Owner, Provenance};
+use covey_state::retrieval::Retrieval;
 
 /// Returns the best items for a request, without the features that the caller may not read.
 pub(crate) async fn recommend(
@@ -17,35 +19,62 @@ pub(crate) async fn recommend(
     (caller, pii_policy): (&Caller, &PiiPolicy),
     mut request: v1::RecommendRequest,
 ) -> Result<v1::RecommendReply, Failure> {
-    if let Some(column) = hidden_selector(&context.control.current(), &request.deployment, pii_policy) {
-        let reason = format!(
-            "the deployment selects items by `{column}`, which has personal data that you may not see"
-        );
-        return Err(Failure::Denied { reason });
+    let (catalog, deployment) = (context.control.current(), request.deployment.clone());
+    let record = catalog
+        .deployments
+        .get(&deployment)
+        .filter(|_| !pii_policy.is_unrestricted());
+    let retrieval = record.and_then(|record| record.spec.retrieval.as_deref());
+    if let Some(retrieval) = retrieval {
+        check_searches(&catalog, retrieval, pii_policy)?;
+        // The version that will serve is not known yet, and its items must not be logged for a caller who is denied them.
+        if selectors(retrieval).any(|feature| pii_policy.could_hide(feature)) {
+            let log = pii_policy
+                .log_provenance(context, caller, &deployment, None)
+                .await?;
+            check_selectors(retrieval, &log, pii_policy)?;
+        }
     }
     let format = arrow_table::unpack(
         (&context.memory.requests, caller),
         "context",
         &mut request.context,
     )?;
-    let reply = covey_serving::recommend(context, replica_table, caller, request).await?;
-    let mut reply = masking::recommendation(reply, pii_policy);
+    let (reply, origins) = covey_serving::recommend(context, replica_table, caller, request).await?;
+    let provenance = masking::reply_provenance(&reply.model, origins);
+    if let Some(retrieval) = retrieval {
+        check_selectors(retrieval, &provenance, pii_policy)?;
+    }
+    let mut reply = masking::recommendation(reply, &provenance, pii_policy);
     reply.items = format.encode(reply.items)?;
     reply.features = format.encode(reply.features)?;
     Ok(reply)
 }
 
-/// A hidden feature or column that decides which items are eligible. The returned items would reveal its values.
-fn hidden_selector(catalog: &ControlState, deployment: &str, pii_policy: &PiiPolicy) -> Option<String> {
-    let retrieval = catalog.deployments.get(deployment)?.spec.retrieval.as_ref()?;
+/// The features that decide which items are eligible. The returned items would reveal their values.
+fn selectors(retrieval: &Retrieval) -> impl Iterator<Item = &str> {
     let lists = retrieval.lists().chain(&retrieval.exclude).map(String::as_str);
     let filtered = retrieval.filter.iter().flat_map(|it| it.expression.features());
     let queries = retrieval.searches().map(|search| search.query.as_str());
-    let mut features = lists.chain(filtered).chain(queries);
-    if let Some(feature) = features.find(|feature| pii_policy.hides(feature)) {
-        return Some(feature.to_owned());
-    }
-    retrieval.searches().find_map(|search| {
+    lists.chain(filtered).chain(queries)
+}
+
+fn check_selectors(
+    retrieval: &Retrieval,
+    provenance: &Provenance,
+    pii_policy: &PiiPolicy,
+) -> Result<(), Failure> {
+    let hidden = selectors(retrieval).find(|feature| pii_policy.hides(Owner::Response(provenance), feature));
+    hidden.map_or(Ok(()), |feature| Err(denied(feature)))
+}
+
+/// Rejects a search by a hidden column, or with a filter on one.
+fn check_searches(
+    catalog: &ControlState,
+    retrieval: &Retrieval,
+    pii_policy: &PiiPolicy,
+) -> Result<(), Failure> {
+    for search in retrieval.searches() {
         let view = catalog
             .views
             .get(&search.view)
@@ -53,6 +82,15 @@ fn hidden_selector(catalog: &ControlState, deployment: &str, pii_policy: &PiiPol
         // The search itself rejects an invalid filter.
         let filtered = view.and_then(|view| nearest::filter_columns(view, &search.filter).ok());
         let mut columns = filtered.into_iter().flatten().chain([search.column.clone()]);
-        columns.find(|column| pii_policy.hides_column(Some(search.view.as_str()), column))
-    })
+        if let Some(column) = columns.find(|column| pii_policy.hides_in_view(&search.view, column)) {
+            return Err(denied(&column));
+        }
+    }
+    Ok(())
+}
+
+fn denied(column: &str) -> Failure {
+    let reason =
+        format!("the deployment selects items by `{column}`, which has personal data that you may not see");
+    Failure::Denied { reason }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use covey_auth::PiiPolicy;
 use covey_http::admission::Guard;
 use covey_http::masking;
 use covey_proto::v1;
@@ -13,6 +14,7 @@ use covey_runtime::artifacts::Upload;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::lineage;
 use covey_state::Timestamp;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::project::project_of;
@@ -41,6 +43,22 @@ impl RegistryApi {
         }
         visibility.require(Action::Describe, Object::named(ObjectKind::Model, model))?;
         Ok(true)
+    }
+
+    /// A version as the caller may see it. One of an earlier release gets its training lineage, so that a copy keeps it.
+    async fn masked_version(
+        &self,
+        caller: &Caller,
+        mut version: ModelVersion,
+        pii_policy: &PiiPolicy,
+    ) -> Result<v1::ModelVersion, Failure> {
+        if version.spec.lineage.training.is_none() && self.context.control.current().lineage().has_pii() {
+            lineage::complete(&self.context, caller, &mut version.spec).await?;
+        }
+        let hidden = pii_policy
+            .hidden_in_model(&self.context, caller, &version)
+            .await?;
+        Ok(masking::version(version, hidden, pii_policy))
     }
 
     /// The version that a request names.
@@ -142,10 +160,9 @@ impl Registry for RegistryApi {
         if !is_described {
             return Ok(Response::new(crate::schemas::inputs_only(version)));
         }
-        let hidden = pii_policy
-            .hidden_in_model(&self.context, &caller, &version.spec)
-            .await?;
-        Ok(Response::new(masking::version(version, hidden, &pii_policy)))
+        Ok(Response::new(
+            self.masked_version(&caller, version, &pii_policy).await?,
+        ))
     }
 
     async fn get_report(
@@ -156,7 +173,7 @@ impl Registry for RegistryApi {
         let version = self.version(&caller, request.into_inner()).await?;
         let report = registry::report::load(&self.context, &version).await?;
         let hidden = pii_policy
-            .hidden_in_model(&self.context, &caller, &version.spec)
+            .hidden_in_model(&self.context, &caller, &version)
             .await?;
         Ok(Response::new(masking::report(report, &hidden, &pii_policy)))
     }
@@ -191,10 +208,7 @@ impl Registry for RegistryApi {
         let mut stored = registry::versions(&self.context, &caller, &model).await?;
         stored.retain(|it| !model.is_empty() || visibility.lists(ObjectKind::Model, &it.model));
         for version in stored {
-            let hidden = pii_policy
-                .hidden_in_model(&self.context, &caller, &version.spec)
-                .await?;
-            versions.push(masking::version(version, hidden, &pii_policy));
+            versions.push(self.masked_version(&caller, version, &pii_policy).await?);
         }
         Ok(Response::new(v1::ListVersionsReply { versions }))
     }

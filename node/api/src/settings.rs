@@ -5,6 +5,7 @@
 mod alert_rules;
 mod deployments;
 mod monitors;
+mod pii;
 mod roles;
 mod spelling;
 mod training;
@@ -40,8 +41,10 @@ const MODEL: &str = "Model";
 const MONITOR: &str = "Monitor";
 const PIPELINE: &str = "Pipeline";
 const ROLE: &str = "Role";
+const SERVICE: &str = "FeatureService";
 const SOURCE: &str = "Source";
 const TRAINING: &str = "Training";
+const VIEW: &str = "FeatureView";
 
 /// One request's search for ineffective settings.
 pub(crate) struct Audit {
@@ -130,6 +133,8 @@ impl Audit {
             let (kind, name) = match record {
                 Record::Deployment(it) => (DEPLOYMENT, &it.spec.name),
                 Record::Monitor(it) => (MONITOR, &it.name),
+                Record::View(it) => (VIEW, &it.definition.name),
+                Record::Service(it) => (SERVICE, &it.name),
                 Record::Pipeline(it) => (PIPELINE, &it.name),
                 Record::AlertRule(it) => {
                     rules.push(it.rule.clone());
@@ -210,6 +215,7 @@ impl Audit {
     }
 
     async fn check_catalog(&mut self, catalog: &ControlState, rules: &[AlertRule], declared: &[Role]) {
+        self.check_marks(catalog);
         for (name, pipeline) in &catalog.pipelines {
             if self.covers(PIPELINE, name) && self.may_describe(ObjectKind::Pipeline, name) {
                 let found = self
@@ -256,6 +262,24 @@ impl Audit {
         for role in declared {
             if self.covers(ROLE, &role.name) {
                 self.record(ROLE, &role.name, Ok(roles::check(role)));
+            }
+        }
+    }
+
+    fn check_marks(&mut self, catalog: &ControlState) {
+        if !catalog.lineage().has_pii() {
+            return;
+        }
+        for (name, view) in &catalog.views {
+            if self.covers(VIEW, name) && self.may_describe(ObjectKind::View, name) {
+                let found = pii::check_view(self, catalog, &view.definition);
+                self.record(VIEW, name, Ok(found));
+            }
+        }
+        for (name, service) in &catalog.services {
+            if self.covers(SERVICE, name) && self.may_describe(ObjectKind::Service, name) {
+                let found = pii::check_service(self, catalog, service);
+                self.record(SERVICE, name, Ok(found));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_auth::{PiiPolicy, spine_view};
+use covey_auth::PiiPolicy;
 use covey_features::dataset;
 use covey_http::admission::Guard;
 use covey_http::masking::{self, HiddenInJob};
@@ -14,6 +14,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::job::{Job, JobSpec};
+use covey_state::lineage::{Owner, Provenance};
 use covey_state::pipeline::Pipeline;
 use covey_state::project::{project_of, qualify};
 use covey_training::{WEIGHT_PARAMETERS, custom_jobs};
@@ -49,7 +50,10 @@ impl TrainingApi {
         }
         let version = Some(spec.dataset_version).filter(|version| *version > 0);
         let manifest = dataset::manifest(&self.context, caller, &spec.dataset, version).await?;
-        Ok(!pii_policy.hidden_in_dataset(&manifest).is_empty())
+        let hidden = pii_policy
+            .hidden_in_dataset(&self.context, caller, &manifest)
+            .await?;
+        Ok(!hidden.is_empty())
     }
 
     /// Whether a job reads its sample weights from a column that is hidden from the caller.
@@ -65,7 +69,10 @@ impl TrainingApi {
         };
         let version = Some(spec.dataset_version).filter(|version| *version > 0);
         let manifest = dataset::manifest(&self.context, caller, &spec.dataset, version).await?;
-        Ok(pii_policy.hidden_in_dataset(&manifest).contains(&column))
+        let hidden = pii_policy
+            .hidden_in_dataset(&self.context, caller, &manifest)
+            .await?;
+        Ok(hidden.contains(&column))
     }
 
     /// The warnings about the features that a submitted job trains on.
@@ -238,7 +245,10 @@ impl Training for TrainingApi {
         let version = Some(request.dataset_version).filter(|version| *version > 0);
         let manifest = dataset::manifest(&self.context, &caller, &request.dataset, version).await?;
         // The caller chooses the model, which could reveal its inputs through the metrics.
-        if !pii_policy.hidden_in_dataset(&manifest).is_empty() {
+        let hidden = pii_policy
+            .hidden_in_dataset(&self.context, &caller, &manifest)
+            .await?;
+        if !hidden.is_empty() {
             files.audit_denied_dataset(&request.dataset);
             return Err(hidden_dataset_error(&request.dataset).into());
         }
@@ -259,8 +269,20 @@ pub(crate) async fn check_pipeline_weights(
             continue;
         };
         let versions = dataset::list(context, caller, &pipeline.dataset).await?;
-        let view = versions.last().and_then(|newest| spine_view(&newest.spec.spine));
-        if pii_policy.hides_column(view, column) {
+        let is_hidden = match versions.last() {
+            Some(newest) => {
+                // Each run builds a version with the definitions of its time.
+                let provenance = pii_policy
+                    .dataset_provenance(context, caller, &newest.spec, newest.service_revision)
+                    .await?;
+                pii_policy.hides(
+                    Owner::Dataset(&newest.spec, &provenance.with_all_revisions()),
+                    column,
+                )
+            }
+            None => pii_policy.hides(Owner::Response(&Provenance::unknown()), column),
+        };
+        if is_hidden {
             let reason = format!("{name} `{column}` has personal data that you may not see");
             return Err(Failure::Denied { reason });
         }

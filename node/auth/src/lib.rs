@@ -24,7 +24,7 @@ pub use audit_trail::{AuditFilter, list as list_audit, newest as newest_audit, v
 pub use authorizer::{Authorizer, ConnectionInfo, Requester};
 pub use files::FileAccess;
 pub use login::{end_login, finish_login, list_issuers, refresh_login, start_login};
-pub use pii_lineage::{HiddenInModel, spine_view};
+pub use pii_lineage::HiddenInModel;
 pub use pii_policy::PiiPolicy;
 pub use rate_limit::{ByteMeter, RateLimiter, RatePermit};
 pub use rules::{

@@ -1,16 +1,20 @@
-//! Traces PII columns into the training sets and models that are derived from them.
+//! Applies the PII policy to stored objects: training sets, model versions, prediction logs and batch predictions.
 //!
 //! The result is computed from the stored lineage and the current catalog on every request. It therefore covers objects stored by any
 //! release, and columns that were marked `pii` after training.
 
-use covey_cluster::Consistency;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::Key;
-use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::job::JobSpec;
-use covey_state::registry::{VersionSpec, component};
+use covey_runtime::lineage;
+use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::job::{BatchPrediction, Job, JobSpec};
+use covey_state::lineage::{Owner, Provenance};
+use covey_state::pipeline::PredictInput;
+use covey_state::registry::{ModelVersion, VersionId, component};
 
 use super::PiiPolicy;
 
@@ -21,6 +25,8 @@ pub struct HiddenInModel {
     pub inputs: Vec<String>,
     /// The label. Its values are the model's class names.
     pub label: Option<String>,
+    /// What the other columns in its reports are traced by.
+    pub provenance: Provenance,
 }
 
 impl HiddenInModel {
@@ -31,22 +37,65 @@ impl HiddenInModel {
 }
 
 impl PiiPolicy {
-    /// Whether a column of a training set is hidden. It is either a feature or a column of the spine view.
-    pub fn hides_column(&self, spine_view: Option<&str>, column: &str) -> bool {
-        let is_hidden_in = |view| {
-            let mut origins = self.origins(column).into_iter();
-            self.hides_in_view(view, column) || origins.any(|origin| self.hides_in_view(view, &origin))
+    /// The provenance of a deployment's prediction log; see [`lineage::of_log`]. Empty if nothing can be hidden.
+    pub async fn log_provenance(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        deployment: &str,
+        logged: Option<&str>,
+    ) -> Result<Arc<Provenance>, Failure> {
+        let Some(cache) = self.log_cache().filter(|_| self.can_hide()) else {
+            return Ok(Arc::default());
         };
-        self.hides(column) || spine_view.is_some_and(is_hidden_in)
+        let key = (deployment.to_owned(), logged.map(str::to_owned));
+        if let Some(known) = cache.get(&key) {
+            return Ok(known);
+        }
+        let provenance = Arc::new(lineage::of_log(context, caller, deployment, logged).await?);
+        cache.insert(key, Arc::clone(&provenance));
+        Ok(provenance)
+    }
+
+    /// The provenance of a training set, as far as it can hide anything.
+    pub async fn dataset_provenance(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        spec: &DatasetSpec,
+        service_revision: Option<u64>,
+    ) -> Result<Provenance, Failure> {
+        let mut provenance = Provenance::of_dataset(spec, service_revision);
+        if let Spine::Served { deployment, .. } = &spec.spine {
+            let log = self.log_provenance(context, caller, deployment, None).await?;
+            provenance.merge(Arc::unwrap_or_clone(log));
+        }
+        Ok(provenance)
     }
 
     /// The hidden columns that have values in a training set.
-    pub fn hidden_in_dataset(&self, manifest: &DatasetManifest) -> Vec<String> {
-        let columns = manifest.columns.iter();
-        columns
-            .filter(|column| self.hides_values(manifest, column))
-            .cloned()
-            .collect()
+    pub async fn hidden_in_dataset(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        manifest: &DatasetManifest,
+    ) -> Result<Vec<String>, Failure> {
+        if !self.can_hide() {
+            return Ok(Vec::new());
+        }
+        let (spec, revision) = (&manifest.spec, manifest.service_revision);
+        let provenance = self.dataset_provenance(context, caller, spec, revision).await?;
+        let owner = Owner::Dataset(spec, &provenance);
+        let is_hidden = |column: &&String| !is_masked(&manifest.masked, column) && self.hides(owner, column);
+        Ok(manifest.columns.iter().filter(is_hidden).cloned().collect())
+    }
+
+    /// The hidden request features in the uploaded spine of a training set.
+    pub(super) fn hidden_in_spine(&self, spec: &DatasetSpec, service_revision: Option<u64>) -> Vec<String> {
+        let provenance = Provenance::of_dataset(spec, service_revision);
+        let mut names = self.request_features(&provenance);
+        names.retain(|name| self.hides_request(&spec.service, name));
+        names
     }
 
     /// The hidden columns whose values a model version was trained on. Imported models have none.
@@ -54,48 +103,72 @@ impl PiiPolicy {
         &self,
         context: &Context,
         caller: &Caller,
-        spec: &VersionSpec,
+        version: &ModelVersion,
     ) -> Result<HiddenInModel, Failure> {
-        let Some((name, version)) = spec.lineage.dataset.as_ref().filter(|_| !self.is_unrestricted()) else {
+        if !self.can_hide() {
             return Ok(HiddenInModel::default());
-        };
-        let manifest = stored_manifest(context, caller, name, *version).await?;
-        let is_hidden = |column: &&String| match &manifest {
-            Some(manifest) => self.hides_values(manifest, column),
-            // The version was copied from another cluster.
-            None => self.hides_in_lineage(spec, column),
-        };
+        }
+        let mut spec = version.spec.clone();
+        lineage::complete(context, caller, &mut spec).await?;
+        let provenance = Provenance::of_version(&version.model, &spec);
+        let training = spec.lineage.training.as_deref();
+        let masked = training.map(|it| it.masked.as_slice()).unwrap_or_default();
+        let is_trained = spec.lineage.dataset.is_some();
         let inputs = spec.signature.iter().map(|input| &input.name);
-        let label = manifest
-            .as_ref()
-            .and_then(|manifest| manifest.spec.label.as_ref());
+        let inputs: Vec<String> = inputs
+            .filter(|input| is_trained && !is_masked(masked, input))
+            .filter(|input| self.hides(Owner::Stored(&provenance), input))
+            .cloned()
+            .collect();
         Ok(HiddenInModel {
-            inputs: inputs.filter(is_hidden).cloned().collect(),
-            label: label.filter(is_hidden).cloned(),
+            inputs,
+            label: self.hidden_label(&provenance),
+            provenance,
         })
     }
 
-    /// Whether an input is hidden in the drift results of a version. `in_model` is `None` for a deleted version, whose lineage is
-    /// unknown.
+    /// Like [`Self::hidden_in_model`], for a version's drift and quality results. `deployment` is empty if it is not known.
+    pub async fn hidden_in_results(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        deployment: &str,
+        version: &ModelVersion,
+    ) -> Result<HiddenInModel, Failure> {
+        let mut hidden = self.hidden_in_model(context, caller, version).await?;
+        let log = match deployment {
+            "" => Provenance::unknown(),
+            name => Arc::unwrap_or_clone(self.log_provenance(context, caller, name, None).await?),
+        };
+        hidden.label = hidden.label.or_else(|| self.hidden_label(&log));
+        hidden.provenance.merge(log);
+        Ok(hidden)
+    }
+
+    /// Whether a column is hidden in the reports of a version. `in_model` is `None` for a deleted version, which hides all of them.
     pub fn hides_input(&self, in_model: Option<&HiddenInModel>, column: &str) -> bool {
         let is_column = |input: &String| input == column || component::feature(input) == column;
-        let is_input = |model: &HiddenInModel| model.inputs.iter().any(is_column);
-        in_model.is_none_or(is_input) || self.hides(column)
+        in_model.is_none_or(|model| {
+            model.inputs.iter().any(is_column) || self.hides(Owner::Stored(&model.provenance), column)
+        })
     }
 
     /// The hidden inputs whose example values are in a version's verification rows.
-    pub fn hidden_in_verification(&self, spec: &VersionSpec) -> Vec<String> {
+    pub fn hidden_in_verification(&self, version: &ModelVersion) -> Vec<String> {
+        let spec = &version.spec;
+        if spec.verification.is_none() || !self.can_hide() {
+            return Vec::new();
+        }
+        let mut provenance = Provenance::of_version(&version.model, spec);
+        // The examples of a request feature may come from any of its views.
+        provenance
+            .spines
+            .extend(spec.lineage.view_versions.keys().cloned());
         let inputs = spec.signature.iter().map(|input| &input.name);
         inputs
-            .filter(|input| spec.verification.is_some() && self.hides_in_lineage(spec, input))
+            .filter(|input| self.hides(Owner::Stored(&provenance), input))
             .cloned()
             .collect()
-    }
-
-    /// Whether an input of a version without a local training set is hidden. Any of its views may have been the spine.
-    fn hides_in_lineage(&self, spec: &VersionSpec, input: &str) -> bool {
-        let mut views = spec.lineage.view_versions.keys();
-        self.hides(input) || views.any(|view| self.hides_column(Some(view), input))
     }
 
     /// Whether the label of a training job is hidden.
@@ -108,50 +181,62 @@ impl PiiPolicy {
         if self.is_unrestricted() || !job.is_training() {
             return Ok(false);
         }
-        let manifest = stored_manifest(context, caller, &job.dataset, job.dataset_version).await?;
-        // The label of a deleted dataset is unknown.
-        Ok(manifest.is_none_or(|manifest| {
-            let label = manifest.spec.label.as_ref();
-            label.is_some_and(|label| self.hides_values(&manifest, label))
-        }))
+        let Some(manifest) =
+            lineage::stored_manifest(context, caller, &job.dataset, job.dataset_version).await?
+        else {
+            // The label of a deleted dataset is unknown.
+            return Ok(true);
+        };
+        let (spec, revision) = (&manifest.spec, manifest.service_revision);
+        let provenance = self.dataset_provenance(context, caller, spec, revision).await?;
+        Ok(self.hidden_label(&provenance).is_some())
     }
 
-    fn hides_values(&self, manifest: &DatasetManifest, column: &str) -> bool {
-        let is_empty = manifest
-            .masked
-            .iter()
-            .any(|masked| masked == component::feature(column));
-        !is_empty && self.hides_column(spine_view(&manifest.spec.spine), column)
-    }
-}
-
-/// The view whose rows are the examples of a training set, if they come from one.
-pub fn spine_view(spine: &Spine) -> Option<&str> {
-    spine.view()
-}
-
-/// The manifest of a training set, even if its file was erased.
-pub(super) async fn stored_manifest(
-    context: &Context,
-    caller: &Caller,
-    name: &str,
-    version: u64,
-) -> Result<Option<DatasetManifest>, Failure> {
-    let group = context.groups.group_of_name(name);
-    // The columns and the spine of a version never change, so a local read is enough if it finds the version.
-    for consistency in [Consistency::Local, Consistency::Linearizable] {
-        let key = Key::Dataset(name.to_owned(), version);
-        if let Some(record) = context.groups.get(caller, group, key, consistency).await? {
-            return Ok(DatasetManifest::try_from(record).ok());
+    /// The hidden features that the files of a batch prediction hold, or that its outputs derive from. Those of a training set that
+    /// it has scored are not included.
+    pub(super) async fn hidden_in_batch(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        job: &Job,
+        batch: &BatchPrediction,
+    ) -> Result<Vec<String>, Failure> {
+        let is_upload = batch.input.is_none() && job.spec.dataset.is_empty();
+        let has_foreign_requests = is_upload && job.submitted_by.as_str() != &*caller.by;
+        if !self.can_hide() || (batch.sources.is_empty() && !has_foreign_requests) {
+            return Ok(Vec::new());
         }
+        let primary = VersionId {
+            model: job.spec.model.clone(),
+            number: batch.version,
+        };
+        let pinned = (batch.service.as_ref(), batch.pinned_deployment.as_deref());
+        let provenance = lineage::of_batch(context, caller, &primary, pinned).await?;
+        // A pipeline lists the columns of its input as `VIEW__COLUMN`, with the view's stored name.
+        let is_hidden_input = |source: &str| match &batch.input {
+            Some(PredictInput::Entities(view)) => source
+                .strip_prefix(view.as_str())
+                .and_then(|rest| rest.strip_prefix("__"))
+                .is_some_and(|column| self.hides_in_view(view, column)),
+            Some(PredictInput::Grid(_)) | None => false,
+        };
+        let is_hidden = |it: &&String| is_hidden_input(it) || self.hides(Owner::Response(&provenance), it);
+        let mut hidden: BTreeSet<String> = batch.sources.iter().filter(is_hidden).cloned().collect();
+        if has_foreign_requests {
+            let requests = self.request_features(&provenance).into_iter();
+            hidden.extend(requests.filter(|name| self.hides(Owner::Stored(&provenance), name)));
+        }
+        Ok(hidden.into_iter().collect())
     }
-    Ok(None)
+}
+
+/// Whether a column, or the vector that it is a component of, was left empty.
+fn is_masked(masked: &[String], column: &str) -> bool {
+    masked.iter().any(|name| name == component::feature(column))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]
@@ -159,7 +244,7 @@ mod tests {
         let policy = PiiPolicy::for_unknown_readers(Arc::default());
         let in_model = HiddenInModel {
             inputs: vec!["country".to_owned()],
-            label: None,
+            ..HiddenInModel::default()
         };
         assert!(!policy.is_unrestricted());
         assert!(policy.hides_input(Some(&in_model), "country"));

@@ -1,20 +1,18 @@
 //! PII policy: the only place that decides whether a caller may see a column marked `pii`.
 //!
-//! Every response that can contain stored values is checked here; `proto/src/access/pii.rs` lists those RPCs.
+//! Every response that can contain stored values is checked here; `proto/src/access/pii.rs` lists those RPCs. A column is traced to its
+//! sources by [`covey_state::lineage`], and each source needs its own permission.
 //! Invariant: while authentication is on, reading such a column requires permission and is audited.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use covey_runtime::control::ControlState;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::registry::component;
+use covey_state::lineage::{Catalog, Owner, PiiColumn, Provenance};
 
 use super::{Authorizer, Requester};
-
-/// Separates role, view and feature in a name.
-const SEPARATOR: &str = "__";
 
 /// Decides which PII columns a request may read.
 pub struct PiiPolicy(Option<RequestScope>);
@@ -23,9 +21,20 @@ struct RequestScope {
     /// `None` if the readers are unknown.
     sender: Option<Sender>,
     control: Arc<ControlState>,
+    /// The catalog at the first trace. The request may have read with a newer one than `control`.
+    latest: OnceLock<Arc<ControlState>>,
+    has_pii: OnceLock<bool>,
+    logs: LogCache,
     /// Caches whether each column is hidden, so that it is authorized and audited once per request.
     decisions: Mutex<BTreeMap<String, bool>>,
 }
+
+/// A deployment, and the model that a record of its log refers to.
+pub(super) type LogKey = (String, Option<String>);
+
+/// Caches the provenance of prediction logs, so that a list reads that of each once.
+#[derive(Default)]
+pub(super) struct LogCache(Mutex<BTreeMap<LogKey, Arc<Provenance>>>);
 
 struct Sender {
     authorizer: Authorizer,
@@ -41,23 +50,18 @@ impl PiiPolicy {
 
     /// A policy that hides every PII column, for text whose readers are unknown, such as a notification.
     pub fn for_unknown_readers(control: Arc<ControlState>) -> Self {
-        Self(Some(RequestScope {
-            sender: None,
-            control,
-            decisions: Mutex::default(),
-        }))
+        Self(Some(RequestScope::new(None, control)))
     }
 
     /// The policy for the sender of a request.
     pub fn for_request(authorizer: &Authorizer, requester: &Requester, request: u128) -> Self {
-        let scope = || RequestScope {
-            sender: Some(Sender {
+        let scope = || {
+            let sender = Sender {
                 authorizer: authorizer.clone(),
                 requester: requester.clone(),
                 request: RequestId::Unique(request, 0),
-            }),
-            control: authorizer.control_state(),
-            decisions: Mutex::default(),
+            };
+            RequestScope::new(Some(sender), authorizer.control_state())
         };
         Self(requester.is_authenticated().then(scope))
     }
@@ -80,55 +84,62 @@ impl PiiPolicy {
         })
     }
 
-    /// Whether a feature is hidden, by its name in feature vectors. A transformation is hidden if any past or present input is.
-    /// So is a deployment's output, by its name in the prediction log.
-    pub fn hides(&self, feature: &str) -> bool {
-        if let Some((_, mut sources)) = covey_state::outputs::parse_logged_name(feature) {
-            return sources.any(|source| self.hides(source));
-        }
-        // The components of a vector are as sensitive as the vector.
-        let feature = component::feature(feature);
-        self.hides_stored(feature)
-            || self
-                .origins(feature)
-                .iter()
-                .any(|origin| self.hides_stored(origin))
+    /// Whether the policy is restricted and anything is marked `pii`. If not, lineage need not be read.
+    pub fn can_hide(&self) -> bool {
+        let scope = self.0.as_ref();
+        scope.is_some_and(|scope| *scope.has_pii.get_or_init(|| scope.catalog().has_pii()))
     }
 
-    /// The past and present inputs that can cause a transformation to be hidden. Uses the latest catalog, because the request may
-    /// have read with a newer one than its own copy.
-    pub fn origins(&self, feature: &str) -> Vec<String> {
-        let feature = component::feature(feature);
-        let scope = self.0.as_ref().filter(|_| !feature.contains(SEPARATOR));
-        let found = scope.and_then(|scope| scope.latest_control().derived.get(feature).cloned());
-        found.unwrap_or_default()
-    }
-
-    /// Whether `view__feature` or `role__view__feature` is hidden.
-    fn hides_stored(&self, feature: &str) -> bool {
-        if self.is_unrestricted() {
-            return false;
-        }
-        let without_role = splits(feature).map(|(_, feature)| feature);
-        let names = [feature].into_iter().chain(without_role);
-        names
-            .flat_map(splits)
-            .any(|(view, feature)| self.hides_in_view(view, feature))
+    /// Whether a column is hidden, because the caller may not read one of the PII columns that it comes from.
+    pub fn hides(&self, owner: Owner<'_>, column: &str) -> bool {
+        let scope = self.0.as_ref();
+        scope.is_some_and(|scope| scope.hides_any(&scope.catalog().pii_sources(owner, column)))
     }
 
     /// Whether a current or former column or aggregate of a view is hidden.
     pub fn hides_in_view(&self, view: &str, feature: &str) -> bool {
-        let feature = component::feature(feature);
-        let Some(scope) = &self.0 else { return false };
-        let deleted = scope
-            .control
-            .deleted_views
+        self.hides(Owner::View(view), feature)
+    }
+
+    /// Whether the stored values of a request feature are hidden by its service's own mark.
+    pub fn hides_request(&self, service: &str, feature: &str) -> bool {
+        let scope = self.0.as_ref();
+        scope.is_some_and(|scope| scope.hides_any(&scope.catalog().request_sources(service, feature)))
+    }
+
+    /// A hidden column that an object's labels come from.
+    pub fn hidden_label(&self, provenance: &Provenance) -> Option<String> {
+        let scope = self.0.as_ref()?;
+        let mut sources = scope.catalog().label_sources(provenance).into_iter();
+        sources
+            .find(|it| scope.is_hidden(it.to_string()))
+            .map(|it| it.column)
+    }
+
+    /// Whether a feature of this name would be hidden in a response of any service. Nothing is audited.
+    pub fn could_hide(&self, feature: &str) -> bool {
+        self.0.as_ref().is_some_and(|scope| {
+            let sources = scope
+                .catalog()
+                .pii_sources(Owner::Response(&Provenance::unknown()), feature);
+            sources
+                .iter()
+                .any(|it| !scope.may_read(&Object::named(ObjectKind::Column, &it.to_string())))
+        })
+    }
+
+    /// The request features of an object's services; none if the policy is unrestricted.
+    pub(super) fn request_features(&self, provenance: &Provenance) -> Vec<String> {
+        let names = self
+            .0
             .iter()
-            .filter(|it| it.definition.name == view);
-        let mut columns = deleted
-            .chain(scope.control.views.get(view))
-            .flat_map(|it| it.pii_columns(feature));
-        columns.any(|column| scope.is_hidden(format!("{view}__{column}")))
+            .flat_map(|scope| scope.catalog().request_features(provenance));
+        names.map(str::to_owned).collect()
+    }
+
+    /// The provenance of the prediction logs that the request has needed so far.
+    pub(super) fn log_cache(&self) -> Option<&LogCache> {
+        self.0.as_ref().map(|scope| &scope.logs)
     }
 
     /// Whether the raw content of a view's dead letters is hidden. It may hold any column, and fields that the view does not have,
@@ -150,11 +161,37 @@ impl PiiPolicy {
 }
 
 impl RequestScope {
-    fn latest_control(&self) -> Arc<ControlState> {
-        match &self.sender {
+    fn new(sender: Option<Sender>, control: Arc<ControlState>) -> Self {
+        Self {
+            sender,
+            control,
+            latest: OnceLock::new(),
+            has_pii: OnceLock::new(),
+            decisions: Mutex::default(),
+            logs: LogCache::default(),
+        }
+    }
+
+    fn catalog(&self) -> Catalog<'_> {
+        let latest = || match &self.sender {
             Some(sender) => sender.authorizer.control_state(),
             None => Arc::clone(&self.control),
-        }
+        };
+        self.latest.get_or_init(latest).lineage()
+    }
+
+    fn hides_any(&self, sources: &BTreeSet<PiiColumn>) -> bool {
+        sources.iter().any(|source| self.is_hidden(source.to_string()))
+    }
+
+    fn may_read(&self, column: &Object) -> bool {
+        let rules = &self.control.access.rules;
+        let sender = self.sender.as_ref();
+        sender.is_some_and(|it| {
+            rules
+                .decide(&it.requester.principal, Action::Read, column)
+                .is_allowed()
+        })
     }
 
     fn is_hidden(&self, column: String) -> bool {
@@ -162,10 +199,7 @@ impl RequestScope {
         let mut decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
         let hidden = decisions.entry(column).or_insert_with_key(|column| {
             let column = Object::named(ObjectKind::Column, column);
-            let rules = &self.control.access.rules;
-            let is_allowed = rules
-                .decide(&sender.requester.principal, Action::Read, &column)
-                .is_allowed();
+            let is_allowed = self.may_read(&column);
             if is_allowed {
                 sender
                     .authorizer
@@ -177,8 +211,19 @@ impl RequestScope {
     }
 }
 
-/// All ways to split a name at the separator. The first part may end with an underscore, so separators may overlap.
-fn splits(name: &str) -> impl Iterator<Item = (&str, &str)> {
-    let underscores = name.match_indices('_');
-    underscores.filter_map(|(at, _)| Some((&name[..at], name[at..].strip_prefix(SEPARATOR)?)))
+impl LogCache {
+    pub(super) fn get(&self, key: &LogKey) -> Option<Arc<Provenance>> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(key)
+            .cloned()
+    }
+
+    pub(super) fn insert(&self, key: LogKey, provenance: Arc<Provenance>) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(key, provenance);
+    }
 }

@@ -20,6 +20,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Purpose, STRING_COPIES, VALUE_BYTES, string_bytes};
 use covey_state::labels::{EffectiveLabel, LabelRule};
+use covey_state::lineage::Owner;
 use covey_state::prediction_log::ServedColumn;
 use covey_state::{DataType, Timestamp, Value};
 use tokio::sync::mpsc;
@@ -103,16 +104,14 @@ async fn write(
     }
     let schema = columns.schema();
     let mut writer = DatasetWriter::new(Arc::clone(&schema))?;
+    let deployment = range.deployment.clone();
     let (mut reader, mut rows) = (Reader::new(range), 0);
     let mut group = RowGroup::new(&columns);
     loop {
         let found = reader.next_labelled(ctx, caller).await?;
         let is_last = found.is_none();
         if let Some(mut found) = found {
-            let inputs = found.rows.keys.iter_mut().chain(&mut found.rows.features);
-            inputs
-                .filter(|column| pii_policy.hides(&column.name))
-                .for_each(|column| column.values.fill(Value::Null));
+            mask(ctx, caller, (&deployment, pii_policy), &mut found).await?;
             rows += found.labels.len() as u64;
             group.add(&columns, found);
         }
@@ -130,6 +129,29 @@ async fn write(
             return Ok(());
         }
     }
+}
+
+/// Empties the hidden features, outputs and labels. Join keys are not PII.
+async fn mask(
+    ctx: &Context,
+    caller: &Caller,
+    (deployment, pii_policy): (&str, &PiiPolicy),
+    found: &mut LabelledRows,
+) -> Result<(), Failure> {
+    if !pii_policy.can_hide() {
+        return Ok(());
+    }
+    let model = Some(found.rows.version.model.as_str());
+    let provenance = pii_policy.log_provenance(ctx, caller, deployment, model).await?;
+    for column in &mut found.rows.features {
+        if pii_policy.hides(Owner::Stored(&provenance), &column.name) {
+            column.values.fill(Value::Null);
+        }
+    }
+    if pii_policy.hidden_label(&provenance).is_some() {
+        found.labels.fill_with(|| None);
+    }
+    Ok(())
 }
 
 /// Sends a part; returns false if the caller has closed the stream.

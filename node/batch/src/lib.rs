@@ -37,6 +37,7 @@ use covey_runtime::supervisor;
 use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery};
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
+use covey_state::lineage::{Owner, Provenance};
 use covey_state::registry::{FeatureKind, ModelVersion, component};
 use covey_state::residency::Flow;
 use covey_state::{ClusterVersion, Command, DataType, Rejection};
@@ -135,10 +136,15 @@ async fn pin_models(
 ) -> Result<(ModelSelection, PinnedDeployment), Failure> {
     let mut selection = covey_serving::select_models(context, caller, deployment).await?;
     let pinned = PinnedDeployment::load(context, caller, &selection).await?;
+    if pinned.output_columns().is_empty() || !policy.can_hide() {
+        return Ok((selection, pinned));
+    }
+    let provenance = provenance_of(context, caller, &selection).await?;
+    let owner = Owner::Response(&provenance);
     let hidden: Vec<String> = pinned
         .output_columns()
         .iter()
-        .filter(|output| output.sources.iter().any(|source| policy.hides(source)))
+        .filter(|output| output.sources.iter().any(|source| policy.hides(owner, source)))
         .map(|output| output.name.clone())
         .collect();
     let Some(spec) = selection.deployment.as_mut().filter(|_| !hidden.is_empty()) else {
@@ -148,6 +154,16 @@ async fn pin_models(
         .retain(|output| !hidden.iter().any(|name| name == output.name()));
     let pinned = PinnedDeployment::load(context, caller, &selection).await?;
     Ok((selection, pinned))
+}
+
+/// The provenance by which the files of a job with these models are authorized.
+async fn provenance_of(
+    context: &Context,
+    caller: &Caller,
+    selection: &ModelSelection,
+) -> Result<Provenance, Failure> {
+    let pinned = (selection.service.as_ref(), selection.deployment.as_deref());
+    covey_runtime::lineage::of_batch(context, caller, &selection.primary, pinned).await
 }
 
 /// Handles `NodePeer.PredictPiece`, for either kind of job. Dropping this future stops the work soon after.

@@ -3,6 +3,7 @@
 //! Invariants: every stage is idempotent, so a new leader repeats it and the view gets each row once; a run has the current
 //! permissions of the user who declared the pipeline.
 
+mod destination;
 mod input;
 mod output;
 
@@ -17,6 +18,7 @@ use covey_serving::PinnedDeployment;
 use covey_state::Rejection;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::job::{BatchPrediction, Job, JobState, RowTime};
+use covey_state::lineage::Owner;
 use covey_state::pipeline::{PipelineRun, Predict, Stage};
 use covey_training::pipelines::PredictStep;
 use futures::FutureExt as _;
@@ -132,16 +134,20 @@ impl Run<'_> {
         let into = covey_features::schema::usable(context, &caller, &self.predict.into).await?;
         let selection = covey_serving::select_models(context, &caller, deployment).await?;
         let models = PinnedDeployment::load(context, &caller, &selection).await?;
+        let provenance = super::provenance_of(context, &caller, &selection).await?;
+        let owner = Owner::Response(&provenance);
         for output in models.output_columns() {
             let is_written = into
                 .definition
                 .columns
                 .iter()
                 .any(|column| column.name == output.name);
-            if is_written && output.sources.iter().any(|source| policy.hides(source)) {
+            if is_written && output.sources.iter().any(|source| policy.hides(owner, source)) {
                 return Err(hidden_error(&output.name));
             }
         }
+        let views = (&self.predict.input, &into.definition);
+        destination::check(&context.control.current(), views, &models, &provenance)?;
         let raw = models.version().spec.pinned_service().is_none();
         let inputs = super::input_types(context, models.version(), raw)?;
         let is_wanted = |name: &str| inputs.contains_key(name) || output::column_type(&into, name).is_some();

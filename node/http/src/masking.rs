@@ -9,16 +9,22 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::catalog::FeatureService;
+use covey_state::catalog::{FeatureService, is_lookup_key};
 use covey_state::dataset::DatasetManifest;
+use covey_state::lineage::{Owner, Provenance, is_class_metric};
 use covey_state::registry::ModelVersion;
+use covey_state::transformation::TRANSFORMATIONS_MAX;
 
 /// Masks online features. A hidden feature has neither values nor a status.
-pub fn online(mut reply: v1::GetOnlineFeaturesReply, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply {
+pub fn online(
+    mut reply: v1::GetOnlineFeaturesReply,
+    service: &FeatureService,
+    pii_policy: &PiiPolicy,
+) -> v1::GetOnlineFeaturesReply {
     let hidden = reply
         .features
         .as_mut()
-        .map(|table| clear_hidden_columns(table, pii_policy))
+        .map(|table| clear_hidden_columns(table, Owner::Service(service), pii_policy))
         .unwrap_or_default();
     for position in hidden {
         if let Some(column) = reply.statuses.get_mut(position) {
@@ -28,24 +34,40 @@ pub fn online(mut reply: v1::GetOnlineFeaturesReply, pii_policy: &PiiPolicy) -> 
     reply
 }
 
+/// What the features in the reply of a model were read with. A node of an earlier release reports no origins.
+pub fn reply_provenance(model: &str, origins: Vec<v1::predict_reply::Origin>) -> Provenance {
+    if origins.is_empty() {
+        return Provenance::unknown();
+    }
+    let services = origins.into_iter().filter(|it| !it.service.is_empty());
+    Provenance {
+        services: services
+            .map(|it| (it.service, (it.revision > 0).then_some(it.revision)))
+            .collect(),
+        ..Provenance::in_project_of(model)
+    }
+}
+
 /// Masks a prediction's input features, their contributions, and the outputs that derive from them.
 pub fn prediction(mut reply: v1::PredictReply, pii_policy: &PiiPolicy) -> v1::PredictReply {
+    let provenance = reply_provenance(&reply.model, std::mem::take(&mut reply.origins));
+    let owner = Owner::Response(&provenance);
     if let Some(outputs) = &mut reply.output_values {
         let values = outputs.table.iter_mut().flat_map(|table| &mut table.columns);
         for (column, values) in outputs.columns.iter_mut().zip(values) {
             let sources = std::mem::take(&mut column.sources);
-            column.masked = sources.iter().any(|source| pii_policy.hides(source));
+            column.masked = sources.iter().any(|source| pii_policy.hides(owner, source));
             if column.masked {
                 values.values.fill(v1::Value::default());
             }
         }
     }
     if let Some(table) = &mut reply.features {
-        clear_hidden_columns(table, pii_policy);
+        clear_hidden_columns(table, owner, pii_policy);
     }
     if let Some(explained) = &mut reply.explanations {
         let inputs = explained.inputs.iter().enumerate();
-        let hidden = inputs.filter(|(_, input)| pii_policy.hides(input));
+        let hidden = inputs.filter(|(_, input)| pii_policy.hides(owner, input));
         // The last value of each row and margin belongs to no input.
         let width = explained.inputs.len() + 1;
         for position in hidden.map(|(position, _)| position).collect::<Vec<_>>() {
@@ -61,9 +83,13 @@ pub fn prediction(mut reply: v1::PredictReply, pii_policy: &PiiPolicy) -> v1::Pr
 }
 
 /// Masks the features of recommended items.
-pub fn recommendation(mut reply: v1::RecommendReply, pii_policy: &PiiPolicy) -> v1::RecommendReply {
+pub fn recommendation(
+    mut reply: v1::RecommendReply,
+    provenance: &Provenance,
+    pii_policy: &PiiPolicy,
+) -> v1::RecommendReply {
     if let Some(table) = &mut reply.features {
-        clear_hidden_columns(table, pii_policy);
+        clear_hidden_columns(table, Owner::Response(provenance), pii_policy);
     }
     reply
 }
@@ -86,9 +112,8 @@ pub fn dead_letter(mut letter: v1::DeadLetter, view: &str, pii_policy: &PiiPolic
     letter
 }
 
-/// Masks a training set. The hashes that identify its file are omitted unless the caller may read all columns.
-pub fn dataset(manifest: DatasetManifest, pii_policy: &PiiPolicy) -> v1::DatasetManifest {
-    let personal = pii_policy.hidden_in_dataset(&manifest);
+/// Masks a training set with these hidden columns. The hashes that identify its file are omitted if there are any.
+pub fn dataset(manifest: DatasetManifest, personal: Vec<String>) -> v1::DatasetManifest {
     let reply = v1::DatasetManifest::from(manifest);
     if personal.is_empty() {
         return reply;
@@ -105,7 +130,7 @@ pub fn dataset(manifest: DatasetManifest, pii_policy: &PiiPolicy) -> v1::Dataset
 /// Masks a model version. The files of a model trained here contain input categories and bounds, so they are restricted like
 /// training sets.
 pub fn version(mut version: ModelVersion, hidden: HiddenInModel, pii_policy: &PiiPolicy) -> v1::ModelVersion {
-    if !pii_policy.hidden_in_verification(&version.spec).is_empty() {
+    if !pii_policy.hidden_in_verification(&version).is_empty() {
         let rows = version.spec.verification.as_ref().map(|it| it.file);
         version.spec.artifacts.retain(|file| Some(file.digest) != rows);
     }
@@ -130,7 +155,7 @@ pub fn report(
 ) -> v1::ModelReport {
     report
         .slices
-        .retain(|slice| !pii_policy.hides(&slice.feature) && !hidden.inputs.contains(&slice.feature));
+        .retain(|slice| !pii_policy.hides_input(Some(hidden), &slice.feature));
     if hidden.label.is_some() {
         remove_class_metrics(&mut report.metrics);
         if let Some(trained_on) = &mut report.trained_on {
@@ -155,7 +180,7 @@ pub async fn served_model(
         && let Some(number) = model.versions.last()
     {
         let version = registry::version(context, caller, &model.model, *number).await?;
-        let hidden = pii_policy.hidden_in_model(context, caller, &version.spec).await?;
+        let hidden = pii_policy.hidden_in_model(context, caller, &version).await?;
         if hidden.label.is_some() {
             model.output_names = (0..model.output_names.len())
                 .map(|class| class.to_string())
@@ -225,16 +250,36 @@ pub fn check_marks(
     Ok(())
 }
 
-/// Rejects a transformation of PII that the caller may not read, because its name would be hidden from others permanently.
-pub fn check_transformations(services: &[FeatureService], pii_policy: &PiiPolicy) -> Result<(), Failure> {
-    for transformation in services.iter().flat_map(|service| &service.transformations) {
-        let mut inputs = transformation.expression.features().into_iter();
-        if let Some(input) = inputs.find(|input| pii_policy.hides(input)) {
-            let name = &transformation.name;
+/// Rejects a service that removes the mark of a request feature, or transforms a column, that the caller may not read. The name of
+/// such a transformation would be hidden in the objects that are traced by name.
+pub fn check_services(services: &[FeatureService], pii_policy: &PiiPolicy) -> Result<(), Failure> {
+    for service in services {
+        let mut unmarked = service.request.iter().filter(|feature| !feature.pii);
+        if let Some(feature) = unmarked.find(|it| pii_policy.hides_request(&service.name, &it.name)) {
+            let (service, feature) = (&service.name, &feature.name);
             let reason = format!(
-                "transformation `{name}` reads `{input}`, which has personal data that you may not see"
+                "request feature `{feature}` of service `{service}` has personal data: only users who may read \
+                 column/{service}__{feature} may declare it without `pii`"
             );
             return Err(Failure::Denied { reason });
+        }
+        // A service with more is rejected when it is applied.
+        if service.transformations.len() > TRANSFORMATIONS_MAX {
+            continue;
+        }
+        for transformation in &service.transformations {
+            let mut stored = transformation
+                .expression
+                .features()
+                .into_iter()
+                .filter(|it| is_lookup_key(it));
+            if let Some(input) = stored.find(|input| pii_policy.hides(Owner::Service(service), input)) {
+                let name = &transformation.name;
+                let reason = format!(
+                    "transformation `{name}` reads `{input}`, which has personal data that you may not see"
+                );
+                return Err(Failure::Denied { reason });
+            }
         }
     }
     Ok(())
@@ -242,13 +287,13 @@ pub fn check_transformations(services: &[FeatureService], pii_policy: &PiiPolicy
 
 /// Removes the metrics that are named after a class, such as `recall:CLASS`.
 fn remove_class_metrics(metrics: &mut BTreeMap<String, f64>) {
-    metrics.retain(|name, _| !name.contains("recall:") && !name.contains("precision:"));
+    metrics.retain(|name, _| !is_class_metric(name));
 }
 
 /// Empties the hidden columns, and returns their positions.
-fn clear_hidden_columns(table: &mut v1::Table, pii_policy: &PiiPolicy) -> Vec<usize> {
+fn clear_hidden_columns(table: &mut v1::Table, owner: Owner<'_>, pii_policy: &PiiPolicy) -> Vec<usize> {
     let columns = table.columns.iter_mut().enumerate();
-    let hidden = columns.filter(|(_, column)| pii_policy.hides(&column.name));
+    let hidden = columns.filter(|(_, column)| pii_policy.hides(owner, &column.name));
     hidden
         .map(|(position, column)| {
             column.values.fill(v1::Value::default());

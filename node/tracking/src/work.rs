@@ -80,10 +80,15 @@ async fn sync_group(
         else {
             continue;
         };
-        let tracked = tracked.in_home_of(context, name);
+        let mut tracked = tracked.in_home_of(context, name);
         let existing = tracked.fetch_run(context, &caller).await?;
         if tracked.is_synced(existing.as_ref()) {
             continue;
+        }
+        if let Some(Record::Job(job)) = &record
+            && has_pii_classes(context, &caller, job).await?
+        {
+            tracked.remove_class_metrics();
         }
         let experiment = match catalog.qualifier(name) {
             Some(project) => qualify(&project.name, EXPERIMENT),

@@ -1,6 +1,6 @@
 //! `Features.BuildDataset`: submits a build and streams its progress.
 
-use covey_auth::{PiiPolicy, spine_view};
+use covey_auth::PiiPolicy;
 use covey_features::dataset::{self, job};
 use covey_http::masking;
 use covey_proto::v1;
@@ -8,6 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::dataset::{DatasetSpec, Spine};
+use covey_state::lineage::Owner;
 use tokio::sync::mpsc::Sender;
 use tonic::Status;
 
@@ -41,8 +42,7 @@ pub(super) async fn build(
     };
     // If the queue is full, this message is dropped; the next one has newer numbers.
     let report = |job: &str, done: u64, total: u64| drop(sender.try_send(Ok(message(job, done, total))));
-    let view = spine_view(&spec.spine).map(str::to_owned);
-    let is_hidden = |column: &str| pii_policy.hides_column(view.as_deref(), column);
+    let is_hidden = |owner: Owner<'_>, column: &str| pii_policy.hides(owner, column);
     let unflushed = match &spec.spine {
         Spine::Served { deployment, .. } => covey_drift::flush_predictions(ctx, caller, deployment).await,
         _ => None,
@@ -69,9 +69,12 @@ pub(super) async fn build(
     warnings.extend(unflushed);
     warnings.extend(dataset::null_features::warnings(ctx, &manifest, &[]).await);
     let last = message(&id, manifest.rows, manifest.rows);
+    // The build may have outlasted the request's deadline.
+    let lookup = Caller::internal("lineage");
+    let hidden = pii_policy.hidden_in_dataset(ctx, &lookup, &manifest).await?;
     Ok(v1::BuildDatasetProgress {
         warnings,
-        manifest: Some(masking::dataset(manifest, pii_policy)),
+        manifest: Some(masking::dataset(manifest, hidden)),
         ..last
     })
 }

@@ -1,5 +1,7 @@
 //! Serves online reads, and encodes feature vectors as a message per value, a list per feature, or Arrow.
 
+use std::sync::Arc;
+
 use covey_auth::PiiPolicy;
 use covey_features::consistency::Freshness;
 use covey_features::group::{FeatureStatus, column_pool};
@@ -13,6 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Budget;
 use covey_runtime::rows::TableRows;
+use covey_state::lineage::Owner;
 use covey_state::revision::ServiceRef;
 use covey_state::{DataType, Timestamp, Value};
 use futures::future::BoxFuture;
@@ -68,7 +71,10 @@ async fn read_encoded(
     Ok(match format {
         TableFormat::Arrow => arrow(memory, found.into_rows()?, pii_policy)?.encode_to_vec(),
         TableFormat::Columns if request.packed => lists(found, pii_policy),
-        TableFormat::Columns => masking::online(tables(found.into_rows()?), pii_policy).encode_to_vec(),
+        TableFormat::Columns => {
+            let plan = Arc::clone(&found.plan);
+            masking::online(tables(found.into_rows()?), &plan.service, pii_policy).encode_to_vec()
+        }
     })
 }
 
@@ -84,11 +90,11 @@ fn arrow(
     caller.reserve(budget, arrow_table::PACKING, sizes.sum())?;
     let features = names.into_iter().zip(columns);
     let kinds = rows.plan.data_types.iter().zip(rows.statuses);
-    let mut all_statuses = Vec::new();
+    let (owner, mut all_statuses) = (Owner::Service(&rows.plan.service), Vec::new());
     let columns = features
         .zip(kinds)
         .map(|((name, values), (data_type, statuses))| {
-            let is_hidden = pii_policy.hides(&name);
+            let is_hidden = pii_policy.hides(owner, &name);
             let statuses = match is_hidden {
                 true => vec![v1::FeatureStatus::Masked.into(); values.len()],
                 false => sparse_statuses(&statuses),
@@ -133,7 +139,7 @@ fn lists(found: OnlineVectors, pii_policy: &PiiPolicy) -> Vec<u8> {
     for ((name, data_type), (values, statuses)) in
         features.zip(vectors.columns.iter_mut().zip(&vectors.statuses))
     {
-        if may_hide && pii_policy.hides(name) {
+        if may_hide && pii_policy.hides(Owner::Service(&plan.service), name) {
             let masked = v1::PackedFeature {
                 name: name.clone(),
                 statuses: vec![v1::FeatureStatus::Masked.into(); rows],

@@ -14,6 +14,7 @@ use covey_runtime::revisions;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::lineage::Owner;
 use covey_state::revision::ServiceRef;
 use covey_state::{GroupId, Value};
 
@@ -120,7 +121,7 @@ impl Join {
             if is_request_feature(&self.plan, name) {
                 continue;
             }
-            if session.pii_policy.hides(name) {
+            if session.pii_policy.hides(Owner::Service(&self.plan.service), name) {
                 values.fill(Value::Null);
             }
             packing_bytes += arrow_table::packing_bytes(self.plan.data_types[position], &values);

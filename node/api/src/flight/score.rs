@@ -14,6 +14,7 @@ use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, Prediction, ReplicaTable};
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::lineage::{Owner, Provenance};
 use covey_state::registry::{FeatureKind, VersionId, component};
 use covey_state::value::embedding;
 use covey_state::{DataType, Digest, Timestamp, Value, outputs};
@@ -180,8 +181,14 @@ impl Scoring {
             Some(dimension) => columns.push(embedding::values(&scores.outputs, dimension)),
             None => columns.extend((0..width).map(|output| numbers(&scores.outputs, output, width))),
         }
+        let reader = self.model.version();
+        let provenance = Provenance::of_read(&reader.model, reader.spec.pinned_service());
+        let owner = Owner::Response(&provenance);
         for (index, output) in self.model.output_columns().iter().enumerate() {
-            let is_hidden = output.sources.iter().any(|it| session.pii_policy.hides(it));
+            let is_hidden = output
+                .sources
+                .iter()
+                .any(|it| session.pii_policy.hides(owner, it));
             let visible = prediction.output_values.as_ref().filter(|_| !is_hidden);
             let values = visible.and_then(|outputs| outputs.values.get(index));
             columns.push(values.cloned().unwrap_or_default());

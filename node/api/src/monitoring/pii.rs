@@ -10,6 +10,7 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::lineage::Owner;
 use covey_state::monitor::segment_column;
 
 /// The name under which predictions are scored.
@@ -20,8 +21,8 @@ pub(super) struct DriftMask<'a> {
     context: &'a Context,
     caller: &'a Caller,
     policy: &'a PiiPolicy,
-    /// `None` for a deleted version, whose lineage is unknown.
-    versions: BTreeMap<(String, u64), Option<HiddenInModel>>,
+    /// By deployment, model and version; `None` for a deleted version.
+    versions: BTreeMap<(String, String, u64), Option<HiddenInModel>>,
     /// Whether the request selects a segment. The results of deleted versions are then left out.
     has_filter: bool,
 }
@@ -54,14 +55,18 @@ impl<'a> DriftMask<'a> {
             deployment: deployment.to_owned(),
             ..v1::ListDriftRequest::default()
         };
-        let mut is_hidden = self.policy.hides(column);
+        let log = self
+            .policy
+            .log_provenance(self.context, self.caller, deployment, None)
+            .await?;
+        let mut is_hidden = self.policy.hides(Owner::Stored(&log), column);
         for report in covey_drift::reports(self.context, self.caller, &request).await? {
             if report
                 .segments
                 .iter()
                 .any(|it| segment_column(&it.segment) == column)
             {
-                let hidden = self.hidden(&report.model, report.version).await?;
+                let hidden = self.hidden(deployment, &report.model, report.version).await?;
                 is_hidden |= hidden.in_model.is_some() && hidden.includes(column);
             }
         }
@@ -74,12 +79,16 @@ impl<'a> DriftMask<'a> {
         Ok(())
     }
 
-    pub(super) async fn reports(&mut self, reports: &mut Vec<v1::DriftReport>) -> Result<(), Failure> {
+    pub(super) async fn reports(
+        &mut self,
+        deployment: &str,
+        reports: &mut Vec<v1::DriftReport>,
+    ) -> Result<(), Failure> {
         if self.policy.is_unrestricted() {
             return Ok(());
         }
         for report in reports.iter_mut() {
-            let hidden = self.hidden(&report.model, report.version).await?;
+            let hidden = self.hidden(deployment, &report.model, report.version).await?;
             for score in report
                 .scores
                 .iter_mut()
@@ -93,27 +102,33 @@ impl<'a> DriftMask<'a> {
             }
             mask_segments(&mut report.segments, |column| hidden.includes(column));
         }
-        reports.retain(|report| self.is_listed(&report.model, report.version));
+        reports.retain(|report| self.is_listed(deployment, &report.model, report.version));
         Ok(())
     }
 
     pub(super) async fn alerts(&mut self, alerts: &mut Vec<v1::Alert>) -> Result<(), Failure> {
         for alert in alerts.iter_mut() {
             if !alert.segments.is_empty() && !self.policy.is_unrestricted() {
-                let hidden = self.hidden(&alert.model, alert.version).await?;
+                let hidden = self
+                    .hidden(&alert.deployment, &alert.model, alert.version)
+                    .await?;
                 mask_segments(&mut alert.segments, |column| hidden.includes(column));
             }
         }
-        alerts.retain(|alert| self.is_listed(&alert.model, alert.version));
+        alerts.retain(|alert| self.is_listed(&alert.deployment, &alert.model, alert.version));
         Ok(())
     }
 
     /// The distribution of predictions shows that of the label, so it is hidden with it.
-    pub(super) async fn distribution(&mut self, found: &mut v1::DriftDistribution) -> Result<(), Failure> {
+    pub(super) async fn distribution(
+        &mut self,
+        deployment: &str,
+        found: &mut v1::DriftDistribution,
+    ) -> Result<(), Failure> {
         if self.policy.is_unrestricted() {
             return Ok(());
         }
-        let hidden = self.hidden(&found.model, found.version).await?;
+        let hidden = self.hidden(deployment, &found.model, found.version).await?;
         let hides_label = hidden.in_model.is_none_or(|model| model.label.is_some());
         if hidden.includes(&found.feature) || (found.feature == PREDICTION && hides_label) {
             found.masked = true;
@@ -125,21 +140,21 @@ impl<'a> DriftMask<'a> {
         Ok(())
     }
 
-    fn is_listed(&self, model: &str, number: u64) -> bool {
+    fn is_listed(&self, deployment: &str, model: &str, number: u64) -> bool {
         !self.has_filter
             || self
                 .versions
-                .get(&(model.to_owned(), number))
+                .get(&(deployment.to_owned(), model.to_owned(), number))
                 .is_some_and(Option::is_some)
     }
 
-    async fn hidden(&mut self, model: &str, number: u64) -> Result<Hidden<'_>, Failure> {
-        let key = (model.to_owned(), number);
+    async fn hidden(&mut self, deployment: &str, model: &str, number: u64) -> Result<Hidden<'_>, Failure> {
+        let key = (deployment.to_owned(), model.to_owned(), number);
         if !self.versions.contains_key(&key) {
             let hidden = match registry::version(self.context, self.caller, model, number).await {
                 Ok(version) => Some(
                     self.policy
-                        .hidden_in_model(self.context, self.caller, &version.spec)
+                        .hidden_in_results(self.context, self.caller, deployment, &version)
                         .await?,
                 ),
                 Err(Failure::NotFound { .. }) => None,

@@ -2,6 +2,7 @@
 
 use covey_cluster::Consistency;
 use covey_runtime::error::Failure;
+use covey_runtime::lineage::stored_manifest;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
@@ -11,7 +12,6 @@ use covey_state::{Key, Record};
 
 use super::{FileAccess, NO_OWNER};
 use crate::Visibility;
-use crate::pii_lineage::stored_manifest;
 
 /// Whether one owner lets the caller read a file.
 pub(super) enum Decision {
@@ -40,7 +40,7 @@ impl FileAccess {
     ) -> Result<Decision, Failure> {
         match (key, record) {
             (_, Record::ModelVersion(version)) => self.decide_model(version, file).await,
-            (_, Record::Dataset(manifest)) => Ok(self.decide_dataset(manifest, file)),
+            (_, Record::Dataset(manifest)) => self.decide_dataset(manifest, file).await,
             (_, Record::Job(job)) => self.decide_job(job).await,
             (Key::RunFile(run, _), Record::RunFile(_)) => self.decide_run(run).await,
             _ => Err(Failure::internal(
@@ -57,7 +57,7 @@ impl FileAccess {
         }
         let hidden = self
             .pii_policy
-            .hidden_in_model(&self.context, &self.caller, &version.spec)
+            .hidden_in_model(&self.context, &self.caller, version)
             .await?;
         let mut hidden = hidden.into_columns();
         if version
@@ -66,21 +66,27 @@ impl FileAccess {
             .as_ref()
             .is_some_and(|it| it.file == file.digest)
         {
-            hidden.extend(self.pii_policy.hidden_in_verification(&version.spec));
+            hidden.extend(self.pii_policy.hidden_in_verification(version));
         }
         Ok(unless_hidden(model, &hidden))
     }
 
-    fn decide_dataset(&self, manifest: &DatasetManifest, file: &Artifact) -> Decision {
+    async fn decide_dataset(&self, manifest: &DatasetManifest, file: &Artifact) -> Result<Decision, Failure> {
         let dataset = Object::named(ObjectKind::Dataset, &manifest.spec.name);
         if !self.may(Action::Read, &dataset) {
-            return self.unreadable(dataset);
+            return Ok(self.unreadable(dataset));
         }
         // The other file of a training set is its uploaded spine, which has no values from the feature store.
-        match file.chunks == manifest.artifact.chunks {
-            true => unless_hidden(dataset, &self.pii_policy.hidden_in_dataset(manifest)),
-            false => Decision::Allow(dataset),
-        }
+        let policy = &self.pii_policy;
+        let hidden = match file.chunks == manifest.artifact.chunks {
+            true => {
+                policy
+                    .hidden_in_dataset(&self.context, &self.caller, manifest)
+                    .await?
+            }
+            false => policy.hidden_in_spine(&manifest.spec, manifest.service_revision),
+        };
+        Ok(unless_hidden(dataset, &hidden))
     }
 
     /// The files of a batch prediction are readable by callers that may read the job or could have submitted it. The output repeats
@@ -88,10 +94,15 @@ impl FileAccess {
     async fn decide_job(&self, job: &Job) -> Result<Decision, Failure> {
         let (object, spec) = (Object::named(ObjectKind::Job, &job.id), &job.spec);
         // The only file of a running build is its uploaded spine, which follows the rule of the training set.
-        if spec.build.is_some() {
+        if let Some(build) = &spec.build {
             let dataset = Object::named(ObjectKind::Dataset, &spec.dataset);
             return Ok(match self.may(Action::Read, &dataset) {
-                true => Decision::Allow(dataset),
+                true => unless_hidden(
+                    dataset,
+                    &self
+                        .pii_policy
+                        .hidden_in_spine(&build.spec, build.pinned.service_revision),
+                ),
                 false => self.unreadable(dataset),
             });
         }
@@ -107,8 +118,10 @@ impl FileAccess {
             if let Some(input) = input.filter(|input| !self.may(Action::Read, input)) {
                 return Ok(self.unreadable(input));
             }
-            let mut hidden = batch.sources.clone();
-            hidden.retain(|source| self.pii_policy.hides(source));
+            let hidden = self
+                .pii_policy
+                .hidden_in_batch(&self.context, &self.caller, job, batch)
+                .await?;
             if !hidden.is_empty() {
                 return Ok(unless_hidden(object, &hidden));
             }
@@ -118,13 +131,14 @@ impl FileAccess {
         }
         let manifest =
             stored_manifest(&self.context, &self.caller, &spec.dataset, spec.dataset_version).await?;
-        Ok(
-            match manifest.map(|manifest| self.decide_dataset(&manifest, &manifest.artifact)) {
-                Some(Decision::Allow(_)) => Decision::Allow(object),
-                Some(denied @ Decision::Deny(..)) => denied,
-                None => Decision::Deny(object, "the training set of its job no longer exists".to_owned()),
-            },
-        )
+        let Some(manifest) = manifest else {
+            let reason = "the training set of its job no longer exists";
+            return Ok(Decision::Deny(object, reason.to_owned()));
+        };
+        Ok(match self.decide_dataset(&manifest, &manifest.artifact).await? {
+            Decision::Allow(_) => Decision::Allow(object),
+            denied @ Decision::Deny(..) => denied,
+        })
     }
 
     async fn decide_run(&self, run: &str) -> Result<Decision, Failure> {

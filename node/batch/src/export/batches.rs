@@ -12,11 +12,11 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, Lease};
 use covey_state::window::DAY;
-use covey_state::{DataType, Timestamp, Value};
+use covey_state::{DataType, Timestamp};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::Instant;
 
-use super::{Columns, EXPORTING, RowGroup};
+use super::{Columns, EXPORTING, RowGroup, mask};
 
 /// How long a read waits for memory.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,6 +35,7 @@ struct Batches {
     ctx: Context,
     caller: Caller,
     pii_policy: PiiPolicy,
+    deployment: String,
     reader: Reader,
     columns: Columns,
     schema: SchemaRef,
@@ -75,6 +76,7 @@ pub async fn read(
         ctx,
         caller,
         pii_policy,
+        deployment: range.deployment.clone(),
         reader: Reader::new(range),
         schema: schema(&inputs),
         columns: Columns(inputs),
@@ -99,11 +101,13 @@ impl Batches {
             let values = memory::estimate_table(rows, self.schema.fields().len());
             let strings = memory::STRING_COPIES * group.string_bytes;
             self.memory.resize(EXPORTING, PAGE_BYTES + values + strings)?;
-            for column in found.rows.keys.iter_mut().chain(&mut found.rows.features) {
-                if self.pii_policy.hides(&column.name) {
-                    column.values.fill(Value::Null);
-                }
-            }
+            mask(
+                &self.ctx,
+                &caller,
+                (&self.deployment, &self.pii_policy),
+                &mut found,
+            )
+            .await?;
             group.add(&self.columns, found);
         }
         (!group.is_empty())

@@ -77,7 +77,8 @@ pub(super) async fn encode(
     let names = &features.rows.plan.names;
     let values = features.entities.len() * (names.len() + features.entities.names().len());
     caller.reserve(&ctx.memory.requests, WRITING, VALUE_TEXT_BYTES * values as u64)?;
-    let hidden: Vec<bool> = names.iter().map(|name| pii_policy.hides(name)).collect();
+    let owner = Owner::Service(&features.rows.plan.service);
+    let hidden: Vec<bool> = names.iter().map(|name| pii_policy.hides(owner, name)).collect();
     let write = move || {
         let times = event_times(&features);
         let body = serde_json::to_vec(&build_response(&features, &hidden, &times)?);

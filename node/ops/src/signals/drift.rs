@@ -25,7 +25,11 @@ pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readi
             };
             let policy = PiiPolicy::for_unknown_readers(context.control.current());
             let in_model = match report.segments().iter().any(|(_, part)| part.drifted) {
-                true => Some(policy.hidden_in_model(context, &caller(), &stored.spec).await?),
+                true => Some(
+                    policy
+                        .hidden_in_results(context, &caller(), &name, &stored)
+                        .await?,
+                ),
                 false => None,
             };
             let is_hidden = |column: &str| policy.hides_input(in_model.as_ref(), column);
