@@ -18,6 +18,7 @@ pub mod output;
 pub mod packed;
 mod pipeline;
 mod program;
+mod project;
 mod registry;
 mod serving;
 mod source;

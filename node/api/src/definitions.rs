@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use crate::dependencies::{self, Dependencies};
 use crate::dry_run::{self, DryRun, Mode};
 use crate::impact::{Impact, may_discard_data};
+use crate::projects::fill_namespaces;
 use crate::settings::Audit;
 
 type DeleteResult = Result<Response<v1::DeleteReply>, Status>;
@@ -41,7 +42,7 @@ impl DefinitionsApi {
     ) -> Result<(Vec<v1::PlannedChange>, DryRun), Failure> {
         let visibility = Guard::visibility(request.extensions())?;
         let (caller, mut request) = (Caller::of(&request), request.into_inner());
-        crate::features::place_entities(visibility.rules(), &mut request.entities);
+        fill_namespaces(visibility.rules(), &request.projects, &mut request.entities);
         let mode = if request.atomic {
             Mode::Atomic
         } else {
@@ -165,8 +166,20 @@ fn commands(
 ) -> Vec<CommandResult> {
     let monitors = request.monitors.into_iter();
     let mut commands: Vec<CommandResult> = request.namespaces.into_iter().map(namespace).collect();
+    commands.extend(
+        request
+            .projects
+            .into_iter()
+            .map(|it| Ok(Command::Project(it.into()))),
+    );
     commands.extend(convert_each(request.entities, Command::PutEntity));
     commands.extend(convert_each(request.views, Command::PutView));
+    commands.extend(
+        request
+            .shares
+            .into_iter()
+            .map(|it| Ok(Command::Project(it.into()))),
+    );
     commands.extend(convert_each(request.services, Command::PutService));
     commands.extend(convert_each(request.pipelines, pipeline));
     commands.extend(convert_each(request.deployments, Command::PutDeployment));

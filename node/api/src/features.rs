@@ -23,10 +23,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::access::{ObjectKind, Rules};
+use covey_state::access::ObjectKind;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::lifecycle::Declarations;
-use covey_state::project::project_of;
 use covey_state::suppression::ListFile;
 use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
@@ -77,8 +76,9 @@ impl Features for FeaturesApi {
     ) -> Result<Response<v1::ApplyCatalogReply>, Status> {
         let caller = Caller::of(&request);
         let pii_policy = Guard::pii_policy(request.extensions());
-        place_entities(
+        crate::projects::fill_namespaces(
             &self.ctx.control.current().access.rules,
+            &[],
             &mut request.get_mut().entities,
         );
         let (is_atomic, declared) = (request.get_ref().atomic, declarations(request.into_inner())?);
@@ -440,15 +440,6 @@ pub async fn scan(
         .map_or(Timestamp::MAX, Timestamp::from_micros);
     let is_hidden = |column: &str| pii_policy.hides_in_view(&request.view, column);
     Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await
-}
-
-/// Gives the entities without a namespace that of their project.
-pub(crate) fn place_entities(rules: &Rules, entities: &mut [v1::Entity]) {
-    for entity in entities.iter_mut().filter(|entity| entity.namespace.is_empty()) {
-        if let Some(project) = rules.project(project_of(&entity.name)) {
-            entity.namespace.clone_from(&project.namespace);
-        }
-    }
 }
 
 fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failure> {

@@ -89,8 +89,14 @@ impl Impact<'_> {
         self.check(edit)?;
         check_replaced(edit, visibility)?;
         let Some(before) = &edit.before else {
+            // A share without projects has no record.
+            let action = if edit.after.is_some() {
+                "create"
+            } else {
+                "unchanged"
+            };
             return Ok(v1::PlannedChange {
-                action: "create".to_owned(),
+                action: action.to_owned(),
                 ..Default::default()
             });
         };
@@ -98,9 +104,11 @@ impl Impact<'_> {
             action: "unchanged".to_owned(),
             ..Default::default()
         };
-        let Some(after) = edit.after.as_ref().filter(|after| *after != before) else {
+        let removed = Record::Marker;
+        let after = edit.after.as_ref().unwrap_or(&removed);
+        if after == before {
             return Ok(change);
-        };
+        }
         "update".clone_into(&mut change.action);
         change.fields = diff::changes(&fields(before), &fields(after));
         let object = match after {
@@ -326,6 +334,8 @@ fn fields(record: &Record) -> Fields {
             all
         }
         Record::Namespace(it) => diff::fields("Namespace", &v1::Namespace::from(it)),
+        Record::Project(it) => diff::fields("Project", &v1::Project::from(*it)),
+        Record::Share(it) => diff::fields("Share", &v1::Share::from(*it)),
         Record::Entity(it) => diff::fields("Entity", &v1::Entity::from(it)),
         Record::Service(service) => {
             let rounded = service.transformations.iter().filter(|it| it.is_rounded);

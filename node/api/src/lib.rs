@@ -13,6 +13,7 @@ mod locations;
 pub mod monitoring;
 pub mod node_peer;
 mod outputs;
+pub mod projects;
 mod quality;
 mod recommend;
 mod references;

@@ -8,6 +8,7 @@ use covey_api::features::FeaturesApi;
 use covey_api::flight::FlightApi;
 use covey_api::monitoring::MonitoringApi;
 use covey_api::node_peer::NodePeerApi;
+use covey_api::projects::ProjectsApi;
 use covey_api::registry::RegistryApi;
 use covey_api::serving::ServingApi;
 use covey_api::sources::SourcesApi;
@@ -26,6 +27,7 @@ use covey_proto::v1::alerting_server::AlertingServer;
 use covey_proto::v1::audit_server::AuditServer;
 use covey_proto::v1::definitions_server::DefinitionsServer;
 use covey_proto::v1::monitoring_server::MonitoringServer;
+use covey_proto::v1::projects_server::ProjectsServer;
 use covey_proto::v1::registry_server::RegistryServer;
 use covey_proto::v1::serving_server::ServingServer;
 use covey_proto::v1::sources_server::SourcesServer;
@@ -178,6 +180,7 @@ pub(super) async fn public_routes(
         .add_service(AlertingServer::new(AlertingApi::new(context.clone())))
         .add_service(FeaturesApi::server(context.clone()))
         .add_service(FlightApi::server(context.clone()))
+        .add_service(ProjectsServer::new(ProjectsApi::new(context.clone())))
         .add_service(SourcesServer::new(SourcesApi::new(context.clone())))
         .add_service(sized!(DefinitionsServer::new(DefinitionsApi::new(
             context.clone()

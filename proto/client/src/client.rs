@@ -11,6 +11,7 @@ use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::definitions_client::DefinitionsClient;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::monitoring_client::MonitoringClient;
+use covey_proto::v1::projects_client::ProjectsClient;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::sources_client::SourcesClient;
@@ -63,6 +64,10 @@ impl Client {
     service!(
         /// The node that receives the request: its version, identity and configuration, and its snapshots.
         admin, AdminClient
+    );
+    service!(
+        /// Projects, and the views that they share.
+        projects, ProjectsClient
     );
     service!(
         /// Dry runs of definitions.

@@ -8,7 +8,7 @@ use covey_state::access::Action;
 use covey_state::access::Action::{Alter, Describe, Join, Predict, Read, Run, Write};
 use covey_state::access::ObjectKind::{
     self, Access, Artifact, Audit, Cluster, Dataset, Deployment, Entity, Job, Model, Namespace, Pipeline,
-    Service, View,
+    Project, Service, View,
 };
 
 use super::{AccessRequirement, Extent, RequiredPermission};
@@ -107,6 +107,10 @@ const COPY_GROUP: &[RequiredPermission] = &[
 const DRY_RUN: &[RequiredPermission] = &[
     each(Describe, Namespace, "namespaces.name"),
     each(Describe, Namespace, "entities.namespace"),
+    each(Describe, Project, "projects.name"),
+    each(Describe, Namespace, "projects.namespace"),
+    // A receiving project must not learn of the others.
+    each(Alter, View, "shares.view"),
     each(Describe, Entity, "entities.name"),
     each(Describe, View, "views.name"),
     each(Describe, Entity, "views.entity"),
@@ -178,6 +182,13 @@ const ROWS: &[Row] = &[
     row("covey.v1.Definitions/DeleteView", &[to(Alter, View, "name")]),
     row("covey.v1.Definitions/DeleteDataset", &[to(Alter, Dataset, "name")]),
     row("covey.v1.Definitions/DeleteModel", &[to(Alter, Model, "name")]),
+    // The service also requires `alter cluster` to change the locations.
+    row("covey.v1.Projects/ApplyProject", &[to(Alter, Project, "project.name")]),
+    row("covey.v1.Projects/DeleteProject", &[to(Alter, Project, "name")]),
+    row("covey.v1.Projects/ShareView", &[to(Alter, View, "share.view")]),
+    // The service omits what the caller may not know of.
+    authenticated("covey.v1.Projects/ListProjects"),
+    authenticated("covey.v1.Projects/ListShares"),
     row("covey.v1.Admin/GetNode", &[all(Describe, Cluster)]),
     row("covey.v1.Admin/TakeSnapshot", &[all(Alter, Cluster)]),
 

@@ -18,7 +18,7 @@ pub(super) const NAMES: &[(Form, &[&str])] = &[
         "ListDeadLettersRequest.view", "Pipeline.Predict.entities", "Pipeline.Predict.into", "PredictRequest.record",
         "ProfileViewRequest.view", "PushRequest.view", "PushedView.view", "ReadRowsRequest.view", "RemoveSourceRequest.name",
         "ReplayDeadLettersRequest.source", "ReplayDeadLettersRequest.view", "Retrieval.Nearest.view", "Source.name", "Source.view",
-        "Spine.GridSpine.view", "Spine.ViewSpine.view", "ViewCopies.view", "ViewSelection.view",
+        "Spine.GridSpine.view", "Spine.ViewSpine.view", "ViewCopies.view", "ViewSelection.view", "Share.view",
         "TrainingLineage.LabelColumn.view", "TrainingLineage.spine_views",
     ]),
     (Name(Service), &[

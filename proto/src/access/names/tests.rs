@@ -28,7 +28,7 @@ const EXEMPT: &[&str] = &[
     "MeetRequest.cluster_id", "Namespace.name", "Node.id", "PutNamespaceRequest.name", "RemoveBackupScheduleRequest.name",
     "RemoveRoleBindingRequest.name", "RemoveRoleRequest.name", "ReportRecoveryPointRequest.cluster_id", "RevokeTokenRequest.name",
     "Role.name", "RoleBinding.name", "RunBackupScheduleRequest.name", "SetAutoSplitRequest.name", "SetFenceRequest.cluster_id",
-    "SplitNamespaceRequest.name", "Token.name",
+    "SplitNamespaceRequest.name", "Token.name", "DeleteProjectRequest.name", "Project.name",
     // Reports about the whole cluster, which have stored names.
     "ArtifactProblem.name", "AuditRecord.object", "AuditRecord.source", "Cost.name", "GetCostsReply.Idle.object",
     "ListAuditRequest.object", "Upgrade.Change.name",

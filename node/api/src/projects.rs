@@ -1,0 +1,177 @@
+//! The `Projects` service: projects, and the views that they share.
+
+mod contents;
+
+use covey_auth::Visibility;
+use covey_http::admission::Guard;
+use covey_proto::convert::required;
+use covey_proto::v1;
+use covey_proto::v1::projects_server::Projects;
+use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::commit;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::Command;
+use covey_state::access::{Action, Object, ObjectKind, Rules};
+use covey_state::graph::Kind;
+use covey_state::namespace::DEFAULT_NAMESPACE;
+use covey_state::project::{DEFAULT_PROJECT, Project, ProjectCommand, Share, project_of};
+use tonic::{Request, Response, Status};
+
+use crate::dependencies::Dependencies;
+
+/// The implementation of the service.
+pub struct ProjectsApi {
+    context: Context,
+}
+
+impl ProjectsApi {
+    /// The service of a running node.
+    pub fn new(context: Context) -> Self {
+        Self { context }
+    }
+
+    async fn apply(
+        &self,
+        caller: &Caller,
+        visibility: &Visibility,
+        project: Project,
+    ) -> Result<Project, Failure> {
+        let catalog = self.context.groups.sync_catalog(caller).await?;
+        let (name, existing) = (project.name.clone(), catalog.access.rules.project(&project.name));
+        // The nodes' own credentials are used for these locations.
+        if !existing.map_or(project.locations.is_empty(), |it| {
+            it.locations == project.locations
+        }) {
+            visibility.require(Action::Alter, Object::all(ObjectKind::Cluster))?;
+        }
+        if existing.is_none() {
+            contents::check_name_is_free(&self.context, caller, &name).await?;
+        }
+        let command = Command::Project(ProjectCommand::Put(Box::new(project)));
+        commit(&self.context, caller, command).await?;
+        let stored = self
+            .context
+            .control
+            .current()
+            .access
+            .rules
+            .project(&name)
+            .cloned();
+        stored.ok_or_else(|| Failure::not_found("project", &name))
+    }
+
+    /// Checks the dependents in all groups before it takes a view from a project.
+    async fn share(&self, caller: &Caller, share: v1::Share) -> Result<(), Failure> {
+        let catalog = self.context.groups.sync_catalog(caller).await?;
+        let before = catalog.access.rules.shares().find(|it| it.view == share.view);
+        let mut removed = before.map(|it| it.projects.clone()).unwrap_or_default();
+        removed.retain(|project| !share.projects.contains(project));
+        if !removed.is_empty() {
+            let graph = Dependencies::read(&self.context, caller).await?.graph;
+            graph.check_unused_in(&Kind::View.named(&share.view), &|project| {
+                removed.contains(project)
+            })?;
+        }
+        commit(&self.context, caller, Command::Project(share.into())).await
+    }
+}
+
+impl Projects for ProjectsApi {
+    async fn apply_project(
+        &self,
+        request: Request<v1::ApplyProjectRequest>,
+    ) -> Result<Response<v1::Project>, Status> {
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let project = required(request.into_inner().project, "project").map_err(Failure::from)?;
+        let stored = self.apply(&caller, &visibility, project.into()).await?;
+        Ok(Response::new(stored.into()))
+    }
+
+    async fn list_projects(
+        &self,
+        request: Request<v1::ListProjectsRequest>,
+    ) -> Result<Response<v1::ListProjectsReply>, Status> {
+        let (visibility, catalog) = (
+            Guard::visibility(request.extensions())?,
+            self.context.control.current(),
+        );
+        let mut projects = vec![v1::Project {
+            name: DEFAULT_PROJECT.to_owned(),
+            namespace: DEFAULT_NAMESPACE.to_owned(),
+            created_at_micros: catalog.cluster.as_ref().map_or(0, |it| it.created_at.micros()),
+            ..v1::Project::default()
+        }];
+        projects.extend(visibility.rules().projects().cloned().map(v1::Project::from));
+        projects.retain(|project| visibility.knows(ObjectKind::Project, &project.name));
+        Ok(Response::new(v1::ListProjectsReply { projects }))
+    }
+
+    async fn delete_project(
+        &self,
+        request: Request<v1::DeleteProjectRequest>,
+    ) -> Result<Response<v1::DeleteProjectReply>, Status> {
+        let (caller, name) = (Caller::of(&request), request.into_inner().name);
+        contents::check_is_empty(&self.context, &caller, &name).await?;
+        commit(
+            &self.context,
+            &caller,
+            Command::Project(ProjectCommand::Delete(name)),
+        )
+        .await?;
+        Ok(Response::new(v1::DeleteProjectReply {}))
+    }
+
+    async fn share_view(
+        &self,
+        request: Request<v1::ShareViewRequest>,
+    ) -> Result<Response<v1::Share>, Status> {
+        let caller = Caller::of(&request);
+        let mut share = required(request.into_inner().share, "share").map_err(Failure::from)?;
+        share.projects.sort_unstable();
+        share.projects.dedup();
+        self.share(&caller, share.clone()).await?;
+        Ok(Response::new(share))
+    }
+
+    async fn list_shares(
+        &self,
+        request: Request<v1::ListSharesRequest>,
+    ) -> Result<Response<v1::ListSharesReply>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
+        let shares = visibility.rules().shares();
+        let shares = shares
+            .filter_map(|share| listed_share(&visibility, share))
+            .collect();
+        Ok(Response::new(v1::ListSharesReply { shares }))
+    }
+}
+
+/// A share as a list shows it, if it does. Only the owning project sees all receivers.
+fn listed_share(visibility: &Visibility, share: &Share) -> Option<v1::Share> {
+    let is_received = share.projects.contains(visibility.scope().project());
+    let is_covered = is_received || visibility.covers(ObjectKind::View, &share.view);
+    if !is_covered || !visibility.describes(ObjectKind::View, &share.view) {
+        return None;
+    }
+    let mut listed = v1::Share::from(share.clone());
+    if !visibility.knows(ObjectKind::Project, project_of(&share.view)) {
+        listed
+            .projects
+            .retain(|project| visibility.knows(ObjectKind::Project, project));
+    }
+    Some(listed)
+}
+
+/// Puts the entities that name no namespace into that of their project, which may be among the `declared` ones.
+pub(crate) fn fill_namespaces(rules: &Rules, declared: &[v1::Project], entities: &mut [v1::Entity]) {
+    for entity in entities.iter_mut().filter(|entity| entity.namespace.is_empty()) {
+        let project = project_of(&entity.name);
+        let planned = declared
+            .iter()
+            .find(|it| it.name == project)
+            .map(|it| &it.namespace);
+        let namespace = rules.project(project).map(|it| &it.namespace).or(planned);
+        entity.namespace = namespace.cloned().unwrap_or_default();
+    }
+}
