@@ -1,195 +1,210 @@
 //! Entity erasure: removes all of an entity's data, first through the log and then from every node's files.
 //!
 //! The groups are searched for matching records, which are erased by commands (`state/src/erasure.rs`). A node that was down
-//! learns of the erasure from the log, and purges its files when it returns.
+//! learns of the erasure from the log, and purges its files when it returns. A dry run is the same search without the commands.
 //!
 //! Invariants: nothing is reported as erased before it is committed; a request can be repeated at any time, and covers data added
 //! since; anything that may still hold the entities' data is reported.
 
 mod batches;
-mod builds;
 mod columns;
+mod contents;
 mod datasets;
 mod examples;
 mod exports;
+mod jobs;
+mod lineage;
 mod models;
+mod predictions;
 mod purge;
 mod records;
+mod related;
+mod report;
+mod rewrite;
 pub mod suppression;
 mod target;
+mod unsearched;
 
-use std::collections::BTreeMap;
-
+use covey_auth::Visibility;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::Key;
-use covey_state::access::{Object, ObjectKind};
-use covey_state::erasure::Erasure;
-use covey_state::output::CommandOutput;
-use covey_state::source::{Source, SourceRecord};
+use covey_state::access::ObjectKind;
 use covey_state::suppression::SuppressionLevel;
-use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
-use uuid::Uuid;
+use covey_state::{ClusterVersion, Rejection};
 
+use lineage::Lineage;
+use report::Report;
 use target::Target;
 
 pub use purge::{purge_local, run_purger};
 
+/// How to erase.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Options {
+    /// Whether to only report what would change.
+    pub dry_run: bool,
+    /// Whether an affected training set gets a new version without the entities' rows.
+    pub rewrite_datasets: bool,
+}
+
 /// Whether a file contains one of the entities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ContainsEntity {
+enum Finding {
     /// At least one row matches.
-    Yes,
+    Present,
     /// No row matches.
-    No,
-    /// It can no longer be determined.
-    Unknown,
+    Absent,
+    /// It cannot be determined.
+    Possible,
+    /// The file was erased before this request, and its lineage includes the entities.
+    ErasedEarlier,
 }
 
-/// What was erased so far.
-#[derive(Default)]
-struct Report {
-    /// The erased counts by kind and owning object.
-    erased: BTreeMap<(&'static str, String), u64>,
-    /// The last entry of each group that has erased something.
-    positions: BTreeMap<GroupId, u64>,
-    /// Objects that may still hold the entities' data.
-    remaining: Vec<String>,
+/// What every step of an erasure needs.
+struct Run<'a> {
+    ctx: &'a Context,
+    caller: &'a Caller,
+    catalog: &'a ControlState,
+    target: &'a Target,
+    lineage: Lineage<'a>,
+    options: Options,
+    /// What the report may name, and how; `None` for the stored names of all objects.
+    visibility: Option<&'a Visibility>,
 }
 
-/// Describes the sources that could ingest the entities' rows again.
-async fn describe_sources(ctx: &Context, caller: &Caller, target: &Target) -> Result<Vec<String>, Failure> {
-    let records = ctx.groups.list(caller, Key::Source(String::new())).await?;
-    let sources = records
-        .into_iter()
-        .filter_map(|(_, record)| SourceRecord::try_from(record).ok());
-    let feeds_target = |source: &Source| {
-        target
-            .views
-            .iter()
-            .any(|(view, _)| view.definition.is_fed_by(&source.view))
-    };
-    let describe = |Source { name, from, .. }| {
-        format!("`{from}`, from which source `{name}` reads: delete their rows there")
-    };
-    Ok(sources
-        .map(|stored| stored.source)
-        .filter(feeds_target)
-        .map(describe)
-        .collect())
-}
-
-/// Erases the entities with these join keys, one in each row.
+/// Erases the entities that have these join keys, one in each row: those of the caller's project, or of all if the request covers
+/// them. The report names an object of another project only if the caller may describe it.
 pub async fn erase(
     ctx: &Context,
     caller: &Caller,
     entities: &TableRows,
+    options: Options,
+    visibility: &Visibility,
 ) -> Result<v1::EraseEntitiesReply, Failure> {
     // An erasure must search the home of every project.
     let catalog = ctx.groups.sync_catalog(caller).await?;
-    check_cluster(catalog.version())?;
-    let target =
-        Target::resolve(&catalog, entities).map_err(|failure| ctx.control.adjust_not_found(failure))?;
-    let hashes = match catalog.version() >= ClusterVersion::V3 {
-        true => suppression::record(ctx, caller, &target.entities, SuppressionLevel::Sources).await?,
-        false => Vec::new(),
+    check_cluster(catalog.version(), options)?;
+    let project = (!caller.lists_all_projects()).then(|| caller.scope().project());
+    let target = Target::resolve(&catalog, entities, project)
+        .map_err(|failure| ctx.control.adjust_not_found(failure))?;
+    let run = Run {
+        options,
+        visibility: Some(visibility),
+        ..Run::new(ctx, caller, &catalog, &target).await?
     };
-    let reply = run(ctx, caller, target).await?;
+    if options.dry_run || !run.is_v3() {
+        return erase_everywhere(&run).await;
+    }
+    let hashes = suppression::record(ctx, caller, &target.entities, SuppressionLevel::Sources).await?;
+    let reply = erase_everywhere(&run).await?;
     suppression::complete(ctx, caller, &hashes).await?;
     Ok(reply)
 }
 
-/// Erases entities that are on the suppression list already, and keeps their rows after the cutoffs.
+/// Erases entities of the caller's project that are on the suppression list already, and keeps their rows after the cutoffs.
 async fn erase_listed(
     ctx: &Context,
     caller: &Caller,
     entities: &TableRows,
     cutoffs: suppression::Cutoffs,
 ) -> Result<v1::EraseEntitiesReply, Failure> {
-    let target = Target::resolve(&ctx.control.current(), entities)?;
-    run(ctx, caller, Target { cutoffs, ..target }).await
+    let catalog = ctx.control.current();
+    let mut target = Target::resolve(&catalog, entities, Some(caller.scope().project()))?;
+    target.cutoffs = cutoffs;
+    let run = Run::new(ctx, caller, &catalog, &target).await?;
+    erase_everywhere(&run).await
 }
 
-async fn run(ctx: &Context, caller: &Caller, target: Target) -> Result<v1::EraseEntitiesReply, Failure> {
-    let mut report = Report {
-        remaining: target.related_objects(&ctx.control.current()),
-        ..Report::default()
-    };
-    report
-        .remaining
-        .extend(describe_sources(ctx, caller, &target).await?);
+async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failure> {
+    let mut report = Report::default();
+    related::report(run, &mut report).await?;
     // Erase rows first, so that no later prediction or training set uses them.
-    records::erase_rows(ctx, caller, &target, &mut report).await?;
+    records::erase_rows(run, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.
-    covey_drift::flush_cluster(ctx, caller, "").await?;
-    records::erase_predictions(ctx, caller, &target, &mut report).await?;
-    records::erase_receipts(ctx, caller, &target, &mut report).await?;
+    covey_drift::flush_cluster(run.ctx, run.caller, "").await?;
+    predictions::erase(run, &mut report).await?;
+    records::erase_receipts(run, &mut report).await?;
     // Listed before the training sets, so that a build that ends in between is found as one or the other.
-    let running = builds::describe(ctx, caller, &target).await?;
-    report.remaining.extend(running);
-    let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
-    batches::erase(ctx, caller, (&target, &sets), &mut report).await?;
-    let exports = exports::describe(ctx, caller, &sets).await?;
-    report.remaining.extend(exports);
-    models::report_affected(ctx, caller, (&target, &sets), &mut report).await?;
-    let nodes = purge::purge_cluster(ctx, caller, &report.positions).await;
-    let erased = report.erased.into_iter();
-    Ok(v1::EraseEntitiesReply {
-        erased: erased
-            .filter(|(_, count)| *count > 0)
-            .map(|((kind, name), count)| v1::Erased {
-                kind: kind.to_owned(),
-                name,
-                count,
-            })
-            .collect(),
-        left: report.remaining,
-        nodes,
-    })
+    jobs::report_builds(run, &mut report).await?;
+    let sets = datasets::erase(run, &mut report).await?;
+    let batches = batches::erase(run, &sets, &mut report).await?;
+    exports::report(run, (&sets, &batches), &mut report).await?;
+    // Likewise listed before the models.
+    jobs::report_others(run, &sets, &mut report).await?;
+    models::report(run, &sets, &mut report).await?;
+    unsearched::report(run, &mut report).await?;
+    let nodes = match run.options.dry_run {
+        true => Vec::new(),
+        false => purge::purge_cluster(run.ctx, run.caller, report.positions()).await,
+    };
+    Ok(report.into_reply(nodes))
 }
 
-fn check_cluster(version: ClusterVersion) -> Result<(), Failure> {
-    if version >= ClusterVersion::V2 {
+fn check_cluster(version: ClusterVersion, options: Options) -> Result<(), Failure> {
+    let (required, what) = match (options.dry_run, options.rewrite_datasets) {
+        (true, _) => (ClusterVersion::V3, "plan an erasure"),
+        (false, true) => (ClusterVersion::V3, "rewrite training sets"),
+        (false, false) => (ClusterVersion::V2, "erase entities"),
+    };
+    if version >= required {
         return Ok(());
     }
     Err(Failure::Rejected(Rejection::WrongState {
         kind: "cluster version".to_owned(),
         name: version.to_string(),
-        state: "too old to erase entities".to_owned(),
+        state: format!("too old to {what}"),
         hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
     }))
 }
 
-impl Report {
-    /// Proposes an erasure to a group, and returns the number of erased items.
-    ///
-    /// Each command gets a fresh id, because a repeated request finds different records and must not get cached responses.
-    async fn propose(
-        &mut self,
-        ctx: &Context,
-        caller: &Caller,
-        (group, object): (GroupId, (ObjectKind, &str)),
-        erasure: Erasure,
-    ) -> Result<u64, Failure> {
-        let (kind, name) = (object.0, Some(object.1.to_owned()));
-        let caller = caller.for_object(Object { kind, name });
-        let id = RequestId::Unique(Uuid::new_v4().as_u128(), 0);
-        let response = ctx
-            .groups
-            .propose(&caller, group, id, Command::Erase(erasure))
-            .await?;
-        self.positions.insert(group, response.position.index);
-        match response.response {
-            CommandOutput::Number(count) => Ok(count),
-            other => Err(Failure::internal("erasing", format!("{other:?} is not a number"))),
-        }
+impl<'a> Run<'a> {
+    async fn new(
+        ctx: &'a Context,
+        caller: &'a Caller,
+        catalog: &'a ControlState,
+        target: &'a Target,
+    ) -> Result<Self, Failure> {
+        let versions = models::list(ctx, caller).await?;
+        Ok(Self {
+            ctx,
+            caller,
+            catalog,
+            target,
+            lineage: Lineage::new(catalog, target, versions),
+            options: Options::default(),
+            visibility: None,
+        })
     }
 
-    /// Adds to an erased count.
-    fn record(&mut self, kind: &'static str, name: &str, count: u64) {
-        *self.erased.entry((kind, name.to_owned())).or_default() += count;
+    /// Whether all nodes have the searches of cluster version 3.
+    fn is_v3(&self) -> bool {
+        self.catalog.version() >= ClusterVersion::V3
+    }
+
+    /// The project that owns an object.
+    fn project_of<'n>(&self, kind: ObjectKind, name: &'n str) -> &'n str {
+        self.catalog.access.rules.project_of(kind, name)
+    }
+
+    /// The name under which the caller knows an object; `None` if the report must not name it.
+    fn show(&self, kind: ObjectKind, name: &str) -> Option<String> {
+        let Some(visibility) = self.visibility else {
+            return Some(name.to_owned());
+        };
+        let scope = visibility.scope();
+        let is_visible = self.project_of(kind, name) == scope.project() || visibility.describes(kind, name);
+        is_visible.then(|| match kind {
+            ObjectKind::Job | ObjectKind::Experiment => scope.display_label(name).to_owned(),
+            _ => scope.display(name).into_owned(),
+        })
+    }
+
+    /// Like [`Self::show`], for an object that the description of another one mentions.
+    fn mention(&self, kind: ObjectKind, name: &str) -> String {
+        self.show(kind, name).unwrap_or_else(|| "(hidden)".to_owned())
     }
 }

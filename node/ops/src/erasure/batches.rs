@@ -1,66 +1,206 @@
-//! Erases the input and output files of batch predictions that contain an entity.
+//! Erases the input and output files of batch predictions that contain an entity. The output has the same rows as the input.
 
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
+use std::collections::BTreeSet;
+
+use covey_cluster::Consistency;
+use covey_features::dataset;
 use covey_runtime::error::{Failure, chain};
+use covey_runtime::rows::quoted;
 use covey_state::access::ObjectKind;
+use covey_state::catalog::is_lookup_key;
 use covey_state::erasure::Erasure;
 use covey_state::job::{BatchPrediction, Job};
+use covey_state::pipeline::PredictInput;
+use covey_state::registry::{VersionId, VersionSpec};
+use covey_state::revision::{ServiceRef, ServiceRevision};
 use covey_state::{Key, Record};
 
-use super::datasets::DatasetMatches;
-use super::{ContainsEntity, Report, Target, columns};
+use super::columns::{KeyFile, RowFilter};
+use super::contents::{self, CHAINED, NO_REVISION};
+use super::datasets::DatasetFindings;
+use super::lineage::{KeyColumns, has_key};
+use super::{Finding, Report, Run};
 
-/// Erases the files, and reports those that cannot be erased. `sets` says which training sets hold one of the entities.
-pub(super) async fn erase(
-    ctx: &Context,
-    caller: &Caller,
-    (target, sets): (&Target, &DatasetMatches),
-    report: &mut Report,
-) -> Result<(), Failure> {
-    for (_, record) in ctx.groups.list(caller, Key::Job(String::new())).await? {
-        let Record::Job(job) = record else { continue };
-        let Some(batch) = job.spec.batch.as_ref().filter(|_| job.erased_at.is_none()) else {
-            continue;
-        };
-        let reason = match contains_entity(ctx, (target, sets), (&job, batch)).await {
-            Ok(ContainsEntity::No) => continue,
-            Ok(ContainsEntity::Yes) if job.state.is_final() => {
-                let (group, id) = (ctx.groups.group_of_name(&job.id), job.id.clone());
-                let object = (ObjectKind::Job, job.id.as_str());
-                report
-                    .propose(ctx, caller, (group, object), Erasure::Job { id })
-                    .await?;
-                report.record("batch prediction", &job.id, batch.rows);
-                continue;
-            }
-            Ok(ContainsEntity::Yes) => {
-                "which is still running: repeat the erasure when it has finished, or cancel it first"
-                    .to_owned()
-            }
-            Ok(ContainsEntity::Unknown) => "which may hold them, as its training set does".to_owned(),
-            Err(failure) => format!("which cannot be read: {}", chain(&failure)),
-        };
-        let description = format!("files of batch prediction `{}`, {reason}", job.id);
-        report.remaining.push(description);
-    }
-    Ok(())
+/// Whether a batch prediction's files contain the entities.
+enum Outcome {
+    Present,
+    Absent,
+    /// It cannot be determined, for this reason.
+    Possible(String),
 }
 
-/// Whether a batch prediction's input contains one of the entities. The output has the same rows.
-async fn contains_entity(
-    ctx: &Context,
-    (target, sets): (&Target, &DatasetMatches),
-    (job, batch): (&Job, &BatchPrediction),
-) -> Result<ContainsEntity, Failure> {
-    let set = (job.spec.dataset.clone(), job.spec.dataset_version);
-    if let Some(contains) = sets.get(&set) {
-        return Ok(*contains);
+/// Erases the files, and reports those that cannot be erased. Returns the jobs whose files hold, held or may hold the entities.
+pub(super) async fn erase(
+    run: &Run<'_>,
+    sets: &DatasetFindings,
+    report: &mut Report,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut affected = BTreeSet::new();
+    for (_, record) in run.ctx.groups.list(run.caller, Key::Job(String::new())).await? {
+        let Record::Job(job) = record else { continue };
+        let Some(batch) = &job.spec.batch else { continue };
+        let subject = (ObjectKind::Job, job.id.as_str());
+        let set = sets
+            .get(&(job.spec.dataset.clone(), job.spec.dataset_version))
+            .copied();
+        let is_reached = run.lineage.reaches(run.project_of(ObjectKind::Job, &job.id))
+            || set.is_some_and(|set| set != Finding::Absent)
+            || batch.input.is_some()
+            || pinned_columns(run, &job, batch)
+                .iter()
+                .any(|columns| !columns.bound.is_empty());
+        if !is_reached || job.erased_at.is_some() {
+            affected.extend(is_reached.then(|| job.id.clone()));
+            continue;
+        }
+        let reason = match search(run, (&job, batch), set).await {
+            Ok(Outcome::Absent) => continue,
+            Ok(Outcome::Present) if job.state.is_final() => {
+                let (group, id) = (run.ctx.groups.group_of_name(&job.id), job.id.clone());
+                report.propose(run, (group, subject), Erasure::Job { id }).await?;
+                report.record(run, "batch prediction", subject, batch.rows);
+                affected.insert(job.id.clone());
+                continue;
+            }
+            Ok(Outcome::Present) => {
+                "is still running: repeat the erasure when it has finished, or cancel it first".to_owned()
+            }
+            Ok(Outcome::Possible(doubt)) => format!("may hold them: {doubt}"),
+            Err(failure) => format!("cannot be read: {}", chain(&failure)),
+        };
+        report.left.add(run, subject, |id| {
+            format!("files of batch prediction `{id}`, which {reason}")
+        });
+        affected.insert(job.id.clone());
     }
-    for names in &target.aliases {
-        if let Some(ContainsEntity::Yes) = columns::search(ctx, (target, names), &batch.file).await? {
-            return Ok(ContainsEntity::Yes);
+    Ok(affected)
+}
+
+/// Searches the input by the lineage of the job, and by that of its training set, whose finding is `set`.
+async fn search(
+    run: &Run<'_>,
+    (job, batch): (&Job, &BatchPrediction),
+    set: Option<Finding>,
+) -> Result<Outcome, Failure> {
+    let set = match set {
+        Some(Finding::ErasedEarlier) => search_erased_set(run, job).await?,
+        other => other,
+    };
+    if set == Some(Finding::Present) {
+        return Ok(Outcome::Present);
+    }
+    let (project, file) = (
+        run.project_of(ObjectKind::Job, &job.id),
+        KeyFile::open(run, &job.id, &batch.file).await?,
+    );
+    let mut candidates = pinned_columns(run, job, batch);
+    if candidates.is_empty() && version(run, job, batch).is_none_or(|spec| spec.service.is_some()) {
+        let fits = |definitions: &ServiceRevision| file.columns.iter().any(|name| has_key(definitions, name));
+        candidates = run.lineage.candidates(project, fits);
+    }
+    let mut columns = KeyColumns::agreed(&candidates);
+    if let Some(view) = input_view(run, batch)
+        .await?
+        .and_then(|name| run.catalog.views.get(&name))
+    {
+        columns.add_view(run.target, view, None);
+    }
+    let mut filters = Vec::new();
+    for names in &columns.identifying(run.target, project) {
+        filters.push(RowFilter::entities(run.target, names));
+    }
+    if file.has_row(run, &filters).await? {
+        return Ok(Outcome::Present);
+    }
+    for names in &columns.related {
+        let filters = [RowFilter::entities(run.target, names)];
+        if file.has_row(run, &filters).await? {
+            let doubt = format!(
+                "it has their key in {}, by which it read none of their features",
+                quoted(names)
+            );
+            return Ok(Outcome::Possible(doubt));
         }
     }
-    Ok(ContainsEntity::No)
+    let doubt = match set {
+        Some(Finding::Possible) => Some("its training set may hold them"),
+        _ => find_doubt(run, (job, batch), (&file, &columns), set),
+    };
+    Ok(doubt.map_or(Outcome::Absent, |doubt| Outcome::Possible(doubt.to_owned())))
+}
+
+/// Why a file without the entities' keys may have predictions or features of them.
+fn find_doubt(
+    run: &Run<'_>,
+    (job, batch): (&Job, &BatchPrediction),
+    (file, columns): (&KeyFile, &KeyColumns),
+    set: Option<Finding>,
+) -> Option<&'static str> {
+    let missing: Vec<&Vec<String>> = columns.bound.iter().filter(|names| !file.has(names)).collect();
+    let lacks_keys = columns.bound.is_empty() || !missing.is_empty();
+    if !batch.raw && missing.iter().copied().flatten().any(|name| is_lookup_key(name)) {
+        return Some(CHAINED);
+    }
+    let is_legacy = |spec: &VersionSpec| spec.service_revision.is_none() && run.lineage.feeds_version(spec);
+    if !batch.raw && lacks_keys && version(run, job, batch).is_some_and(is_legacy) {
+        return Some(NO_REVISION);
+    }
+    let is_own = run.target.has_project(run.project_of(ObjectKind::Job, &job.id));
+    let has_keys =
+        missing.is_empty() && (!columns.bound.is_empty() || !is_own || file.has(&run.target.names));
+    let has_features = file.columns.iter().any(|column| run.target.is_feature(column));
+    // The lineage of a training set covers the features in its file.
+    (set.is_none() && has_features && !has_keys)
+        .then_some("it has features of their views without the join keys")
+}
+
+fn version<'a>(run: &'a Run<'_>, job: &Job, batch: &BatchPrediction) -> Option<&'a VersionSpec> {
+    run.lineage.versions.get(&VersionId {
+        model: job.spec.model.clone(),
+        number: batch.version,
+    })
+}
+
+/// The columns of the service revisions that a job and its model version have pinned.
+fn pinned_columns(run: &Run<'_>, job: &Job, batch: &BatchPrediction) -> Vec<KeyColumns> {
+    let own = batch
+        .service
+        .as_ref()
+        .map(|it| ServiceRef::pinned(&it.name, Some(it.revision)));
+    let services = own
+        .into_iter()
+        .chain(version(run, job, batch).and_then(VersionSpec::pinned_service));
+    services
+        .filter_map(|service| run.lineage.columns_of(service))
+        .collect()
+}
+
+/// The view whose entities a pipeline has scored.
+async fn input_view(run: &Run<'_>, batch: &BatchPrediction) -> Result<Option<String>, Failure> {
+    Ok(match &batch.input {
+        None => None,
+        Some(PredictInput::Entities(view)) => Some(view.clone()),
+        Some(PredictInput::Grid(name)) => {
+            let newest = dataset::list(run.ctx, run.caller, name).await?.pop();
+            newest.and_then(|manifest| manifest.spec.spine.view().map(str::to_owned))
+        }
+    })
+}
+
+/// Searches the file of an erased training set, which the job still references.
+async fn search_erased_set(run: &Run<'_>, job: &Job) -> Result<Option<Finding>, Failure> {
+    let (groups, name) = (&run.ctx.groups, &job.spec.dataset);
+    let key = Key::Dataset(name.clone(), job.spec.dataset_version);
+    match groups
+        .get(
+            run.caller,
+            groups.group_of_name(name),
+            key,
+            Consistency::Linearizable,
+        )
+        .await?
+    {
+        Some(Record::Dataset(manifest)) => Ok(Some(contents::search(run, &manifest).await?.finding())),
+        _ => Ok(None),
+    }
 }

@@ -1,76 +1,207 @@
-//! Searches Parquet files that have join keys as columns.
+//! Searches Parquet files for rows with given values in some columns.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use covey_features::group::key_to_string;
+use covey_features::dataset::RowMask;
+use covey_features::group::key_text;
+use covey_files::Cell;
 use covey_runtime::artifacts::LocalArtifact;
-use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure};
+use covey_state::DataType;
 use covey_state::registry::Artifact;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 
-use super::{ContainsEntity, Target};
+use super::target::KeyStrings;
+use super::{Run, Target};
 
-/// Whether a multipart file has a row for one of the entities, with `names` as the join key columns. `None` if it lacks one of
-/// these columns.
-pub(super) async fn search(
-    ctx: &Context,
-    (target, names): (&Target, &[String]),
-    parts: &[Artifact],
-) -> Result<Option<ContainsEntity>, Failure> {
-    let file = ctx.artifacts.open_lazy(parts)?;
-    let (names, keys) = (names.to_vec(), target.keys.clone());
-    let read = move || read(file, &names, &keys);
-    let found = ctx.compute.run(read).await;
-    let held = |has_any| {
-        if has_any {
-            ContainsEntity::Yes
-        } else {
-            ContainsEntity::No
-        }
-    };
-    let found = found.map_err(|error| Failure::internal("reading the file", error))?;
-    Ok(found.map(held))
+/// Selects rows by some of their columns. It selects none from a file that lacks one of them.
+#[derive(Debug, Clone)]
+pub(super) struct RowFilter {
+    /// At least one column, with the type that it is read as; `None` for the file's own.
+    columns: Vec<(String, Option<DataType>)>,
+    /// The values to find; `None` finds the rows in which one is missing.
+    values: Option<Arc<KeyStrings>>,
 }
 
-fn read(
+/// An open file.
+pub(super) struct KeyFile {
     file: LocalArtifact,
-    names: &[String],
-    keys: &BTreeSet<Vec<String>>,
-) -> Result<Option<bool>, BoxError> {
-    let head = covey_files::read_parquet_metadata(&file)?;
-    if !names
-        .iter()
-        .all(|name| head.schema().column_with_name(name).is_some())
-    {
-        return Ok(None);
-    }
-    let columns = ProjectionMask::columns(head.parquet_schema(), names.iter().map(String::as_str));
-    let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
-    for batch in reader.with_projection(columns).build()? {
-        if has_any(&batch?, names, keys)? {
-            return Ok(Some(true));
-        }
-    }
-    Ok(Some(false))
+    head: ArrowReaderMetadata,
+    /// The names of its columns.
+    pub(super) columns: Vec<String>,
 }
 
-fn has_any(batch: &RecordBatch, names: &[String], keys: &BTreeSet<Vec<String>>) -> Result<bool, BoxError> {
-    let mut columns = Vec::with_capacity(names.len());
-    for name in names {
-        let column = batch
-            .column_by_name(name)
-            .ok_or("a column in its schema is missing")?;
-        columns.push(covey_files::cells(column, None)?);
+impl RowFilter {
+    /// The rows of the entities, whose join keys are in these columns.
+    pub(super) fn entities(target: &Target, names: &[String]) -> Self {
+        let types = target.names.iter().map(|name| target.key_type(name));
+        Self {
+            columns: names.iter().cloned().zip(types).collect(),
+            values: Some(Arc::clone(&target.keys)),
+        }
     }
-    let mut rows = 0..batch.num_rows();
-    Ok(rows.any(|row| {
-        let text = |column: &Vec<covey_files::Cell>| match &column[row] {
-            Ok(value) => key_to_string(value),
-            Err(_) => String::new(),
+
+    /// The rows with these values in these columns.
+    pub(super) fn with_values(names: &[String], values: KeyStrings) -> Self {
+        Self {
+            values: Some(Arc::new(values)),
+            ..Self::missing(names)
+        }
+    }
+
+    /// The rows with a null in one of these columns.
+    pub(super) fn missing(names: &[String]) -> Self {
+        Self {
+            columns: names.iter().map(|name| (name.clone(), None)).collect(),
+            values: None,
+        }
+    }
+
+    fn positions(&self, columns: &[String]) -> Option<Vec<usize>> {
+        self.columns
+            .iter()
+            .map(|(name, _)| position(columns, name))
+            .collect()
+    }
+
+    /// Sets the marks of the selected rows. `names` are those of the batch's columns.
+    fn mark(&self, batch: &RecordBatch, names: &[String], marks: &mut [bool]) -> Result<(), BoxError> {
+        let Some(positions) = self.positions(names) else {
+            return Ok(());
         };
-        keys.contains(&columns.iter().map(text).collect::<Vec<_>>())
-    }))
+        let mut columns: Vec<Vec<Cell>> = Vec::new();
+        for (position, (_, data_type)) in positions.into_iter().zip(&self.columns) {
+            columns.push(covey_files::cells(batch.column(position), *data_type)?);
+        }
+        for (row, mark) in marks.iter_mut().enumerate() {
+            let text = |column: &Vec<Cell>| match &column[row] {
+                Ok(value) => key_text(value),
+                Err(invalid) => Some(invalid.text.clone()),
+            };
+            let key: Option<Vec<String>> = columns.iter().map(text).collect();
+            *mark |= match &self.values {
+                Some(values) => key.is_some_and(|key| values.contains(&key)),
+                None => key.is_none(),
+            };
+        }
+        Ok(())
+    }
+}
+
+impl KeyFile {
+    /// Reads the footer of a multipart file that belongs to the object `owner`.
+    pub(super) async fn open(run: &Run<'_>, owner: &str, parts: &[Artifact]) -> Result<Self, Failure> {
+        let file = run.ctx.artifacts.of(owner).open_lazy(parts)?;
+        let shared = file.clone();
+        let head = run
+            .ctx
+            .compute
+            .run(move || covey_files::read_parquet_metadata(&shared))
+            .await;
+        let head = head.map_err(|error| Failure::internal("reading the file", error))?;
+        let columns = head
+            .schema()
+            .fields()
+            .iter()
+            .map(|field| field.name().clone())
+            .collect();
+        Ok(Self { file, head, columns })
+    }
+
+    /// Whether it has all these columns.
+    pub(super) fn has(&self, names: &[String]) -> bool {
+        names.iter().all(|name| position(&self.columns, name).is_some())
+    }
+
+    /// Whether any of the filters selects a row.
+    pub(super) async fn has_row(&self, run: &Run<'_>, filters: &[RowFilter]) -> Result<bool, Failure> {
+        Ok(self.count(run, filters, 1).await? > 0)
+    }
+
+    /// The number of rows that any of the filters selects. The search ends once it has found `enough`.
+    pub(super) async fn count(
+        &self,
+        run: &Run<'_>,
+        filters: &[RowFilter],
+        enough: u64,
+    ) -> Result<u64, Failure> {
+        let positions = filters
+            .iter()
+            .filter_map(|filter| filter.positions(&self.columns));
+        let positions: Vec<usize> = positions.flatten().collect();
+        if positions.is_empty() {
+            return Ok(0);
+        }
+        let (file, head, filters) = (self.file.clone(), self.head.clone(), filters.to_vec());
+        let read = move || -> Result<u64, BoxError> {
+            let projection = ProjectionMask::roots(head.parquet_schema(), positions);
+            let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
+            let mut found = 0;
+            for batch in reader.with_projection(projection).build()? {
+                found += marks(&filters, &batch?)?.into_iter().filter(|mark| *mark).count() as u64;
+                if found >= enough {
+                    break;
+                }
+            }
+            Ok(found)
+        };
+        let found = run.ctx.compute.run(read).await;
+        found.map_err(|error| Failure::internal("reading the file", error))
+    }
+}
+
+/// Leaves out the rows that any of the filters selects.
+pub(super) fn mask(filters: Vec<RowFilter>) -> RowMask {
+    Arc::new(move |batch: &RecordBatch| marks(&filters, batch))
+}
+
+fn marks(filters: &[RowFilter], batch: &RecordBatch) -> Result<Vec<bool>, BoxError> {
+    let fields = batch.schema_ref().fields().iter();
+    let names: Vec<String> = fields.map(|field| field.name().clone()).collect();
+    let mut marks = vec![false; batch.num_rows()];
+    for filter in filters {
+        filter.mark(batch, &names, &mut marks)?;
+    }
+    Ok(marks)
+}
+
+/// Finds a column as the readers of uploaded files do: by its exact name, or else ignoring case and surrounding spaces.
+fn position(columns: &[String], name: &str) -> Option<usize> {
+    let exact = columns.iter().position(|column| column == name);
+    exact.or_else(|| {
+        columns
+            .iter()
+            .position(|column| column.trim().eq_ignore_ascii_case(name))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_array::{ArrayRef, StringArray};
+
+    use super::*;
+    use crate::erasure::target::tests::airport;
+
+    #[test]
+    fn rows_are_selected_by_any_filter_whose_columns_exist() {
+        let column = |values: [Option<&str>; 3]| -> ArrayRef { Arc::new(StringArray::from(values.to_vec())) };
+        let batch = RecordBatch::try_from_iter([
+            (" Origin", column([Some("JFK"), None, Some("LGA")])),
+            ("destination", column([Some("LGA"), Some("JFK"), Some("EWR")])),
+        ])
+        .unwrap();
+        let by = |name: &str| RowFilter::entities(&airport(), &[name.to_owned()]);
+        assert_eq!(
+            marks(&[by("origin"), by("hub")], &batch).unwrap(),
+            [true, false, false]
+        );
+        assert_eq!(
+            marks(&[by("origin"), by("destination")], &batch).unwrap(),
+            [true, true, false]
+        );
+        let missing = RowFilter::missing(&["origin".to_owned()]);
+        assert_eq!(marks(&[missing], &batch).unwrap(), [false, true, false]);
+    }
 }

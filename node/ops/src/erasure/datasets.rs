@@ -1,122 +1,123 @@
-//! Finds the training sets that hold an entity, and erases their files. Most have the join keys of their examples as columns.
+//! Erases or rewrites the training set versions that hold an entity, and reports those that may.
 
 use std::collections::BTreeMap;
 
 use covey_features::dataset;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
+use covey_proto::v1;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::ObjectKind;
 use covey_state::dataset::DatasetManifest;
 use covey_state::erasure::Erasure;
 
-use super::{ContainsEntity, Report, Target, columns, examples};
+use super::contents::{self, Contents};
+use super::report::title;
+use super::{Finding, Report, Run, rewrite};
 
-/// The kind under which the report lists training sets.
-pub(super) const KIND: &str = "training set";
+/// The maximum number of passes over the versions. Each but the first searches those that erasures have added since the one before.
+const PASSES_MAX: usize = 8;
 
-/// Whether each training set version contains one of the entities.
-pub(super) type DatasetMatches = BTreeMap<(String, u64), ContainsEntity>;
+/// Whether the examples of each training set version include one of the entities.
+pub(super) type DatasetFindings = BTreeMap<(String, u64), Finding>;
 
-/// Erases the training sets that contain one of the entities. Previously erased sets are also returned as matches.
-pub(super) async fn erase(
-    ctx: &Context,
-    caller: &Caller,
-    target: &Target,
+/// Erases or rewrites the versions that hold one of the entities. Returns the findings from before these changes.
+pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<DatasetFindings, Failure> {
+    let mut findings = DatasetFindings::new();
+    for pass in 0..PASSES_MAX {
+        // A concurrent erasure of other entities may have copied these entities' rows to a new version.
+        let mut manifests = dataset::list(run.ctx, run.caller, "").await?;
+        manifests.retain(|it| {
+            (pass == 0 || it.rewritten.is_some())
+                && !findings.contains_key(&(it.spec.name.clone(), it.version))
+        });
+        if manifests.is_empty() {
+            return Ok(findings);
+        }
+        let mut to_rewrite: BTreeMap<String, Vec<(DatasetManifest, Contents)>> = BTreeMap::new();
+        for manifest in manifests {
+            if let Some(rewrite) = manifest
+                .rewritten
+                .filter(|_| pass > 0 && run.options.rewrite_datasets)
+            {
+                let added = v1::RewrittenDataset {
+                    dataset: manifest.spec.name.clone(),
+                    from_version: rewrite.from,
+                    version: manifest.version,
+                    removed_rows: rewrite.removed_rows,
+                };
+                report.record_rewrite(run, added);
+            }
+            let (finding, contents) = erase_version(run, &manifest, report).await?;
+            let name = manifest.spec.name.clone();
+            findings.insert((name.clone(), manifest.version), finding);
+            if let Some(contents) = contents {
+                to_rewrite.entry(name).or_default().push((manifest, contents));
+            }
+        }
+        for (name, versions) in to_rewrite {
+            let newest = findings
+                .range((name.clone(), 0)..=(name.clone(), u64::MAX))
+                .next_back();
+            let newest = newest.map_or(0, |((_, version), _)| *version);
+            rewrite::replace(run, (&name, newest), versions, report).await?;
+        }
+    }
+    Err(Failure::unavailable(
+        "a stable list of training sets, which other erasures keep rewriting",
+    ))
+}
+
+/// Adds a version that is not erased to the report.
+pub(super) fn leave(run: &Run<'_>, manifest: &DatasetManifest, reason: &str, report: &mut Report) {
+    report
+        .left
+        .add(run, (ObjectKind::Dataset, &manifest.spec.name), |name| {
+            format!("training set `{}`, which {reason}", title(name, manifest.version))
+        });
+}
+
+/// Searches a version, and erases it if it holds the entities. If it is to be rewritten instead, returns its contents.
+async fn erase_version(
+    run: &Run<'_>,
+    manifest: &DatasetManifest,
     report: &mut Report,
-) -> Result<DatasetMatches, Failure> {
-    let mut matches = DatasetMatches::new();
-    for manifest in dataset::list(ctx, caller, "").await? {
-        let (name, version) = (manifest.spec.name.clone(), manifest.version);
-        let title = format!("{name} version {version}");
-        if manifest.erased_at.is_some() {
-            matches.insert((name, version), ContainsEntity::Yes);
-            continue;
+) -> Result<(Finding, Option<Contents>), Failure> {
+    if manifest.erased_at.is_some() {
+        return Ok(match contents::may_hold(run, manifest) {
+            true => (Finding::ErasedEarlier, None),
+            false => (Finding::Absent, None),
+        });
+    }
+    let contents = match contents::search(run, manifest).await {
+        Ok(contents) => contents,
+        Err(failure) => {
+            leave(
+                run,
+                manifest,
+                &format!("cannot be read: {}", chain(&failure)),
+                report,
+            );
+            return Ok((Finding::Possible, None));
         }
-        let contains = contains_entity(ctx, caller, target, &manifest).await;
-        matches.insert(
-            (name.clone(), version),
-            *contains.as_ref().unwrap_or(&ContainsEntity::Unknown),
-        );
-        match contains {
-            Ok(ContainsEntity::No) => {}
-            Ok(ContainsEntity::Yes) => {
-                let group = ctx.groups.group_of_name(&name);
-                let erasure = Erasure::Dataset {
-                    name: name.clone(),
-                    version,
-                };
-                let object = (ObjectKind::Dataset, name.as_str());
-                report.propose(ctx, caller, (group, object), erasure).await?;
-                report.record(KIND, &title, manifest.rows);
-            }
-            Ok(ContainsEntity::Unknown) => {
-                let why = match target
-                    .aliases
-                    .iter()
-                    .any(|names| lacks_lookup_key(&manifest, names))
-                {
-                    true => "it reads them through a chained lookup whose key it masks or omits",
-                    false => "its spine view has limited retention",
-                };
-                report
-                    .remaining
-                    .push(format!("training set `{title}`, which may hold them: {why}"));
-            }
-            Err(failure) => {
-                let reason = chain(&failure);
-                report
-                    .remaining
-                    .push(format!("training set `{title}`, which cannot be read: {reason}"));
-            }
+    };
+    let finding = contents.finding();
+    if finding != Finding::Present && contents.spine.count == 0 {
+        if let Some(doubt) = &contents.doubt {
+            leave(run, manifest, &format!("may hold them: {doubt}"), report);
         }
+        return Ok((finding, None));
     }
-    Ok(matches)
-}
-
-/// Whether a training set has an example of one of the entities, under any name.
-async fn contains_entity(
-    ctx: &Context,
-    caller: &Caller,
-    target: &Target,
-    manifest: &DatasetManifest,
-) -> Result<ContainsEntity, Failure> {
-    let mut contains = ContainsEntity::No;
-    for names in &target.aliases {
-        match contains_entity_as(ctx, caller, (target, names), manifest).await? {
-            ContainsEntity::Yes => return Ok(ContainsEntity::Yes),
-            ContainsEntity::Unknown => contains = ContainsEntity::Unknown,
-            ContainsEntity::No => {}
-        }
+    if run.options.rewrite_datasets && !contents.is_inseparable && contents.examples.count < manifest.rows {
+        return Ok((finding, Some(contents)));
     }
-    Ok(contains)
-}
-
-/// Whether a training set has an example whose join keys have these names.
-async fn contains_entity_as(
-    ctx: &Context,
-    caller: &Caller,
-    (target, names): (&Target, &[String]),
-    manifest: &DatasetManifest,
-) -> Result<ContainsEntity, Failure> {
-    if lacks_lookup_key(manifest, names) {
-        return Ok(ContainsEntity::Unknown);
-    }
-    // A masked column exists but has no values.
-    let is_present = |name: &String| manifest.columns.contains(name) && !manifest.masked.contains(name);
-    if !names.iter().all(is_present) {
-        return examples::search(ctx, caller, (target, names), manifest).await;
-    }
-    let file = std::slice::from_ref(&manifest.artifact);
-    Ok(columns::search(ctx, (target, names), file)
-        .await?
-        .unwrap_or(ContainsEntity::No))
-}
-
-/// Whether a training set reads entities through a chained lookup, but lacks the values of some of these join keys.
-fn lacks_lookup_key(manifest: &DatasetManifest, names: &[String]) -> bool {
-    let is_looked_up =
-        |name: &String| covey_state::catalog::is_lookup_key(name) && manifest.columns.contains(name);
-    let is_absent = |name: &String| !manifest.columns.contains(name) || manifest.masked.contains(name);
-    names.iter().any(is_looked_up) && names.iter().any(is_absent)
+    let (name, version) = (manifest.spec.name.as_str(), manifest.version);
+    let erasure = Erasure::Dataset {
+        name: name.to_owned(),
+        version,
+    };
+    let group = run.ctx.groups.group_of_name(name);
+    report
+        .propose(run, (group, (ObjectKind::Dataset, name)), erasure)
+        .await?;
+    report.record_version(run, "training set", (name, version), manifest.rows);
+    Ok((finding, None))
 }

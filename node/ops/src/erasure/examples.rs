@@ -1,15 +1,31 @@
-//! Finds entities in training sets whose spine is another view. Such a file has the entities' features but not their join keys.
+//! Finds entities in training sets whose spine is another view. Such a file has the entities' features but not their join keys, so
+//! their examples are identified by the spine view's own join keys and by their time.
 
-use covey_features::group::{Pages, SpinePage, SpineRow, key_to_string};
+use covey_features::group::{Pages, SpinePage, SpineRow, key_text, key_to_string};
+use covey_features::push::EVENT_TIME;
 use covey_features::snapshot;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::{GroupId, Value};
+use covey_state::{Timestamp, Value};
 
-use super::{ContainsEntity, Target};
+use super::Run;
+use super::columns::RowFilter;
+use super::target::{KeyStrings, key_strings};
+
+/// The maximum number of examples that are identified in one training set.
+const EXAMPLES_MAX: usize = 250_000;
+
+/// The examples of the entities.
+#[derive(Default)]
+pub(super) struct Examples {
+    /// Selects them in the file, if there are any.
+    pub(super) filter: Option<RowFilter>,
+    /// Whether there are some that no filter selects.
+    pub(super) is_inseparable: bool,
+    /// Why there may be others.
+    pub(super) doubt: Option<&'static str>,
+}
 
 /// Where the examples of a training set have one of the join keys.
 enum Source {
@@ -19,73 +35,89 @@ enum Source {
     Column(usize),
 }
 
-/// Searches the examples of a training set, as they were when it was built, for entities whose join keys have these names there.
+impl Examples {
+    fn unknown(doubt: &'static str) -> Self {
+        Self {
+            doubt: Some(doubt),
+            ..Self::default()
+        }
+    }
+}
+
+/// Searches the spine view of a training set, as it was at the build, for entities whose join keys have these names there.
 pub(super) async fn search(
-    ctx: &Context,
-    caller: &Caller,
-    (target, names): (&Target, &[String]),
+    run: &Run<'_>,
+    names: &[String],
     manifest: &DatasetManifest,
-) -> Result<ContainsEntity, Failure> {
-    let is_joined =
-        |(view, _): &(InstalledView, _)| manifest.view_versions.contains_key(&view.definition.name);
-    let catalog = ctx.groups.catalog_for(caller, &manifest.log_indexes).await?;
+) -> Result<Examples, Failure> {
+    let (ctx, caller) = (run.ctx, run.caller);
     let (view, timestamp, from, until) = match &manifest.spec.spine {
         Spine::View {
             view,
             timestamp,
             from,
             until,
-        } => (view, timestamp, from, until),
-        Spine::Grid(grid) => (&grid.view, &None, &covey_state::Timestamp::MIN, &grid.until),
-        Spine::File { .. } | Spine::Served { .. } => return Ok(ContainsEntity::No),
+        } => (view, timestamp.as_deref(), *from, *until),
+        Spine::Grid(grid) => (&grid.view, None, Timestamp::MIN, grid.until),
+        Spine::File { .. } | Spine::Served { .. } => return Ok(Examples::default()),
     };
-    let Some(view) = catalog
+    let catalog = ctx.groups.catalog_for(caller, &manifest.log_indexes).await?;
+    let version = manifest.view_versions.get(view).copied().unwrap_or(0);
+    let Some(current) = catalog
         .views
         .get(view)
-        .filter(|_| target.views.iter().any(is_joined))
+        .filter(|view| version >= view.loads.since_version)
     else {
-        return Ok(ContainsEntity::No);
+        return Ok(Examples::unknown("the rows of its spine view were replaced"));
     };
-    let version = manifest
-        .view_versions
-        .get(&view.definition.name)
-        .copied()
-        .unwrap_or(0);
-    if version < view.loads.since_version {
-        let is_unrelated = view.storage.is_none() && sources(view, names).is_none();
-        return Ok(if is_unrelated {
-            ContainsEntity::No
-        } else {
-            ContainsEntity::Unknown
-        });
-    }
     // The columns may have been renamed or dropped since the build.
-    let view = &covey_features::schema::version(ctx, caller, view, version)
+    let view = &covey_features::schema::version(ctx, caller, current, version)
         .await?
-        .on_rows_of(view);
+        .on_rows_of(current);
     let Some((sources, columns)) = sources(view, names) else {
-        return Ok(ContainsEntity::No);
+        return Ok(Examples::unknown(
+            "its spine view lacks the column by which it read them",
+        ));
     };
+    if columns.is_empty() && run.target.owns(view) {
+        // Their rows of the spine view are erased already.
+        return Ok(Examples::unknown("it masks their join key"));
+    }
     let page = SpinePage {
         view: view.id,
-        timestamp: timestamp
-            .as_ref()
-            .and_then(|name| view.stored().column_position(name)),
-        from: *from,
-        until: *until,
+        timestamp: timestamp.and_then(|name| view.stored().column_position(name)),
+        from,
+        until,
         columns,
         after: None,
         keep_ties: manifest.spec.keep_ties,
     };
-    let is_match = |row: &SpineRow| join_keys(row, &sources).is_some_and(|keys| target.keys.contains(&keys));
+    let (positions, names) = identifying_columns(manifest, view, timestamp);
+    let mut found = KeyStrings::new();
     for pinned in snapshot::in_namespace(&catalog.slots, view.span, &manifest.log_indexes) {
-        if any_example(ctx, caller, pinned, page.clone(), &is_match).await? {
-            return Ok(ContainsEntity::Yes);
+        let mut pages = Pages::history(ctx, pinned, page.clone());
+        while found.len() <= EXAMPLES_MAX {
+            // Memory for a page from another node is released after the page has been read.
+            let step = &caller.attempt();
+            let Some(page) = pages.next_rows(ctx, step).await? else {
+                break;
+            };
+            found.extend(
+                page.rows
+                    .iter()
+                    .filter(|row| is_match(run, row, &sources))
+                    .map(|row| identity(row, &positions)),
+            );
         }
     }
-    Ok(match view.definition.retention_micros {
-        Some(_) => ContainsEntity::Unknown,
-        None => ContainsEntity::No,
+    let is_inseparable = found.len() > EXAMPLES_MAX || names.is_empty() && !found.is_empty();
+    Ok(Examples {
+        filter: (!is_inseparable && !found.is_empty()).then(|| RowFilter::with_values(&names, found)),
+        is_inseparable,
+        doubt: view
+            .definition
+            .retention_micros
+            .map(|_| "its spine view has limited retention"),
     })
 }
 
@@ -103,36 +135,33 @@ fn sources(view: &InstalledView, names: &[String]) -> Option<(Vec<Source>, Vec<u
     Some((sources, columns))
 }
 
-/// Whether a group has such an example.
-async fn any_example(
-    ctx: &Context,
-    caller: &Caller,
-    pinned: (GroupId, u64),
-    page: SpinePage,
-    is_match: &(impl Fn(&SpineRow) -> bool + Sync),
-) -> Result<bool, Failure> {
-    let mut pages = Pages::history(ctx, pinned, page);
-    loop {
-        // Memory for a page from another node is released after the page has been read.
-        let step = &caller.attempt();
-        let Some(found) = pages.next_rows(ctx, step).await? else {
-            return Ok(false);
-        };
-        if found.rows.iter().any(is_match) {
-            return Ok(true);
-        }
-    }
+/// The unmasked columns among the view's join keys and the time, by position in that list and by name. A grid has times of its own.
+fn identifying_columns(
+    manifest: &DatasetManifest,
+    view: &InstalledView,
+    timestamp: Option<&str>,
+) -> (Vec<usize>, Vec<String>) {
+    let time =
+        matches!(manifest.spec.spine, Spine::View { .. }).then(|| timestamp.unwrap_or(EVENT_TIME).to_owned());
+    let names = view.join_keys.iter().map(|key| key.name.clone()).chain(time);
+    names
+        .enumerate()
+        .filter(|(_, name)| !manifest.masked.contains(name))
+        .unzip()
 }
 
-/// An example's join keys as strings.
-fn join_keys(row: &SpineRow, sources: &[Source]) -> Option<Vec<String>> {
+/// An example's values in the [`identifying_columns`].
+fn identity(row: &SpineRow, positions: &[usize]) -> Vec<String> {
+    let mut all = key_strings(&row.entity);
+    all.push(key_to_string(&Value::Timestamp(row.at)));
+    positions.iter().map(|position| all[*position].clone()).collect()
+}
+
+fn is_match(run: &Run<'_>, row: &SpineRow, sources: &[Source]) -> bool {
     let text = |source: &Source| match source {
-        Source::Key(position) => row
-            .entity
-            .0
-            .get(*position)
-            .map(|part| key_to_string(&Value::from(part))),
-        Source::Column(position) => row.values.get(*position).map(key_to_string),
+        Source::Key(position) => key_text(&Value::from(row.entity.0.get(*position)?)),
+        Source::Column(position) => key_text(row.values.get(*position)?),
     };
-    sources.iter().map(text).collect()
+    let key: Option<Vec<String>> = sources.iter().map(text).collect();
+    key.is_some_and(|key| run.target.keys.contains(&key))
 }

@@ -1,47 +1,49 @@
 //! Reports the exported copies of training sets and batch predictions, which the cluster cannot erase.
 
+use std::collections::BTreeSet;
+
 use covey_features::dataset;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::ObjectKind;
 use covey_state::{Key, Record};
 
-use super::ContainsEntity;
-use super::datasets::DatasetMatches;
+use super::datasets::DatasetFindings;
+use super::report::title;
+use super::{Finding, Report, Run};
 
-/// Describes the exports of every output that is erased or may hold the entities. Call this after erasing the outputs, when no
-/// export of them can start.
-pub(super) async fn describe(
-    ctx: &Context,
-    caller: &Caller,
-    sets: &DatasetMatches,
-) -> Result<Vec<String>, Failure> {
-    let may_hold = |name: &str, version: u64| {
-        let found = sets.get(&(name.to_owned(), version));
-        matches!(found, Some(ContainsEntity::Yes | ContainsEntity::Unknown))
-    };
-    let mut found = Vec::new();
-    let mut add = |locations: &[String], output: String| {
-        let describe = |location: &String| {
-            format!("`{location}`, an export of {output}, which may hold them: delete it there")
-        };
-        found.extend(locations.iter().map(describe));
-    };
-    for manifest in dataset::list(ctx, caller, "").await? {
+/// Reports the exports of the affected training sets and jobs. Call this after erasing them, when no export of them can start.
+pub(super) async fn report(
+    run: &Run<'_>,
+    (sets, jobs): (&DatasetFindings, &BTreeSet<String>),
+    report: &mut Report,
+) -> Result<(), Failure> {
+    for manifest in dataset::list(run.ctx, run.caller, "").await? {
         let (name, version) = (&manifest.spec.name, manifest.version);
-        if may_hold(name, version) {
-            add(
-                &manifest.files.exports,
-                format!("training set `{name} version {version}`"),
-            );
-        }
-    }
-    for (_, record) in ctx.groups.list(caller, Key::Job(String::new())).await? {
-        if let Record::Job(job) = record
-            && (job.erased_at.is_some() || may_hold(&job.spec.dataset, job.spec.dataset_version))
+        if sets
+            .get(&(name.clone(), version))
+            .is_some_and(|finding| *finding != Finding::Absent)
         {
-            add(&job.files.exports, format!("batch prediction `{}`", job.id));
+            for location in &manifest.files.exports {
+                report.left.add(run, (ObjectKind::Dataset, name), |name| {
+                    describe(location, &format!("training set `{}`", title(name, version)))
+                });
+            }
         }
     }
-    Ok(found)
+    for (_, record) in run.ctx.groups.list(run.caller, Key::Job(String::new())).await? {
+        if let Record::Job(job) = record
+            && jobs.contains(&job.id)
+        {
+            for location in &job.files.exports {
+                report.left.add(run, (ObjectKind::Job, &job.id), |id| {
+                    describe(location, &format!("batch prediction `{id}`"))
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+fn describe(location: &str, output: &str) -> String {
+    format!("`{location}`, an export of {output}, which may hold them: delete it there")
 }

@@ -3,65 +3,98 @@
 //! Their files hold categories, ranges and split thresholds from the training set, or the example rows of an import. They are not
 //! erased, because versions are immutable and may be serving.
 
+use std::collections::BTreeMap;
+
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::registry::VersionSpec;
+use covey_state::access::ObjectKind;
+use covey_state::project::project_of;
+use covey_state::registry::{VersionId, VersionSpec};
 use covey_state::{Key, Record};
 
-use super::datasets::{DatasetMatches, KIND};
-use super::{ContainsEntity, Report, Target};
+use super::datasets::DatasetFindings;
+use super::report::title;
+use super::{Finding, Report, Run};
 
-/// Adds those versions to the report. `sets` says which training sets hold one of the entities.
-pub(super) async fn report_affected(
+/// All model versions.
+pub(super) async fn list(
     ctx: &Context,
     caller: &Caller,
-    (target, sets): (&Target, &DatasetMatches),
-    report: &mut Report,
-) -> Result<(), Failure> {
-    let mut versions = ctx
+) -> Result<BTreeMap<VersionId, VersionSpec>, Failure> {
+    let mut versions = BTreeMap::new();
+    for (key, record) in ctx
         .groups
         .list(caller, Key::ModelVersion(String::new(), 0))
-        .await?;
-    versions.sort_by(|(one, _), (other, _)| one.cmp(other));
-    for (_, record) in versions {
-        let Record::ModelVersion(version) = record else {
-            continue;
-        };
-        if may_have_examples(target, &version.spec) {
-            report.remaining.push(format!(
-                "model `{}@{}`, whose verification rows may hold these entities: delete it if its example rows included them",
-                version.model, version.number
-            ));
+        .await?
+    {
+        if let (Key::ModelVersion(model, number), Record::ModelVersion(version)) = (key, record) {
+            versions.insert(VersionId { model, number }, version.spec);
         }
-        let Some(dataset) = &version.spec.lineage.dataset else {
+    }
+    Ok(versions)
+}
+
+/// Adds those versions to the report. `sets` says which training sets hold one of the entities.
+pub(super) async fn report(
+    run: &Run<'_>,
+    sets: &DatasetFindings,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let mut imported: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (VersionId { model, number }, spec) in list(run.ctx, run.caller).await? {
+        let (is_own, is_fed) = (
+            run.target.has_project(project_of(&model)),
+            run.lineage.feeds_version(&spec),
+        );
+        // The rows cannot be searched, because most lack the join keys.
+        if spec.verification.is_some() && (is_fed || is_own && has_key_input(run, &spec)) {
+            report.left.add(run, (ObjectKind::Model, &model), |model| {
+                format!(
+                    "model `{model}@{number}`, whose verification rows may hold these entities: delete it if its example rows \
+                     included them"
+                )
+            });
+        }
+        let Some(dataset) = &spec.lineage.dataset else {
+            if is_fed || is_own && spec.service.is_none() {
+                imported.entry(model).or_default().push(number.to_string());
+            }
             continue;
         };
-        let title = format!("{} version {}", dataset.0, dataset.1);
         let finding = match sets.get(dataset) {
-            Some(ContainsEntity::No) => continue,
-            Some(ContainsEntity::Yes) if report.erased.contains_key(&(KIND, title.clone())) => {
-                "held these entities"
-            }
-            Some(ContainsEntity::Yes) => "was erased earlier and may have held these entities",
-            Some(ContainsEntity::Unknown) => "may hold these entities",
-            None => "is not in this cluster and could not be searched",
+            Some(Finding::Present) => "held these entities",
+            Some(Finding::ErasedEarlier) => "was erased earlier and may have held these entities",
+            Some(Finding::Possible) => "may hold these entities",
+            None if is_own || is_fed => "is not in this cluster and could not be searched",
+            Some(Finding::Absent) | None => continue,
         };
-        report.remaining.push(format!(
-            "model `{}@{}`, trained on `{title}`, which {finding}: its files and report can contain their values; retrain it on a new \
-             training set",
-            version.model, version.number
-        ));
+        let set = title(&run.mention(ObjectKind::Dataset, &dataset.0), dataset.1);
+        report.left.add(run, (ObjectKind::Model, &model), |model| {
+            format!(
+                "model `{model}@{number}`, trained on `{set}`, which {finding}: its files, report and drift reference can contain \
+                 their values; retrain it on a new training set"
+            )
+        });
+    }
+    for (model, numbers) in imported {
+        report.unsearched.add(run, (ObjectKind::Model, &model), |model| {
+            format!(
+                "the files and drift reference of model `{model}`, whose training data is unknown for version {}",
+                numbers.join(", ")
+            )
+        });
     }
     Ok(())
 }
 
-/// Whether a version has verification rows with the entities' features or join keys. The rows cannot be searched, because most lack
-/// the keys.
-fn may_have_examples(target: &Target, spec: &VersionSpec) -> bool {
-    let mut views = target.views.iter().map(|(view, _)| &view.definition.name);
-    let mut keys = target.aliases.iter().flatten();
-    spec.verification.is_some()
-        && (views.any(|view| spec.lineage.view_versions.contains_key(view))
-            || keys.any(|key| spec.signature.iter().any(|input| input.name == *key)))
+/// Whether an input is named like a join key of the entities, or like an alias of one.
+fn has_key_input(run: &Run<'_>, spec: &VersionSpec) -> bool {
+    let aliases = run
+        .lineage
+        .services
+        .iter()
+        .flat_map(|(_, columns)| &columns.bound);
+    let mut keys = aliases.flatten().chain(&run.target.names);
+    keys.any(|key| spec.signature.iter().any(|input| input.name == *key))
 }

@@ -1,71 +1,61 @@
-//! Finds and erases entities' records in the groups: rows with their windows, dead letters, predictions with their labels, and
-//! receipts.
+//! Finds and erases entities' records in the groups: rows with their windows, dead letters, and receipts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use covey_cluster::Consistency;
 use covey_features::dead_letters;
 use covey_features::group::{self, Bounds, Query, Reply, Search, TraceMatches};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
+use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure};
 use covey_state::split::SlotTable;
-use covey_state::{ClusterVersion, GroupId, Rejection, RequestId, Timestamp, ViewId};
+use covey_state::{GroupId, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
-use super::{Report, Target};
+use super::report::Subject;
+use super::target::{KeyStrings, key_strings};
+use super::{Report, Run};
 
 /// Erases all rows of the entities, and their dead letters.
-pub(super) async fn erase_rows(
-    ctx: &Context,
-    caller: &Caller,
-    target: &Target,
-    report: &mut Report,
-) -> Result<(), Failure> {
-    let with_ids = target
-        .views
-        .iter()
-        .flat_map(|(view, keys)| view.ids().map(move |id| (view, id, keys)));
-    for (view, id, keys) in with_ids.collect::<Vec<_>>() {
-        let name = &view.definition.name;
-        for entity in keys {
-            let until = target.cutoffs.of(&view.join_keys, entity);
-            let rows = erase_entity(ctx, caller, (view, id), (entity, until), report).await?;
-            report.record("rows", name, rows);
+pub(super) async fn erase_rows(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    for (view, keys) in &run.target.views {
+        let strings: KeyStrings = keys.iter().map(key_strings).collect();
+        let ids: Vec<ViewId> = view.ids().collect();
+        for id in ids {
+            for entity in keys {
+                let rows = erase_entity(run, (view, id), entity, report).await?;
+                report.record(run, "rows", (ObjectKind::View, &view.definition.name), rows);
+            }
+            let search = Search::DeadLetters {
+                view: id,
+                keys: strings.clone(),
+            };
+            erase_dead_letters(run, (view, id, &search), report).await?;
         }
-        let key_strings = |key: &EntityKey| key.0.iter().map(ToString::to_string).collect();
-        let keys = keys.iter().map(key_strings).collect();
-        let search = Search::DeadLetters { view: id, keys };
-        erase_dead_letters(ctx, caller, (view, id, &search), report).await?;
+        report_unmatched_letters(run, view, strings, report).await?;
     }
-    erase_raw_events(ctx, caller, target, report).await
+    erase_raw_events(run, report).await
 }
 
 /// Erases an entity's rows under one of a view's ids, and returns their number. The entity's former owners come first, because their
 /// logs and files may still hold the rows.
 async fn erase_entity(
-    ctx: &Context,
-    caller: &Caller,
+    run: &Run<'_>,
     (view, id): (&InstalledView, ViewId),
-    (entity, until): (&EntityKey, Option<Timestamp>),
+    entity: &EntityKey,
     report: &mut Report,
 ) -> Result<u64, Failure> {
+    let until = run.target.cutoffs.of(&view.join_keys, entity);
     let (mut next, mut erased) = (Some(view.span.root_of_entity(entity)), 0);
     while let Some(group) = next {
         let search = Search::Rows {
             view: id,
             entity: entity.clone(),
         };
-        let TraceMatches::Rows(rows) = find(ctx, caller, group, search).await? else {
-            return Err(unexpected_response());
-        };
-        // During a split, the parent and the child may count the same rows.
-        erased = if until.is_none() { rows.max(erased) } else { erased };
+        let rows = count(run, group, search).await?;
         let erasure = match until {
             None => Erasure::Rows {
                 view: id,
@@ -77,14 +67,15 @@ async fn erase_entity(
                 until,
             },
         };
-        let object = (ObjectKind::View, view.definition.name.as_str());
-        match report.propose(ctx, caller, (group, object), erasure).await {
+        let subject = (ObjectKind::View, view.definition.name.as_str());
+        let deleted = match report.propose(run, (group, subject), erasure).await {
             // A load may have ended before the group learned of it.
-            Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => {}
-            // Only the group knows how many rows precede the cutoff.
-            result => erased = erased.max(result? * u64::from(until.is_some())),
-        }
-        let cuts = ctx.groups.cuts(caller, group).await?;
+            Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => 0,
+            result => result?,
+        };
+        // Only the group knows how many rows precede a cutoff. During a split, the parent and the child may count the same rows.
+        erased = erased.max(if until.is_some() { deleted } else { rows });
+        let cuts = run.ctx.groups.cuts(run.caller, group).await?;
         next = cuts
             .iter()
             .find(|cut| cut.shard.owns(entity))
@@ -94,14 +85,9 @@ async fn erase_entity(
 }
 
 /// Erases the dead letters that hold the entities' events in the other views of their streams.
-async fn erase_raw_events(
-    ctx: &Context,
-    caller: &Caller,
-    target: &Target,
-    report: &mut Report,
-) -> Result<(), Failure> {
-    let catalog = ctx.control.current();
-    for view in catalog.views.values() {
+async fn erase_raw_events(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    let target = run.target;
+    for view in run.catalog.views.values() {
         let stream = &view.definition.stream;
         let is_sibling = stream.is_some()
             && target.views.iter().any(|(it, _)| it.definition.stream == *stream)
@@ -110,9 +96,9 @@ async fn erase_raw_events(
             let search = Search::RawEvents {
                 view: view.id,
                 names: target.names.clone(),
-                keys: target.keys.clone(),
+                keys: target.keys.as_ref().clone(),
             };
-            erase_dead_letters(ctx, caller, (view, view.id, &search), report).await?;
+            erase_dead_letters(run, (view, view.id, &search), report).await?;
         }
     }
     Ok(())
@@ -120,34 +106,37 @@ async fn erase_raw_events(
 
 /// Erases the dead letters that a search finds under one of a view's ids. A row without a usable key may be in any group.
 async fn erase_dead_letters(
-    ctx: &Context,
-    caller: &Caller,
+    run: &Run<'_>,
     (view, id, search): (&InstalledView, ViewId, &Search),
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let name = &view.definition.name;
-    let groups = dead_letters::groups_of(ctx, caller, view).await?;
-    let letters = groups
-        .into_iter()
-        .map(|group| find_dead_letters(ctx, caller, group, search));
-    for (group, mut letters) in try_join_all(letters).await? {
+    let subject = (ObjectKind::View, view.definition.name.as_str());
+    let mut searches = Vec::new();
+    for group in dead_letters::groups_of(run.ctx, run.caller, view).await? {
+        searches.push(find_dead_letters(run, group, search));
+    }
+    for (group, mut letters) in try_join_all(searches).await? {
+        if run.options.dry_run && letters.len() == ERASURE_BATCH_MAX {
+            // The next page would be the same.
+            let count = count(run, group, Search::Count(Box::new(search.clone()))).await?;
+            report.record(run, "dead letters", subject, count);
+            continue;
+        }
         if !letters.is_empty() {
             let nothing = Erasure::DeadLetters {
                 view: id,
                 letters: BTreeSet::new(),
             };
-            let object = (ObjectKind::View, name.as_str());
-            purge_ancestors(ctx, caller, (group, object), nothing, report).await?;
+            purge_ancestors(run, (group, subject), nothing, report).await?;
         }
         while !letters.is_empty() {
             let is_last_page = letters.len() < ERASURE_BATCH_MAX;
             let erasure = Erasure::DeadLetters { view: id, letters };
-            let object = (ObjectKind::View, name.as_str());
-            let count = report.propose(ctx, caller, (group, object), erasure).await?;
-            report.record("dead letters", name, count);
+            let count = report.propose(run, (group, subject), erasure).await?;
+            report.record(run, "dead letters", subject, count);
             letters = match is_last_page {
                 true => BTreeSet::new(),
-                false => find_dead_letters(ctx, caller, group, search).await?.1,
+                false => find_dead_letters(run, group, search).await?.1,
             };
         }
     }
@@ -156,136 +145,57 @@ async fn erase_dead_letters(
 
 /// One page of the dead letters that a search finds in a group.
 async fn find_dead_letters(
-    ctx: &Context,
-    caller: &Caller,
+    run: &Run<'_>,
     group: GroupId,
     search: &Search,
 ) -> Result<(GroupId, BTreeSet<(u64, u32)>), Failure> {
-    match find(ctx, caller, group, search.clone()).await? {
+    match find(run, group, search.clone()).await? {
         TraceMatches::DeadLetters(letters) => Ok((group, letters)),
         _ => Err(unexpected_response()),
     }
 }
 
-/// Erases the entities' logged predictions and their labels.
-pub(super) async fn erase_predictions(
-    ctx: &Context,
-    caller: &Caller,
-    target: &Target,
+/// Reports a view's dead letters that belong to an unknown entity.
+async fn report_unmatched_letters(
+    run: &Run<'_>,
+    view: &InstalledView,
+    keys: KeyStrings,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let (catalog, mut groups) = (ctx.groups.fresh_catalog(caller).await?, Vec::new());
-    for root in ctx.groups.data_groups() {
-        groups.extend(catalog.slots.family(root));
+    let subject = (ObjectKind::View, view.definition.name.as_str());
+    if !run.is_v3() {
+        report.unsearched.add(run, subject, |name| {
+            format!("dead letters of view `{name}` without a readable join key")
+        });
+        return Ok(());
     }
-    for group in groups {
-        for names in &target.aliases {
-            let outcomes = erase_served(ctx, caller, (group, names, &target.keys), report).await?;
-            for (deployment, ids) in outcomes {
-                erase_outcomes(ctx, caller, (group, &deployment, &ids), report).await?;
-            }
-        }
+    let (search, mut searches) = (Search::UnmatchedLetters { view: view.id, keys }, Vec::new());
+    for group in dead_letters::groups_of(run.ctx, run.caller, view).await? {
+        searches.push(count(run, group, search.clone()));
+    }
+    let count: u64 = try_join_all(searches).await?.into_iter().sum();
+    if count > 0 {
+        report.left.add(run, subject, |name| {
+            format!(
+                "dead letters of view `{name}` ({count}), whose join key is unreadable: review them with `covey feature dead-letters`"
+            )
+        });
     }
     Ok(())
 }
 
-/// Erases the predictions of a group whose keys have these names and one of these values. Returns their ids by deployment.
-async fn erase_served(
-    ctx: &Context,
-    caller: &Caller,
-    (group, names, keys): (GroupId, &[String], &BTreeSet<Vec<String>>),
-    report: &mut Report,
-) -> Result<BTreeMap<String, BTreeSet<String>>, Failure> {
-    let mut outcomes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let mut after = PredictionLogPosition::first();
-    loop {
-        let search = Search::Predictions {
-            names: names.to_vec(),
-            keys: keys.clone(),
-            after,
-        };
-        let TraceMatches::Predictions { found, next } = find(ctx, caller, group, search).await? else {
-            return Err(unexpected_response());
-        };
-        for (place, ids) in found {
-            let name = place.deployment.clone();
-            let object = (ObjectKind::Deployment, name.as_str());
-            if outcomes.is_empty() {
-                let nothing = Erasure::Outcomes {
-                    deployment: name.clone(),
-                    outcomes: BTreeSet::new(),
-                };
-                purge_ancestors(ctx, caller, (group, object), nothing, report).await?;
-            }
-            outcomes
-                .entry(name.clone())
-                .or_default()
-                .extend(ids.iter().cloned());
-            let erasure = Erasure::Predictions { place, ids };
-            // The home group has the score pairs. It comes first, because a repeated search finds only what is not erased yet.
-            let home = ctx.groups.group_of_name(&name);
-            if home != group {
-                report
-                    .propose(ctx, caller, (home, object), erasure.clone())
-                    .await?;
-            }
-            let count = report.propose(ctx, caller, (group, object), erasure).await?;
-            report.record("predictions", &name, count);
-        }
-        match next {
-            Some(next) => after = next,
-            None => return Ok(outcomes),
-        }
-    }
-}
-
-/// Erases the predictions' labels and the scores stored with them.
-async fn erase_outcomes(
-    ctx: &Context,
-    caller: &Caller,
-    (group, deployment, ids): (GroupId, &str, &BTreeSet<String>),
-    report: &mut Report,
-) -> Result<(), Failure> {
-    loop {
-        let search = Search::Outcomes {
-            deployment: deployment.to_owned(),
-            ids: ids.clone(),
-        };
-        let TraceMatches::Outcomes(outcomes) = find(ctx, caller, group, search).await? else {
-            return Err(unexpected_response());
-        };
-        let is_last_page = outcomes.len() < ERASURE_BATCH_MAX;
-        if !outcomes.is_empty() {
-            let erasure = Erasure::Outcomes {
-                deployment: deployment.to_owned(),
-                outcomes,
-            };
-            let object = (ObjectKind::Deployment, deployment);
-            let count = report.propose(ctx, caller, (group, object), erasure).await?;
-            report.record("labels", deployment, count);
-        }
-        if is_last_page {
-            return Ok(());
-        }
-    }
-}
-
-/// Erases the stored results of calls that scored and recorded the entities' events. A split copies all of them to the child,
-/// whichever entities it receives.
-pub(super) async fn erase_receipts(
-    ctx: &Context,
-    caller: &Caller,
-    target: &Target,
-    report: &mut Report,
-) -> Result<(), Failure> {
-    if ctx.control.current().version() < ClusterVersion::V3 {
+/// Erases the stored results of calls that read the entities' features or recorded their events. A split copies all of them to the
+/// child, whichever entities it receives.
+pub(super) async fn erase_receipts(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    if !run.is_v3() {
         return Ok(());
     }
-    for root in ctx.groups.data_groups() {
+    let digests = run.target.receipt_digests();
+    for root in run.ctx.groups.data_groups() {
         let (mut walk, mut counted) = (GroupWalk::new(root), BTreeSet::new());
         while let Some(group) = walk.current() {
-            erase_group_receipts(ctx, caller, (group, target), &mut counted, report).await?;
-            walk.advance(&ctx.groups, caller).await?;
+            erase_group_receipts(run, (group, &digests), &mut counted, report).await?;
+            walk.advance(&run.ctx.groups, run.caller).await?;
         }
     }
     Ok(())
@@ -293,29 +203,28 @@ pub(super) async fn erase_receipts(
 
 /// Erases the entities' receipts in one group. Those in `counted` were found in another group, and are not reported again.
 async fn erase_group_receipts(
-    ctx: &Context,
-    caller: &Caller,
-    (group, target): (GroupId, &Target),
+    run: &Run<'_>,
+    (group, digests): (GroupId, &BTreeSet<u64>),
     counted: &mut BTreeSet<(Timestamp, u128)>,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut page = Some((Timestamp::MIN, RequestId::Unique(0, 0)));
     while let Some(from) = page {
         let search = Search::Receipts {
-            aliases: target.aliases.clone(),
-            keys: target.keys.clone(),
+            digests: digests.clone(),
             from,
         };
-        let TraceMatches::Receipts { found, next } = find(ctx, caller, group, search).await? else {
+        let TraceMatches::Receipts { found, next } = find(run, group, search).await? else {
             return Err(unexpected_response());
         };
         for (name, receipts) in found {
             let uncounted = receipts.difference(counted).count() as u64;
             counted.extend(receipts.iter().copied());
-            let object = (ObjectKind::Deployment, name.as_str());
-            let erasure = Erasure::Receipts { receipts };
-            let count = report.propose(ctx, caller, (group, object), erasure).await?;
-            report.record("receipts", &name, count.min(uncounted));
+            let subject = (ObjectKind::Deployment, name.as_str());
+            let count = report
+                .propose(run, (group, subject), Erasure::Receipts { receipts })
+                .await?;
+            report.record(run, "receipts", subject, count.min(uncounted));
         }
         page = next;
     }
@@ -324,18 +233,15 @@ async fn erase_group_receipts(
 
 /// Makes the groups that `group` was split from purge their logs, by an erasure of `nothing`. A record that was first sent to one of
 /// them is in an entry that it rejected. Call it before the records are erased, because a repeated search does not find them.
-async fn purge_ancestors(
-    ctx: &Context,
-    caller: &Caller,
-    (group, object): (GroupId, (ObjectKind, &str)),
+pub(super) async fn purge_ancestors(
+    run: &Run<'_>,
+    (group, subject): (GroupId, Subject<'_>),
     nothing: Erasure,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let groups = ancestors(&ctx.control.current().slots, group);
+    let groups = ancestors(&run.ctx.control.current().slots, group);
     for ancestor in groups {
-        report
-            .propose(ctx, caller, (ancestor, object), nothing.clone())
-            .await?;
+        report.propose(run, (ancestor, subject), nothing.clone()).await?;
     }
     Ok(())
 }
@@ -346,22 +252,26 @@ fn ancestors(slots: &SlotTable, group: GroupId) -> Vec<GroupId> {
 }
 
 /// Searches a group with linearizable consistency.
-async fn find(
-    ctx: &Context,
-    caller: &Caller,
-    group: GroupId,
-    search: Search,
-) -> Result<TraceMatches, Failure> {
+pub(super) async fn find(run: &Run<'_>, group: GroupId, search: Search) -> Result<TraceMatches, Failure> {
     let bounds = Bounds::fresh(Consistency::Linearizable);
     // Memory for a page from another node is released after the page has been read.
-    let step = &caller.attempt();
-    match group::run_query(ctx, step, group, bounds, Query::Traces(search)).await? {
+    let step = &run.caller.attempt();
+    match group::run_query(run.ctx, step, group, bounds, Query::Traces(search)).await? {
         (Reply::Traces(found), _) => Ok(found),
         _ => Err(unexpected_response()),
     }
 }
 
-fn unexpected_response() -> Failure {
+/// Like [`find`], for a search whose result is a number.
+pub(super) async fn count(run: &Run<'_>, group: GroupId, search: Search) -> Result<u64, Failure> {
+    match find(run, group, search).await? {
+        TraceMatches::Rows(count) => Ok(count),
+        _ => Err(unexpected_response()),
+    }
+}
+
+/// The error for a result that does not match its search.
+pub(super) fn unexpected_response() -> Failure {
     Failure::internal("looking for an entity", "unexpected response type from a group")
 }
 

@@ -1,38 +1,47 @@
-//! Resolves an erasure request's join keys to views and row keys.
+//! Resolves an erasure request's join keys to entities, views and row keys.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use covey_features::group::key_to_string;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
-use covey_state::catalog::{Column, Entity, InstalledView, JoinKey, ViewSelection};
-use covey_state::entity::EntityKey;
-use covey_state::{Rejection, Value};
+use covey_state::catalog::{Entity, InstalledView, JoinKey};
+use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::project::{local_name, project_of};
+use covey_state::receipt::key_digest;
+use covey_state::{DataType, Rejection, Value};
+
+use super::suppression::Cutoffs;
 
 /// The maximum number of entities per request.
 const ENTITIES_MAX: usize = 1_000;
+
+/// Join keys as strings, each in the same order.
+pub(super) type KeyStrings = BTreeSet<Vec<String>>;
 
 /// The entities to erase.
 pub(super) struct Target {
     /// The names of the join keys.
     pub(super) names: Vec<String>,
-    /// The join key names used in predictions and training sets, in the same order: the original names, and the aliases from
-    /// services that read a view for several entities.
-    pub(super) aliases: BTreeSet<Vec<String>>,
     /// The join keys of each entity as strings, in the order of the names.
-    pub(super) keys: BTreeSet<Vec<String>>,
-    /// The entities' views, with the row keys.
-    pub(super) views: Vec<(InstalledView, BTreeSet<EntityKey>)>,
+    pub(super) keys: Arc<KeyStrings>,
     /// The declared entities, with the row keys.
     pub(super) entities: Vec<(Entity, BTreeSet<EntityKey>)>,
+    /// The entities' views, with the row keys.
+    pub(super) views: Vec<(InstalledView, BTreeSet<EntityKey>)>,
     /// For an imported suppression list, the times after which rows are kept.
-    pub(super) cutoffs: super::suppression::Cutoffs,
+    pub(super) cutoffs: Cutoffs,
 }
 
 impl Target {
-    /// Finds the declared entities that have exactly these join keys, and their views.
-    pub(super) fn resolve(catalog: &ControlState, table: &TableRows) -> Result<Self, Failure> {
+    /// Finds the entities with exactly these join keys, and their views. `project` is `None` for all projects.
+    pub(super) fn resolve(
+        catalog: &ControlState,
+        table: &TableRows,
+        project: Option<&str>,
+    ) -> Result<Self, Failure> {
         if table.is_empty() {
             return Err(Failure::invalid("entities", "it names no entity"));
         }
@@ -40,147 +49,159 @@ impl Target {
             let (what, limit) = ("entities that are erased at once".to_owned(), ENTITIES_MAX as u64);
             return Err(Failure::Rejected(Rejection::Limit { what, limit }));
         }
-        let declared: Vec<&Entity> = catalog
-            .entities
-            .values()
-            .filter(|entity| has_join_keys(entity, table.names()))
-            .collect();
-        if declared.is_empty() {
-            let known = catalog.entities.values().map(|entity| {
-                let names: Vec<&String> = entity.join_keys.iter().map(|key| &key.name).collect();
-                format!("`{}` has {}", entity.name, quoted(&names))
-            });
-            let known: Vec<String> = known.collect();
-            let reason = format!(
-                "no entity has the join keys {}; {}",
-                table.quoted_names(),
-                known.join(", ")
-            );
-            return Err(Failure::invalid("entities", reason));
-        }
-        let (mut views, mut entities) = (Vec::new(), Vec::new());
-        for entity in declared {
-            let keys = (0..table.len()).map(|row| entity_key(&entity.join_keys, table, row));
-            let keys: BTreeSet<EntityKey> = keys.collect::<Result<_, _>>()?;
-            let entity_views = catalog
-                .views
-                .values()
-                .chain(
-                    catalog
-                        .deleted_views
-                        .iter()
-                        .filter(|view| !view.loads.is_empty() && view.join_keys == entity.join_keys),
-                )
-                .filter(|view| view.definition.entity == entity.name);
-            views.extend(entity_views.map(|view| (view.clone(), keys.clone())));
-            entities.push((entity.clone(), keys));
+        let declared = declared_entities(catalog, table, project)?;
+        // Entities with the same key names may differ in the types, so the values need to fit only one of them.
+        if declared
+            .iter()
+            .all(|entity| check_types(&entity.join_keys, table).is_err())
+        {
+            check_types(&declared[0].join_keys, table)?;
         }
         let key_strings = |row: usize| {
-            table
-                .columns()
-                .iter()
-                .map(|column| key_to_string(&column[row]))
-                .collect()
+            let columns = table.columns().iter();
+            columns.map(|column| key_to_string(&column[row])).collect()
         };
-        Ok(Self {
-            aliases: key_aliases(catalog, table.names(), &views),
+        let mut target = Self {
             names: table.names().to_vec(),
-            keys: (0..table.len()).map(key_strings).collect(),
-            views,
-            entities,
-            cutoffs: Default::default(),
-        })
+            keys: Arc::new((0..table.len()).map(key_strings).collect()),
+            entities: Vec::new(),
+            views: Vec::new(),
+            cutoffs: Cutoffs::default(),
+        };
+        for entity in declared {
+            let keys = (0..table.len()).filter_map(|row| entity_key(&entity.join_keys, table, row));
+            let keys: BTreeSet<EntityKey> = keys.collect();
+            let deleted = catalog.deleted_views.iter();
+            let deleted = deleted.filter(|view| !view.loads.is_empty() && view.join_keys == entity.join_keys);
+            let views = catalog.views.values().chain(deleted);
+            let views = views.filter(|view| view.definition.entity == entity.name);
+            target
+                .views
+                .extend(views.map(|view| (view.clone(), keys.clone())));
+            target.entities.push((entity.clone(), keys));
+        }
+        Ok(target)
     }
 
-    /// Describes other entities and views that may hold related data under keys that the request does not name.
-    pub(super) fn related_objects(&self, catalog: &ControlState) -> Vec<String> {
-        let is_named = |name: &String| self.names.contains(name);
-        let mut found = Vec::new();
-        for entity in catalog.entities.values() {
-            let names: Vec<&String> = entity.join_keys.iter().map(|key| &key.name).collect();
-            let has_some = names.iter().any(|name| is_named(name));
-            if has_some && !has_join_keys(entity, &self.names) {
-                let (entity, names) = (&entity.name, quoted(&names));
-                found.push(format!(
-                    "rows of entity `{entity}`: name all its join keys, {names}, to erase them"
-                ));
-            }
-        }
-        for view in catalog.views.values() {
-            let was_named = |column: &&Column| {
-                self.names
-                    .iter()
-                    .any(|name| name == column.last_name() || Some(name) == column.renamed_from.as_ref())
-            };
-            let columns: Vec<&str> = view
-                .stored()
-                .columns
+    /// Whether a current or pinned view belongs to one of the entities.
+    pub(super) fn owns(&self, view: &InstalledView) -> bool {
+        let mut entities = self.entities.iter();
+        entities
+            .any(|(entity, _)| entity.name == view.definition.entity && entity.join_keys == view.join_keys)
+    }
+
+    /// Whether the view with this name belongs to one of the entities.
+    pub(super) fn has_view(&self, name: &str) -> bool {
+        self.views.iter().any(|(view, _)| view.definition.name == name)
+    }
+
+    /// Whether one of the entities belongs to this project.
+    pub(super) fn has_project(&self, project: &str) -> bool {
+        self.entities
+            .iter()
+            .any(|(entity, _)| project_of(&entity.name) == project)
+    }
+
+    /// Whether a column is named like a feature of one of the views, with or without a role.
+    pub(super) fn is_feature(&self, column: &str) -> bool {
+        let mut prefixes = column.rsplit("__").skip(1);
+        prefixes.any(|prefix| {
+            self.views
                 .iter()
-                .filter(was_named)
-                .map(Column::last_name)
-                .collect();
-            if !columns.is_empty() {
-                let names: Vec<&String> = view.join_keys.iter().map(|key| &key.name).collect();
-                let (view, columns, names) = (&view.definition.name, quoted(&columns), quoted(&names));
-                found.push(format!(
-                    "rows of view `{view}` with column {columns}: they are found by {names}"
-                ));
-            }
+                .any(|(view, _)| local_name(&view.definition.name) == prefix)
+        })
+    }
+
+    /// The type of a join key; `None` if the entities disagree.
+    pub(super) fn key_type(&self, name: &str) -> Option<DataType> {
+        let keys = self.entities.iter().flat_map(|(entity, _)| &entity.join_keys);
+        let mut types = keys.filter(|key| key.name == name).map(|key| key.data_type);
+        let first = types.next()?;
+        types.all(|other| other == first).then_some(first)
+    }
+
+    /// The digests by which receipts refer to the entities.
+    pub(super) fn receipt_digests(&self) -> BTreeSet<u64> {
+        let mut digests = BTreeSet::new();
+        for (entity, keys) in &self.entities {
+            digests.extend(keys.iter().map(|key| key_digest(&entity.name, &key_strings(key))));
         }
-        found
+        digests
     }
 }
 
-/// See [`Target::aliases`].
-fn key_aliases(
-    catalog: &ControlState,
-    names: &[String],
-    views: &[(InstalledView, BTreeSet<EntityKey>)],
-) -> BTreeSet<Vec<String>> {
-    let is_target_view = |selection: &&ViewSelection| {
-        let mut found = views.iter();
-        found.any(|(view, _)| view.definition.name == selection.view)
+/// The parts of a row key as strings.
+pub(super) fn key_strings(key: &EntityKey) -> Vec<String> {
+    key.0
+        .iter()
+        .map(|part| key_to_string(&Value::from(part)))
+        .collect()
+}
+
+/// At least one entity with exactly the table's join keys.
+fn declared_entities<'a>(
+    catalog: &'a ControlState,
+    table: &TableRows,
+    project: Option<&str>,
+) -> Result<Vec<&'a Entity>, Failure> {
+    let is_in_scope = |entity: &&Entity| project.is_none_or(|project| project_of(&entity.name) == project);
+    let has_join_keys = |entity: &&Entity| {
+        let (keys, names) = (&entity.join_keys, table.names());
+        keys.len() == names.len() && keys.iter().all(|key| names.contains(&key.name))
     };
-    let pinned = catalog
-        .revisions
+    let (declared, others): (Vec<&Entity>, Vec<&Entity>) = catalog
+        .entities
         .values()
-        .flat_map(|revisions| revisions.values())
-        .map(|revision| &revision.service);
-    let selections = catalog
-        .services
-        .values()
-        .chain(pinned)
-        .flat_map(|service| &service.views);
-    let others = selections.filter(is_target_view).map(|selection| {
-        let names = names.iter().map(|name| selection.key_name(name).to_owned());
-        names.collect()
-    });
-    others.chain([names.to_vec()]).collect()
+        .filter(is_in_scope)
+        .partition(has_join_keys);
+    if !declared.is_empty() {
+        return Ok(declared);
+    }
+    let describe = |entity: &Entity| {
+        let names: Vec<&String> = entity.join_keys.iter().map(|key| &key.name).collect();
+        format!("`{}` has {}", local_name(&entity.name), quoted(&names))
+    };
+    let known: Vec<String> = others.into_iter().map(describe).collect();
+    let reason = format!(
+        "no entity has the join keys {}; {}",
+        table.quoted_names(),
+        known.join(", ")
+    );
+    Err(Failure::invalid("entities", reason))
 }
 
-fn has_join_keys(entity: &Entity, names: &[String]) -> bool {
-    entity.join_keys.len() == names.len() && entity.join_keys.iter().all(|key| names.contains(&key.name))
+fn check_types(join_keys: &[JoinKey], table: &TableRows) -> Result<(), Failure> {
+    for key in join_keys {
+        for (row, value) in table.column(&key.name).unwrap_or_default().iter().enumerate() {
+            if value
+                .key_part()
+                .is_none_or(|part| part.data_type() != key.data_type)
+            {
+                let reason = format!("{value} in row {} is not of type {}", row + 1, key.data_type);
+                return Err(Failure::invalid(format!("entities.{}", key.name), reason));
+            }
+        }
+    }
+    Ok(())
 }
 
-/// The key of one row, in the order in which the entity declares its join keys.
-fn entity_key(join_keys: &[JoinKey], table: &TableRows, row: usize) -> Result<EntityKey, Failure> {
+/// The key of one row, in the order and with the types that an entity declares; `None` if a value has no such form.
+fn entity_key(join_keys: &[JoinKey], table: &TableRows, row: usize) -> Option<EntityKey> {
     let part = |key: &JoinKey| {
-        let value = table
-            .column(&key.name)
-            .map_or(&Value::Null, |column| &column[row]);
-        let part = value.key_part().filter(|part| part.data_type() == key.data_type);
-        part.ok_or_else(|| {
-            let reason = format!("{value} in row {} is not of type {}", row + 1, key.data_type);
-            Failure::invalid(format!("entities.{}", key.name), reason)
-        })
+        let text = key_to_string(&table.column(&key.name)?[row]);
+        if key.data_type == DataType::String {
+            return Some(KeyPart::String(text));
+        }
+        let number = text.parse::<i64>().ok();
+        number
+            .filter(|number| number.to_string() == text)
+            .map(KeyPart::Int64)
     };
-    Ok(EntityKey(join_keys.iter().map(part).collect::<Result<_, _>>()?))
+    join_keys.iter().map(part).collect::<Option<_>>().map(EntityKey)
 }
 
 #[cfg(test)]
-mod tests {
-    use covey_state::DataType;
-    use covey_state::catalog::FeatureService;
+pub(super) mod tests {
     use covey_testkit::sample;
 
     use super::*;
@@ -199,20 +220,25 @@ mod tests {
         }
     }
 
-    fn catalog() -> ControlState {
-        let entities = [
-            entity("airport", &[("origin", DataType::String)]),
-            entity(
-                "route",
-                &[("origin", DataType::String), ("number", DataType::Int64)],
+    /// The views `weather` of `airport`, `routes` of `route`, and `ads.weather` of `ads.airport`. Each has the join key `origin`.
+    pub(in crate::erasure) fn catalog() -> ControlState {
+        let origin = ("origin", DataType::String);
+        let mut catalog = ControlState::default();
+        for (name, entity) in [
+            ("weather", entity("airport", &[origin])),
+            ("routes", entity("route", &[origin, ("number", DataType::Int64)])),
+            (
+                "ads.weather",
+                entity("ads.airport", &[("origin", DataType::Int64)]),
             ),
-        ];
-        let view = sample::weather();
-        ControlState {
-            entities: entities.map(|entity| (entity.name.clone(), entity)).into(),
-            views: [(view.definition.name.clone(), view)].into(),
-            ..ControlState::default()
+        ] {
+            let mut view = sample::weather();
+            (view.definition.name, view.definition.entity) = (name.to_owned(), entity.name.clone());
+            view.join_keys.clone_from(&entity.join_keys);
+            catalog.views.insert(name.to_owned(), view);
+            catalog.entities.insert(entity.name.clone(), entity);
         }
+        catalog
     }
 
     fn table(columns: &[(&str, Value)]) -> TableRows {
@@ -222,66 +248,56 @@ mod tests {
         TableRows::new("entities", names, values).unwrap()
     }
 
-    #[test]
-    fn views_are_resolved_by_join_key_and_related_objects_are_reported() {
-        let target =
-            Target::resolve(&catalog(), &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
-        let (view, keys) = &target.views[0];
-        assert_eq!(view.definition.name, "weather");
-        assert_eq!(*keys, [EntityKey::text("JFK")].into());
-        let related = target.related_objects(&catalog());
-        assert_eq!(related.len(), 1);
-        assert!(related[0].contains("`route`"), "{related:?}");
+    /// The airport `JFK` of the default project.
+    pub(in crate::erasure) fn airport() -> Target {
+        let rows = table(&[("origin", Value::String("JFK".to_owned()))]);
+        Target::resolve(&catalog(), &rows, Some("default")).unwrap()
+    }
+
+    fn views(target: &Target) -> Vec<(&str, Vec<&EntityKey>)> {
+        let views = target.views.iter();
+        views
+            .map(|(view, keys)| (view.definition.name.as_str(), keys.iter().collect()))
+            .collect()
     }
 
     #[test]
-    fn target_includes_every_join_key_alias() {
-        let reads = |role: Option<&str>, keys: &[(&str, &str)]| ViewSelection {
-            view: "weather".to_owned(),
-            role: role.map(str::to_owned),
-            keys: keys
-                .iter()
-                .map(|(key, name)| ((*key).to_owned(), (*name).to_owned()))
-                .collect(),
-            ..ViewSelection::default()
-        };
-        let service = FeatureService {
-            name: "delays".to_owned(),
-            description: String::new(),
-            views: vec![
-                reads(None, &[]),
-                reads(Some("arrival"), &[("origin", "destination")]),
-            ],
-            request: Vec::new(),
-            annotations: Default::default(),
-            transformations: Vec::new(),
-        };
-        let mut catalog = catalog();
-        catalog.services.insert(service.name.clone(), service);
-        let target =
-            Target::resolve(&catalog, &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
-        let names = ["destination", "origin"].map(|name| vec![name.to_owned()]);
-        assert_eq!(target.aliases, names.into());
+    fn views_are_resolved_by_join_key_within_the_project() {
+        assert_eq!(views(&airport()), [("weather", vec![&EntityKey::text("JFK")])]);
+        let (rows, number) = (
+            table(&[("origin", Value::Int64(7))]),
+            EntityKey(vec![KeyPart::Int64(7)]),
+        );
+        let own = Target::resolve(&catalog(), &rows, Some("ads")).unwrap();
+        assert_eq!(views(&own), [("ads.weather", vec![&number])]);
+        let all = Target::resolve(&catalog(), &rows, None).unwrap();
+        assert_eq!(
+            views(&all),
+            [
+                ("ads.weather", vec![&number]),
+                ("weather", vec![&EntityKey::text("7")])
+            ]
+        );
     }
 
     #[test]
     fn join_keys_are_accepted_in_any_order_and_validated() {
-        let both = [
+        let resolve =
+            |columns: &[(&str, Value)]| Target::resolve(&catalog(), &table(columns), Some("default"));
+        let target = resolve(&[
             ("number", Value::Int64(7)),
             ("origin", Value::String("JFK".to_owned())),
-        ];
-        let target = Target::resolve(&catalog(), &table(&both)).unwrap();
-        assert_eq!(target.keys, [vec!["7".to_owned(), "JFK".to_owned()]].into());
-        assert!(target.views.is_empty() && target.related_objects(&catalog()).len() == 1);
-        let error_for = |columns: &[(&str, Value)]| {
-            Target::resolve(&catalog(), &table(columns))
-                .err()
-                .unwrap()
-                .to_string()
-        };
+        ])
+        .unwrap();
+        assert_eq!(
+            *target.keys,
+            KeyStrings::from([vec!["7".to_owned(), "JFK".to_owned()]])
+        );
+        assert_eq!(target.views[0].0.definition.name, "routes");
+        let error_for = |columns: &[(&str, Value)]| resolve(columns).err().unwrap().to_string();
         let unknown = error_for(&[("card", Value::Int64(1))]);
         assert!(
-            unknown.contains("`card`") && unknown.contains("`airport` has `origin`"),
+            unknown.contains("`card`") && unknown.matches("`airport` has `origin`").count() == 1,
             "{unknown}"
         );
         let mistyped = error_for(&[("origin", Value::Int64(1))]);

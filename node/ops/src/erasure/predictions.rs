@@ -1,0 +1,315 @@
+//! Erases the entities' logged predictions, with their labels and score pairs.
+//!
+//! The groups return the records of the log that have one of the values anywhere. The lineage of each record then decides which of
+//! its columns identify the entities.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_cluster::Consistency;
+use covey_features::group::{Search, TraceMatches, key_text};
+use covey_runtime::error::Failure;
+use covey_state::access::ObjectKind;
+use covey_state::catalog::is_lookup_key;
+use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
+use covey_state::outputs::parse_logged_name;
+use covey_state::prediction_log::{SAMPLE_COLUMN, ServedRows};
+use covey_state::project::project_of;
+use covey_state::registry::VersionSpec;
+use covey_state::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
+use covey_state::revision::ServiceRevision;
+use covey_state::{GroupId, Key, Record};
+
+use super::lineage::{Aliases, KeyColumns, has_key, selection_of};
+use super::records::{count, find, purge_ancestors, unexpected_response};
+use super::{Report, Run};
+
+/// Prediction ids by their position in the log.
+type Predictions = BTreeMap<PredictionLogPosition, BTreeSet<String>>;
+
+/// Erases the predictions, and reports those that may be the entities'.
+pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    let (catalog, mut groups) = (run.ctx.groups.fresh_catalog(run.caller).await?, Vec::new());
+    for root in run.ctx.groups.data_groups() {
+        groups.extend(catalog.slots.family(root));
+    }
+    let mut doubtful: BTreeMap<String, usize> = BTreeMap::new();
+    for group in groups {
+        let mut found = Predictions::new();
+        for (place, mentioned) in candidates(run, group).await? {
+            let record = run
+                .ctx
+                .groups
+                .get(run.caller, group, place.key(), Consistency::Linearizable);
+            let Some(Record::Served(rows)) = record.await? else {
+                continue;
+            };
+            let (ids, others) = classify(run, &place.deployment, &rows, mentioned);
+            if others > 0 {
+                *doubtful.entry(place.deployment.clone()).or_default() += others;
+            }
+            if !ids.is_empty() {
+                found.insert(place, ids);
+            }
+        }
+        erase_in_group(run, group, found, report).await?;
+    }
+    for (deployment, count) in doubtful {
+        report.left.add(run, (ObjectKind::Deployment, &deployment), |name| {
+            format!(
+                "logged predictions of deployment `{name}` ({count}), which have their key in a column that the lineage does not \
+                 attribute to them"
+            )
+        });
+    }
+    Ok(())
+}
+
+/// The predictions in a group that have one of the entities' values in a column that may be a join key.
+async fn candidates(run: &Run<'_>, group: GroupId) -> Result<Predictions, Failure> {
+    let mut aliases = Aliases::from([run.target.names.clone()]);
+    for (_, columns) in &run.lineage.services {
+        aliases.extend(columns.bound.iter().chain(&columns.related).cloned());
+    }
+    let first_parts = |all: &Aliases| -> BTreeSet<String> {
+        all.iter().filter_map(|parts| parts.first().cloned()).collect()
+    };
+    let (features, values) = (first_parts(&aliases), first_parts(&run.target.keys));
+    let mut all = Predictions::new();
+    for names in &aliases {
+        let mut page = Some(PredictionLogPosition::first());
+        while let Some(after) = page {
+            let search = match run.is_v3() {
+                true => Search::LoggedValues {
+                    features: features.clone(),
+                    values: values.clone(),
+                    after,
+                },
+                false => Search::Predictions {
+                    names: names.clone(),
+                    keys: run.target.keys.as_ref().clone(),
+                    after,
+                },
+            };
+            let TraceMatches::Predictions { found, next } = find(run, group, search).await? else {
+                return Err(unexpected_response());
+            };
+            for (place, ids) in found {
+                all.entry(place).or_default().extend(ids);
+            }
+            page = next;
+        }
+        if run.is_v3() {
+            // That search covers all aliases.
+            break;
+        }
+    }
+    Ok(all)
+}
+
+/// The ids of the entities' predictions in a record, and the number of others that may be theirs.
+fn classify(
+    run: &Run<'_>,
+    deployment: &str,
+    rows: &ServedRows,
+    mentioned: BTreeSet<String>,
+) -> (BTreeSet<String>, usize) {
+    let project = project_of(deployment);
+    let candidates = lineages(run, deployment, rows);
+    let mut columns = KeyColumns::agreed(&candidates);
+    let record = run.catalog.deployments.get(deployment);
+    if let Some(retrieval) = record.and_then(|record| record.spec.retrieval.as_ref())
+        && retrieval
+            .searches()
+            .any(|nearest| run.target.has_view(&nearest.view))
+    {
+        columns.bound.insert(vec![retrieval.item.clone()]);
+    }
+    let ids = matching(run, rows, &columns.identifying(run.target, project));
+    let has_features = rows
+        .features
+        .iter()
+        .any(|column| run.target.is_feature(&column.name));
+    let is_reached = run.target.has_project(project) || has_features && run.lineage.reaches(project);
+    let others = match candidates.is_empty() && is_reached {
+        true => mentioned,
+        false => matching(run, rows, &columns.related),
+    };
+    let others = others.difference(&ids).count();
+    (ids, others)
+}
+
+/// The lineages that a record may have: those that its version and deployment have pinned, or else all of its project that fit.
+fn lineages(run: &Run<'_>, deployment: &str, rows: &ServedRows) -> Vec<KeyColumns> {
+    let keys = rows.keys.iter().map(|key| key.name.as_str());
+    let keys: Vec<&str> = keys
+        .filter(|name| ![REQUEST_ID_COLUMN, POSITION_COLUMN].contains(name))
+        .collect();
+    let is_stored =
+        |name: &&str| is_lookup_key(name) && *name != SAMPLE_COLUMN && parse_logged_name(name).is_none();
+    let stored: Vec<&str> = rows
+        .features
+        .iter()
+        .map(|column| column.name.as_str())
+        .filter(is_stored)
+        .collect();
+    let has_keys = |it: &ServiceRevision| keys.iter().all(|key| has_key(it, key));
+    let fits =
+        |it: &ServiceRevision| has_keys(it) && stored.iter().all(|name| selection_of(it, name).is_some());
+    let of_version = run
+        .lineage
+        .versions
+        .get(&rows.version)
+        .and_then(VersionSpec::pinned_service);
+    let of_deployment = run
+        .catalog
+        .deployments
+        .get(deployment)
+        .and_then(|record| record.pinned_service());
+    let mut found = Vec::new();
+    // Only a version's own revision cannot have changed since the prediction.
+    for (service, is_immutable) in [(of_version, true), (of_deployment, false)] {
+        if let Some(service) = service
+            && let Ok(definitions) = run.catalog.definitions(service)
+            && (fits(&definitions) || is_immutable && !service.is_legacy && has_keys(&definitions))
+        {
+            found.push(KeyColumns::of_service(run.target, &definitions));
+        }
+    }
+    match found.is_empty() && !(keys.is_empty() && stored.is_empty()) {
+        true => run.lineage.candidates(project_of(deployment), fits),
+        false => found,
+    }
+}
+
+/// The ids of the predictions that have one of the entities in any of these sets of columns.
+fn matching(run: &Run<'_>, rows: &ServedRows, aliases: &Aliases) -> BTreeSet<String> {
+    let mut ids = BTreeSet::new();
+    for names in aliases {
+        let column = |name: &String| {
+            rows.keys
+                .iter()
+                .chain(&rows.features)
+                .find(|column| column.name == *name)
+        };
+        let Some(columns) = names.iter().map(column).collect::<Option<Vec<_>>>() else {
+            continue;
+        };
+        for (row, id) in rows.ids.iter().enumerate() {
+            let key: Option<Vec<String>> = columns
+                .iter()
+                .map(|column| key_text(&column.values[row]))
+                .collect();
+            if key.is_some_and(|key| run.target.keys.contains(&key)) {
+                ids.insert(id.clone());
+            }
+        }
+    }
+    ids
+}
+
+/// Erases predictions of one group. Whatever is found only through them comes first, so that a repeated request misses nothing.
+async fn erase_in_group(
+    run: &Run<'_>,
+    group: GroupId,
+    found: Predictions,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let mut by_deployment: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (place, ids) in &found {
+        by_deployment
+            .entry(place.deployment.clone())
+            .or_default()
+            .extend(ids.iter().cloned());
+    }
+    if let Some(name) = by_deployment.keys().next() {
+        let nothing = Erasure::Outcomes {
+            deployment: name.clone(),
+            outcomes: BTreeSet::new(),
+        };
+        purge_ancestors(run, (group, (ObjectKind::Deployment, name)), nothing, report).await?;
+    }
+    let mut pairs = Vec::new();
+    for (name, ids) in &by_deployment {
+        erase_outcomes(run, (group, name, ids), report).await?;
+        pairs.push(count_pairs(run, name, ids).await?);
+    }
+    for (place, ids) in found {
+        let name = place.deployment.clone();
+        let (subject, erasure) = (
+            (ObjectKind::Deployment, name.as_str()),
+            Erasure::Predictions { place, ids },
+        );
+        // The home group has the score pairs.
+        let home = run.ctx.groups.group_of_name(&name);
+        if home != group {
+            report.propose(run, (home, subject), erasure.clone()).await?;
+        }
+        let count = report.propose(run, (group, subject), erasure).await?;
+        report.record(run, "predictions", subject, count);
+    }
+    for ((name, ids), pairs) in by_deployment.iter().zip(pairs) {
+        report.record(run, "score pairs", (ObjectKind::Deployment, name), pairs);
+        if !run.options.dry_run {
+            // A label may have arrived meanwhile.
+            erase_outcomes(run, (group, name, ids), report).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The number of these predictions that a rollout has scored with both versions.
+async fn count_pairs(run: &Run<'_>, deployment: &str, ids: &BTreeSet<String>) -> Result<u64, Failure> {
+    let (groups, fresh) = (&run.ctx.groups, Consistency::Linearizable);
+    let (home, mut count) = (groups.group_of_name(deployment), 0);
+    if groups
+        .get(run.caller, home, Key::PairSet(deployment.to_owned()), fresh)
+        .await?
+        .is_none()
+    {
+        return Ok(0);
+    }
+    let keys: Vec<Key> = ids
+        .iter()
+        .map(|id| Key::ScorePair(deployment.to_owned(), id.clone()))
+        .collect();
+    for keys in keys.chunks(1_000) {
+        let pairs = groups.get_many(run.caller, home, keys.to_vec(), fresh).await?;
+        count += pairs.iter().flatten().count() as u64;
+    }
+    Ok(count)
+}
+
+/// Erases the predictions' labels and the scores stored with them.
+async fn erase_outcomes(
+    run: &Run<'_>,
+    (group, deployment, ids): (GroupId, &str, &BTreeSet<String>),
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let subject = (ObjectKind::Deployment, deployment);
+    let search = Search::Outcomes {
+        deployment: deployment.to_owned(),
+        ids: ids.clone(),
+    };
+    if run.options.dry_run {
+        let count = count(run, group, Search::Count(Box::new(search))).await?;
+        report.record(run, "labels", subject, count);
+        return Ok(());
+    }
+    loop {
+        let TraceMatches::Outcomes(outcomes) = find(run, group, search.clone()).await? else {
+            return Err(unexpected_response());
+        };
+        let is_last_page = outcomes.len() < ERASURE_BATCH_MAX;
+        if !outcomes.is_empty() {
+            let erasure = Erasure::Outcomes {
+                deployment: deployment.to_owned(),
+                outcomes,
+            };
+            let count = report.propose(run, (group, subject), erasure).await?;
+            report.record(run, "labels", subject, count);
+        }
+        if is_last_page {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Reports the rows and copies that refer to the entities, but that an erasure by these join keys cannot delete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_auth::Visibility;
+use covey_membership::backup::schedules;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::quoted;
+use covey_state::access::ObjectKind;
+use covey_state::catalog::{InstalledView, is_lookup_key};
+use covey_state::pipeline::{Pipeline, PredictInput};
+use covey_state::project::project_of;
+use covey_state::source::SourceRecord;
+use covey_state::{Key, Record};
+
+use super::lineage::selection_of;
+use super::{Report, Run};
+
+/// Adds them to the report.
+pub(super) async fn report(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    report_entities(run, report);
+    report_views(run, report);
+    for pipeline in pipelines(run).await?.values() {
+        report_predictions(run, pipeline, report);
+    }
+    for (_, record) in run
+        .ctx
+        .groups
+        .list(run.caller, Key::Source(String::new()))
+        .await?
+    {
+        let Ok(SourceRecord { source, .. }) = SourceRecord::try_from(record) else {
+            continue;
+        };
+        let mut views = run
+            .catalog
+            .views
+            .values()
+            .filter(|view| view.definition.is_fed_by(&source.view));
+        if views.any(|view| run.target.owns(view) || !key_columns(run, view).is_empty()) {
+            let from = &source.from;
+            report
+                .left
+                .add(run, (ObjectKind::View, &source.name), |name| match run.is_v3() {
+                    true => format!("`{from}`, from which source `{name}` reads: delete their rows there"),
+                    false => format!("`{from}`, from which source `{name}` may ingest their rows again"),
+                });
+        }
+    }
+    report_backups(run, report);
+    Ok(())
+}
+
+/// Reports the entities that have some of the join keys among their own.
+fn report_entities(run: &Run<'_>, report: &mut Report) {
+    let target = run.target;
+    for entity in run.catalog.entities.values() {
+        let names: Vec<&String> = entity.join_keys.iter().map(|key| &key.name).collect();
+        if target.has_project(project_of(&entity.name))
+            && names.iter().any(|name| target.names.contains(name))
+            && target
+                .entities
+                .iter()
+                .all(|(erased, _)| erased.name != entity.name)
+        {
+            report
+                .left
+                .add(run, (ObjectKind::Entity, &entity.name), |entity| {
+                    format!(
+                        "rows of entity `{entity}`: name all its join keys, {}, to erase them",
+                        quoted(&names)
+                    )
+                });
+        }
+    }
+}
+
+fn report_views(run: &Run<'_>, report: &mut Report) {
+    for view in run.catalog.views.values() {
+        let columns = key_columns(run, view);
+        if !columns.is_empty() {
+            let names: Vec<&String> = view.join_keys.iter().map(|key| &key.name).collect();
+            report
+                .left
+                .add(run, (ObjectKind::View, &view.definition.name), |view| {
+                    format!(
+                        "rows of view `{view}` with column {}: they are found by {}",
+                        quoted(&columns),
+                        quoted(&names)
+                    )
+                });
+        }
+    }
+}
+
+/// The columns of a view that hold or held the entities' join keys: under their name, under an alias, or for a chained lookup.
+fn key_columns<'a>(run: &Run<'_>, view: &'a InstalledView) -> Vec<&'a str> {
+    let (name, mut names) = (&view.definition.name, BTreeSet::new());
+    if run.target.has_project(project_of(name)) {
+        names.extend(run.target.names.iter().map(String::as_str));
+    }
+    for (definitions, columns) in &run.lineage.services {
+        for alias in columns.bound.iter().flatten() {
+            if is_lookup_key(alias) {
+                let selection = selection_of(definitions, alias).filter(|selection| selection.view == *name);
+                names.extend(
+                    selection.and_then(|selection| alias.strip_prefix(selection.name_of("").as_str())),
+                );
+            } else if project_of(&definitions.service.name) == project_of(name) {
+                names.insert(alias.as_str());
+            }
+        }
+    }
+    let mut found = Vec::new();
+    for column in &view.stored().columns {
+        if names.contains(column.last_name())
+            || column
+                .renamed_from
+                .as_deref()
+                .is_some_and(|it| names.contains(it))
+        {
+            found.push(column.last_name());
+        }
+    }
+    found
+}
+
+/// The current and past declarations of the pipelines that write predictions, one for each name and view.
+async fn pipelines(run: &Run<'_>) -> Result<BTreeMap<(String, String), Pipeline>, Failure> {
+    let mut all = Vec::new();
+    for (_, record) in run
+        .ctx
+        .groups
+        .list(run.caller, Key::PipelineRun(String::new(), 0))
+        .await?
+    {
+        if let Record::PipelineRun(past) = record {
+            all.push(past.pipeline);
+        }
+    }
+    all.extend(run.catalog.pipelines.values().cloned());
+    let with_key = |pipeline: Pipeline| {
+        Some((
+            (pipeline.name.clone(), pipeline.predict.as_ref()?.into.clone()),
+            pipeline,
+        ))
+    };
+    Ok(all.into_iter().filter_map(with_key).collect())
+}
+
+/// Reports a view of another entity that receives predictions from the entities' features.
+fn report_predictions(run: &Run<'_>, pipeline: &Pipeline, report: &mut Report) {
+    let Some(predict) = &pipeline.predict else { return };
+    let is_scored = matches!(&predict.input, PredictInput::Entities(view) if run.target.has_view(view));
+    let is_fed = match run.catalog.deployments.contains_key(&predict.deployment) {
+        true => run.lineage.feeds_deployment(&predict.deployment),
+        false => run.lineage.reaches(project_of(&predict.deployment)),
+    };
+    if (is_scored || is_fed)
+        && run
+            .catalog
+            .views
+            .get(&predict.into)
+            .is_some_and(|view| !run.target.owns(view))
+    {
+        let pipeline = run.mention(ObjectKind::Pipeline, &pipeline.name);
+        report.left.add(run, (ObjectKind::View, &predict.into), |view| {
+            format!(
+                "rows of view `{view}`, which pipeline `{pipeline}` may have predicted from their features"
+            )
+        });
+    }
+}
+
+fn report_backups(run: &Run<'_>, report: &mut Report) {
+    if run.visibility.is_none_or(Visibility::sees_cluster) {
+        for state in schedules::all(run.catalog) {
+            let (name, destination) = (&state.spec.name, &state.spec.destination);
+            report.left.add_general(format!(
+                "earlier backups of schedule `{name}` in `{destination}`, until they expire"
+            ));
+        }
+    } else if schedules::all(run.catalog).next().is_some() {
+        report
+            .left
+            .add_general("earlier scheduled backups of the cluster, until they expire".to_owned());
+    }
+}

@@ -1,0 +1,138 @@
+//! Replaces training set versions with new ones that lack the entities' rows.
+//!
+//! Invariants: one command registers a new version and erases its original, so a failure leaves both or neither done; the newest
+//! version always derives from the one that was the newest before.
+
+use covey_features::dataset::{self, Removal};
+use covey_proto::v1;
+use covey_runtime::error::{Failure, chain};
+use covey_state::access::ObjectKind;
+use covey_state::dataset::{DatasetManifest, Rewrite, Spine};
+use covey_state::erasure::{Erasure, REWRITES_MAX};
+
+use super::contents::{Contents, Rows};
+use super::{Report, Run, columns, datasets};
+
+/// A command is sent once its manifests list this many chunks, which keeps it far below the size limit of an entry.
+const CHUNKS_PER_COMMAND: usize = 16_384;
+
+/// A version that is stored, but not registered.
+struct Successor {
+    manifest: DatasetManifest,
+    rewrite: Rewrite,
+    /// The rows that its uploaded spine has lost.
+    spine_rows: u64,
+}
+
+/// Replaces versions of the training set `name`, which are in ascending order. `newest` is the number of its newest version.
+pub(super) async fn replace(
+    run: &Run<'_>,
+    (name, newest): (&str, u64),
+    mut versions: Vec<(DatasetManifest, Contents)>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let (mut batch, mut chunks) = (Vec::new(), 0);
+    // The newest comes first, so that a later command copies a version without the entities.
+    while let Some((original, contents)) = versions.pop() {
+        match write(run, &original, contents).await {
+            Ok(successor) => {
+                chunks += chunk_count(&successor.manifest);
+                batch.push(successor);
+            }
+            Err(failure) => {
+                let reason = format!(
+                    "holds them and could not be rewritten: {}; repeat the erasure, with or without rewriting",
+                    chain(&failure)
+                );
+                datasets::leave(run, &original, &reason, report);
+            }
+        }
+        let is_due = versions.is_empty() || batch.len() == REWRITES_MAX || chunks >= CHUNKS_PER_COMMAND;
+        if is_due && !batch.is_empty() {
+            batch.reverse();
+            register(run, (name, newest), std::mem::take(&mut batch), report).await?;
+            chunks = 0;
+        }
+    }
+    Ok(())
+}
+
+/// Stores the files of a version without the entities' rows, unless this is a dry run.
+async fn write(run: &Run<'_>, original: &DatasetManifest, contents: Contents) -> Result<Successor, Failure> {
+    let rewrite = Rewrite {
+        from: original.version,
+        removed_rows: contents.examples.count,
+    };
+    let spine_rows = contents.spine.count;
+    let mask = |rows: Rows| (rows.count > 0).then(|| columns::mask(rows.filters));
+    let removal = Removal {
+        examples: mask(contents.examples),
+        spine: mask(contents.spine),
+    };
+    let manifest = match run.options.dry_run {
+        true => original.clone(),
+        false => dataset::without_rows(run.ctx, run.caller, original, removal).await?,
+    };
+    Ok(Successor {
+        manifest,
+        rewrite,
+        spine_rows,
+    })
+}
+
+/// Registers new versions, which are in ascending order of their originals, and erases those.
+async fn register(
+    run: &Run<'_>,
+    (name, newest): (&str, u64),
+    successors: Vec<Successor>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let (mut versions, mut changes) = (Vec::new(), Vec::new());
+    for successor in successors {
+        versions.push(successor.manifest);
+        changes.push((successor.rewrite, successor.spine_rows));
+    }
+    let erasure = Erasure::Rewrite {
+        name: name.to_owned(),
+        versions,
+    };
+    let group = run.ctx.groups.group_of_name(name);
+    report
+        .propose(run, (group, (ObjectKind::Dataset, name)), erasure)
+        .await?;
+    let mut added = Vec::new();
+    for (rewrite, spine_rows) in changes {
+        report.record_version(
+            run,
+            "training set rows",
+            (name, rewrite.from),
+            rewrite.removed_rows,
+        );
+        report.record_version(run, "uploaded spine rows", (name, rewrite.from), spine_rows);
+        added.push((rewrite.from, rewrite.removed_rows));
+    }
+    // Otherwise the next pass over the training sets reports the new versions, with their numbers.
+    if run.options.dry_run {
+        if added.last().is_some_and(|(from, _)| *from != newest) {
+            added.push((newest, 0));
+        }
+        for (from_version, removed_rows) in added {
+            let planned = v1::RewrittenDataset {
+                dataset: name.to_owned(),
+                from_version,
+                version: 0,
+                removed_rows,
+            };
+            report.record_rewrite(run, planned);
+        }
+    }
+    Ok(())
+}
+
+fn chunk_count(manifest: &DatasetManifest) -> usize {
+    let spine = match &manifest.spec.spine {
+        Spine::File { artifact, .. } => artifact.chunks.len(),
+        Spine::View { .. } | Spine::Served { .. } | Spine::Grid(_) => 0,
+    };
+    manifest.artifact.chunks.len() + spine
+}
