@@ -34,6 +34,12 @@ pub struct AuditFilter {
     /// Filter by resource, such as `model/fraud`, or by kind, such as `model`
     #[arg(long, value_name = "KIND/NAME")]
     object: Option<String>,
+    /// Filter by operation, such as 'set alias', download, backup or login
+    #[arg(long, value_name = "NAME")]
+    operation: Option<String>,
+    /// Filter by the project that owns the resource
+    #[arg(long, value_name = "NAME")]
+    project: Option<String>,
 }
 
 /// Subcommands of `covey audit`.
@@ -42,8 +48,9 @@ pub enum Audit {
     /// List audit records, including denied requests
     #[command(after_help = "Examples:\n  \
         covey audit list --since 7d\n  \
-        covey audit list --since 7d --by alice --object model/fraud\n\n\
-        Pushes, labels and denied requests are aggregated for ten minutes before they are recorded.")]
+        covey audit list --since 7d --by alice --object model/fraud\n  \
+        covey audit list --operation 'set alias' --project risk\n\n\
+        Pushes, labels, reads, denied requests and failed logins are aggregated over ten minutes.")]
     List(AuditFilter),
     /// Export audit records as JSON Lines
     #[command(after_help = "Examples:\n  \
@@ -80,9 +87,11 @@ impl Audit {
                     "proved by",
                     "from",
                     "action",
+                    "operation",
                     "object",
                     "outcome",
                     "times",
+                    "detail",
                 ];
                 let mut listing = Listing::new(&titles);
                 let mut records = Vec::new();
@@ -100,9 +109,11 @@ impl Audit {
                         record.method.into(),
                         record.source.into(),
                         record.action.into(),
+                        record.operation.into(),
                         record.object.into(),
                         record.outcome.into(),
                         record.times.into(),
+                        record.detail.into(),
                     ]);
                 }
                 listing.print(access.output);
@@ -164,6 +175,8 @@ async fn for_each_record(
         until_micros: which.until.map(Timestamp::micros),
         by: which.by.or_else(|| access.explicit_user()).unwrap_or_default(),
         object: which.object.unwrap_or_default(),
+        operation: which.operation.unwrap_or_default(),
+        project: which.project.unwrap_or_default(),
     };
     let mut pages = client
         .audit()
@@ -190,6 +203,8 @@ fn record_json(record: v1::AuditRecord) -> Json {
         "method": record.method,
         "source": text(record.source),
         "action": record.action,
+        "operation": record.operation,
+        "detail": text(record.detail),
         "object": record.object,
         "outcome": record.outcome,
         "times": record.times,

@@ -1,5 +1,6 @@
 //! `covey deploy`: serves a model, and shows the deployments.
 
+pub(super) mod approval;
 mod ensemble;
 mod outputs;
 mod rollout;
@@ -55,6 +56,7 @@ const QUEUE_LIMIT: u32 = 1_024;
         covey deploy flight-delay --model flight_delay --alias champion --replicas 3\n  \
         covey deploy flight-delay --replicas 5\n  \
         covey deploy pinned --model flight_delay --version 2\n  \
+        covey deploy flight-delay --version 2 --approve\n  \
         covey deploy careful --model flight_delay --alias champion --fallback flight_delay/1\n  \
         covey deploy elastic --model flight_delay --alias champion --scale 0..20:queue_ms=5\n  \
         covey deploy stepwise --model flight_delay --alias champion --rollout 0:10m,0.05:30m,0.5:1h\n  \
@@ -111,6 +113,9 @@ pub struct Deploy {
     /// Reset the settings that are not given to their defaults. Without this, an existing deployment keeps them
     #[arg(long, requires = "model")]
     replace: bool,
+    /// Approve this change of a deployment that follows a protected alias, for another user to make
+    #[arg(long)]
+    approve: bool,
     #[command(flatten)]
     ensemble: EnsembleOptions,
 }
@@ -123,6 +128,9 @@ enum DeployCommand {
         /// YAML file, or directory of YAML files
         #[arg(short, long, value_name = "FILE_OR_DIR")]
         file: PathBuf,
+        /// Apply nothing, but approve the definition of this protected deployment for another user to apply
+        #[arg(long, value_name = "DEPLOYMENT")]
+        approve: Option<String>,
     },
     /// List deployments
     #[command(after_help = "Examples:\n  covey deploy list")]
@@ -138,6 +146,9 @@ enum DeployCommand {
     Remove {
         /// Name of the deployment
         name: String,
+        /// Approve the removal of a deployment that follows a protected alias, for another user to perform
+        #[arg(long)]
+        approve: bool,
     },
 }
 
@@ -152,7 +163,16 @@ impl Deploy {
 
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         match self.subcommand {
-            Some(DeployCommand::Apply { file }) => return Apply::for_path(file).run(access).await,
+            Some(DeployCommand::Apply { file, approve: None }) => {
+                return Apply::for_path(file).run(access).await;
+            }
+            Some(DeployCommand::Apply {
+                file,
+                approve: Some(name),
+            }) => {
+                let spec = approval::declared_in(&file, &name)?;
+                approval::approve_spec(&access.connect().await?, spec).await?;
+            }
             Some(DeployCommand::List) => {
                 let client = access.connect().await?;
                 listing(&deployments(&client, "").await?).print(access.output);
@@ -161,7 +181,14 @@ impl Deploy {
                 let client = access.connect().await?;
                 show(&find(&client, &name).await?, access.output);
             }
-            Some(DeployCommand::Remove { name }) => {
+            Some(DeployCommand::Remove { name, approve: true }) => {
+                let change = v1::DeploymentChange {
+                    remove: true,
+                    ..Default::default()
+                };
+                approval::approve(&access.connect().await?, name, change).await?;
+            }
+            Some(DeployCommand::Remove { name, approve: false }) => {
                 let client = access.connect().await?;
                 let request = v1::RemoveDeploymentRequest { name: name.clone() };
                 client.serving().remove_deployment(request).await?;
@@ -229,18 +256,29 @@ impl Deploy {
             },
             scaling: scaling.or(base.scaling.filter(|_| self.replicas.is_none())),
         };
-        let request = v1::ApplyDeploymentRequest {
-            spec: Some(spec.clone()),
-        };
-        let declared = client.serving().apply_deployment(request).await?.into_inner();
-        if self.wait.micros() == 0 {
-            show(&declared, access.output);
-            return Ok(());
+        match self.approve {
+            true => approval::approve_spec(&client, spec).await,
+            false => apply(&client, spec, self.wait, access.output).await,
         }
-        let ready = wait_ready(&client, (&spec, declared.revision), self.wait);
-        show(&ready.await?, access.output);
-        Ok(())
     }
+}
+
+/// Applies a declaration, waits for its replicas and shows the result.
+async fn apply(
+    client: &Client,
+    spec: v1::DeploymentSpec,
+    wait: TimeSpan,
+    output: Output,
+) -> Result<(), CliError> {
+    let request = v1::ApplyDeploymentRequest {
+        spec: Some(spec.clone()),
+    };
+    let mut deployment = client.serving().apply_deployment(request).await?.into_inner();
+    if wait.micros() != 0 {
+        deployment = wait_ready(client, (&spec, deployment.revision), wait).await?;
+    }
+    show(&deployment, output);
+    Ok(())
 }
 
 /// The settings of a new deployment.
@@ -470,6 +508,7 @@ fn show(deployment: &v1::Deployment, output: Output) {
         Some(share) => card.with("log sample", share),
         None => card,
     };
+    let card = approval::add_to_card(card, deployment.approval.as_ref());
     let card = outputs::add_to_card(card, &spec.outputs);
     let card = ensemble::add_to_card(card, spec.ensemble.as_ref());
     let card = rollout::add_to_card(card, spec.rollout.as_ref());

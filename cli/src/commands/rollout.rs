@@ -6,7 +6,7 @@ use covey_proto::v1;
 use covey_proto::v1::rollout_status::Evidence;
 use covey_proto::v1::steer_rollout_request::Order;
 
-use super::deploy::find;
+use super::deploy::{approval, find};
 use crate::access::Access;
 
 /// Subcommands of `covey rollout`.
@@ -51,6 +51,9 @@ pub struct RolloutDecisionArgs {
     /// Reason to record in the rollout history
     #[arg(long, default_value = "decided by hand")]
     reason: String,
+    /// Approve this decision for a deployment that follows a protected alias, for another user to make
+    #[arg(long)]
+    approve: bool,
 }
 
 impl Rollout {
@@ -65,6 +68,13 @@ impl Rollout {
             Self::Retry(steer) => (Order::Retry, steer),
         };
         let client = access.connect().await?;
+        if steer.approve {
+            let change = v1::DeploymentChange {
+                order: action.into(),
+                ..Default::default()
+            };
+            return approval::approve(&client, steer.deployment, change).await;
+        }
         let request = v1::SteerRolloutRequest {
             name: steer.deployment.clone(),
             order: action.into(),
@@ -92,7 +102,18 @@ pub struct Rollback {
 
 impl Rollback {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
-        let RolloutDecisionArgs { deployment, reason } = self.decision;
+        let RolloutDecisionArgs {
+            deployment,
+            reason,
+            approve,
+        } = self.decision;
+        if approve {
+            let change = v1::DeploymentChange {
+                roll_back_to: Some(self.to.unwrap_or(0)),
+                ..Default::default()
+            };
+            return approval::approve(&access.connect().await?, deployment, change).await;
+        }
         let request = v1::RollBackRequest {
             name: deployment.clone(),
             version: self.to.unwrap_or(0),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use covey_auth::{AuditFilter, Authorizer};
+use covey_auth::{AuditAccess, AuditFilter, Authorizer};
 use covey_http::admission::{Guard, connection_info};
 use covey_proto::v1;
 use covey_proto::v1::access_server::Access;
@@ -228,10 +228,13 @@ impl Audit for AccessApi {
         request: Request<v1::ListAuditRequest>,
     ) -> Result<Response<Self::ListAuditStream>, Status> {
         let (caller, context) = (Caller::of(&request), self.context.clone());
-        let filter = AuditFilter::try_from(request.into_inner())?;
+        let access = AuditAccess::new(Guard::visibility(request.extensions())?)?;
+        let filter = AuditFilter::new(request.into_inner(), caller.scope())?;
         let (replies, receiver) = tokio::sync::mpsc::channel(PAGES_MAX);
         let listing = async move {
-            if let Err(failure) = covey_auth::list_audit(&context, &caller, &filter, &replies).await {
+            if let Err(failure) =
+                covey_auth::list_audit(&context, &caller, (&filter, &access), &replies).await
+            {
                 // An error means that the caller has closed the stream and needs no response.
                 let _ = replies.send(Err(failure.into())).await;
             }
@@ -253,7 +256,9 @@ impl Audit for AccessApi {
         request: Request<v1::ListNewestAuditRequest>,
     ) -> Result<Response<v1::ListAuditReply>, Status> {
         let caller = Caller::of(&request);
-        let records = covey_auth::newest_audit(&self.context, &caller, request.into_inner().limit).await?;
+        let access = AuditAccess::new(Guard::visibility(request.extensions())?)?;
+        let records =
+            covey_auth::newest_audit(&self.context, &caller, &access, request.into_inner().limit).await?;
         Ok(Response::new(v1::ListAuditReply { records }))
     }
 }

@@ -101,6 +101,15 @@ impl Serving for ServingApi {
         Ok(Response::new(reply))
     }
 
+    async fn approve_deployment(
+        &self,
+        request: Request<v1::ApproveDeploymentRequest>,
+    ) -> Result<Response<v1::ApproveDeploymentReply>, Status> {
+        let caller = Caller::of(&request);
+        covey_serving::approve(&self.context, &caller, request.into_inner()).await?;
+        Ok(Response::new(v1::ApproveDeploymentReply {}))
+    }
+
     async fn roll_back(
         &self,
         request: Request<v1::RollBackRequest>,

@@ -125,7 +125,7 @@ impl Authorizer {
         let (name, object) = match read {
             BulkRead::Backup => ("backup", Object::all(ObjectKind::Cluster)),
             BulkRead::Log => ("read log", Object::all(ObjectKind::Cluster)),
-            _ if requested.method == Method::Claimed => return,
+            _ if requested.method == Method::Claimed || requested.action == Action::Predict => return,
             // A file is recorded as a download, under its owner.
             BulkRead::Export if requested.object.kind == ObjectKind::Artifact => return,
             BulkRead::Export => ("export", requested.object.clone()),

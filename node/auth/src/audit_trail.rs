@@ -1,6 +1,7 @@
 //! Lists and verifies the groups' audit trails.
 
 mod newest;
+mod readable;
 
 use std::ops::ControlFlow;
 
@@ -11,10 +12,12 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
-use covey_state::access::Object;
-use covey_state::audit::{AuditBook, AuditRecord, AuditVerifier};
+use covey_state::access::{Object, ObjectKind};
+use covey_state::audit::{AuditBook, AuditRecord, AuditVerifier, SealedRecord};
+use covey_state::project::Scope;
 use covey_state::{Digest, GroupId, Key, Record, Timestamp};
 pub use newest::newest;
+pub use readable::AuditAccess;
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -28,44 +31,59 @@ const VERIFY_ATTEMPTS_MAX: usize = 3;
 pub struct AuditFilter {
     from: Timestamp,
     until: Timestamp,
-    /// Empty matches all users.
+    /// An empty string matches all records.
     by: String,
+    operation: String,
+    project: String,
     object: Option<Object>,
 }
 
-impl TryFrom<v1::ListAuditRequest> for AuditFilter {
-    type Error = Failure;
-
-    fn try_from(request: v1::ListAuditRequest) -> Result<Self, Failure> {
+impl AuditFilter {
+    /// The filter of a request in a project. Its object may have a stored name, or a name in that project.
+    pub fn new(request: v1::ListAuditRequest, scope: &Scope) -> Result<Self, Failure> {
         let object = match request.object.as_str() {
             "" => None,
-            object => Some(parse_field(object, "object")?),
+            object => Some(stored(parse_field(object, "object")?, scope)),
         };
         Ok(Self {
             from: Timestamp::from_micros(request.from_micros.unwrap_or(i64::MIN)),
             until: Timestamp::from_micros(request.until_micros.unwrap_or(i64::MAX)),
             by: request.by,
             object,
+            operation: request.operation,
+            project: request.project,
         })
     }
-}
 
-impl AuditFilter {
-    fn includes(&self, record: &AuditRecord) -> bool {
+    /// Whether a record matches. `project` owns its object.
+    fn includes(&self, record: &AuditRecord, project: Option<&str>) -> bool {
         let is_about = |object: &Object| {
             object.kind == record.object.kind && (object.name.is_none() || object.name == record.object.name)
         };
         (self.from..self.until).contains(&record.at)
             && (self.by.is_empty() || self.by == record.by)
             && self.object.as_ref().is_none_or(is_about)
+            && (self.project.is_empty() || project == Some(self.project.as_str()))
+            && (self.operation.is_empty() || self.operation == record.operation_or_permission().name)
     }
+}
+
+fn stored(Object { kind, name }: Object, scope: &Scope) -> Object {
+    let name = name.map(|name| match kind {
+        ObjectKind::Job | ObjectKind::Experiment => {
+            scope.resolve_label(scope.display_label(&name)).into_owned()
+        }
+        _ if kind.is_owned() => scope.resolve(&name).into_owned(),
+        _ => name,
+    });
+    Object { kind, name }
 }
 
 /// Streams the matching records of all groups, page by page. Stops early if the receiver is dropped.
 pub async fn list(
     context: &Context,
     caller: &Caller,
-    filter: &AuditFilter,
+    selection: (&AuditFilter, &AuditAccess),
     replies: &mpsc::Sender<Result<v1::ListAuditReply, Status>>,
 ) -> Result<(), Failure> {
     for group in groups(context) {
@@ -82,7 +100,7 @@ pub async fn list(
                     .filter(|_| page.len() == PAGE_SIZE);
                 let matching = page
                     .into_iter()
-                    .filter_map(|(key, record)| convert_if_matching(group, filter, &key, record));
+                    .filter_map(|(key, record)| convert_if_matching(group, selection, &key, record));
                 let records: Vec<v1::AuditRecord> = matching.collect();
                 let reply = v1::ListAuditReply { records };
                 if !reply.records.is_empty() && replies.send(Ok(reply)).await.is_err() {
@@ -96,19 +114,20 @@ pub async fn list(
 
 fn convert_if_matching(
     group: GroupId,
-    filter: &AuditFilter,
+    (filter, access): (&AuditFilter, &AuditAccess),
     key: &Key,
     record: Record,
 ) -> Option<v1::AuditRecord> {
-    match (key, record) {
-        (Key::Audit(number), Record::Audit(sealed)) if filter.includes(&sealed.record) => {
-            Some(audit_record(group, sealed.record, Some((*number, sealed.seal))))
+    let (record, sealed) = match (key, record) {
+        (Key::Audit(number), Record::Audit(sealed)) => {
+            let SealedRecord { record, seal } = *sealed;
+            (record, Some((*number, seal)))
         }
-        (Key::AuditCount(..), Record::AuditCount(record)) if filter.includes(&record) => {
-            Some(audit_record(group, *record, None))
-        }
-        _ => None,
-    }
+        (Key::AuditCount(..), Record::AuditCount(record)) => (*record, None),
+        _ => return None,
+    };
+    let is_listed = access.allows(&record) && filter.includes(&record, access.project_of(&record.object));
+    is_listed.then(|| audit_record(group, record, sealed))
 }
 
 /// The smallest key after an audit trail key.
@@ -219,8 +238,8 @@ fn groups(context: &Context) -> Vec<GroupId> {
 #[cfg(test)]
 mod tests {
     use covey_state::RequestId;
-    use covey_state::access::{Action, Method, ObjectKind};
-    use covey_state::audit::Outcome;
+    use covey_state::access::{Action, Method};
+    use covey_state::audit::{Operation, Outcome};
 
     use super::*;
 
@@ -237,32 +256,62 @@ mod tests {
             times: 1,
             before: None,
             after: None,
+            operation: None,
         }
     }
 
     #[test]
     fn records_are_filtered_by_time_user_and_object() {
         let filter = |object: &str, by: &str| {
-            AuditFilter::try_from(v1::ListAuditRequest {
+            let request = v1::ListAuditRequest {
                 from_micros: Some(10),
                 until_micros: Some(20),
                 by: by.to_owned(),
                 object: object.to_owned(),
-            })
+                ..v1::ListAuditRequest::default()
+            };
+            AuditFilter::new(request, &Scope::default())
         };
         let fraud = |by, at| record(by, Object::named(ObjectKind::Model, "fraud"), at);
         let one = filter("model/fraud", "ada").unwrap();
-        assert!(one.includes(&fraud("ada", 10)));
-        assert!(!one.includes(&fraud("ada", 20)) && !one.includes(&fraud("ada", 9)));
-        assert!(!one.includes(&fraud("eve", 10)));
-        assert!(!one.includes(&record("ada", Object::named(ObjectKind::Model, "churn"), 10)));
-        assert!(filter("model", "").unwrap().includes(&fraud("eve", 10)));
+        let includes = |record: AuditRecord| one.includes(&record, None);
+        assert!(includes(fraud("ada", 10)));
+        assert!(!includes(fraud("ada", 20)) && !includes(fraud("ada", 9)));
+        assert!(!includes(fraud("eve", 10)));
+        assert!(!includes(record(
+            "ada",
+            Object::named(ObjectKind::Model, "churn"),
+            10
+        )));
+        assert!(filter("model", "").unwrap().includes(&fraud("eve", 10), None));
         assert!(
             filter("modle", "")
                 .unwrap_err()
                 .to_string()
                 .starts_with("object is invalid: `modle`")
         );
+    }
+
+    #[test]
+    fn records_are_filtered_by_operation_and_project_and_local_names_are_resolved() {
+        let filter = |operation: &str| {
+            let request = v1::ListAuditRequest {
+                object: "model/fraud".to_owned(),
+                operation: operation.to_owned(),
+                project: "risk".to_owned(),
+                ..v1::ListAuditRequest::default()
+            };
+            AuditFilter::new(request, &Scope::new("risk")).unwrap()
+        };
+        let old = record("ada", Object::named(ObjectKind::Model, "risk.fraud"), 10);
+        let new = AuditRecord {
+            operation: Some(Operation::new("set alias", "champion to version 2")),
+            ..old.clone()
+        };
+        assert!(filter("set alias").includes(&new, Some("risk")));
+        assert!(!filter("set alias").includes(&new, Some("ads")));
+        assert!(!filter("set alias").includes(&old, Some("risk")));
+        assert!(filter("alter model").includes(&old, Some("risk")));
     }
 
     #[test]

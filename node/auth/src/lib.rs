@@ -20,7 +20,9 @@ mod visibility;
 
 pub use audit_buffer::{AuditBuffer, run_audit_flusher};
 pub use audit_calls::Presented;
-pub use audit_trail::{AuditFilter, list as list_audit, newest as newest_audit, verify as verify_audit};
+pub use audit_trail::{
+    AuditAccess, AuditFilter, list as list_audit, newest as newest_audit, verify as verify_audit,
+};
 pub use authorizer::{Authorizer, ConnectionInfo, Requester};
 pub use files::FileAccess;
 pub use login::{end_login, finish_login, list_issuers, refresh_login, start_login};

@@ -195,7 +195,10 @@ async fn metrics_page(State(admission): State<AdmissionControl>, request: Reques
     let credentials = (request.headers(), request.extensions());
     let visibility = match check_page(&admission.authorizer, "metrics", credentials) {
         Ok(visibility) => visibility,
-        Err(failure) => return error_response(&failure.into()),
+        Err(failure) => {
+            admission::page_rejected(&admission.authorizer, &request, &failure);
+            return error_response(&failure.into());
+        }
     };
     admission.membership.observe();
     let context = &admission.context;

@@ -5,6 +5,7 @@ pub mod external;
 mod load;
 mod masked;
 mod pin;
+mod protection;
 pub mod reference;
 pub mod report;
 
@@ -19,12 +20,11 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::output::CommandOutput;
-use covey_state::registry::{
-    AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
-};
+use covey_state::registry::{AliasMove, FeatureKind, Model, ModelVersion, SignatureField, VersionSpec};
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection, RequestId, Timestamp};
 pub use load::{load, read as read_model};
 pub(crate) use pin::pin;
+pub use protection::{protect, publish_protection};
 
 /// A change of an alias, with its precondition.
 #[derive(Debug, Clone)]
@@ -248,16 +248,6 @@ pub async fn set_alias(context: &Context, caller: &Caller, change: AliasChange) 
     set_alias_with_id(context, caller, caller.next_request_id(), change).await
 }
 
-/// Protects an alias, unprotects it, or approves a move of it.
-pub async fn protect(context: &Context, caller: &Caller, command: ProtectionCommand) -> Result<(), Failure> {
-    let group = context.groups.group_of_name(&command.model);
-    context
-        .groups
-        .propose_unique(caller, group, Command::Protect(command))
-        .await
-        .map(drop)
-}
-
 /// Changes an alias with a given request id, so that a retry changes nothing.
 pub async fn set_alias_with_id(
     context: &Context,
@@ -265,6 +255,7 @@ pub async fn set_alias_with_id(
     id: RequestId,
     change: AliasChange,
 ) -> Result<(), Failure> {
+    protection::check_move(context, caller, &change).await?;
     let group = context.groups.group_of_name(&change.model);
     let AliasChange {
         model,

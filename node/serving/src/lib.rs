@@ -9,6 +9,7 @@
 
 mod adapt;
 mod admission;
+mod approval;
 mod batch_window;
 mod cache;
 mod call;
@@ -67,6 +68,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::supervisor;
+use covey_state::approval::DeploymentChange;
 use covey_state::catalog::Removable;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::{Command, GroupId, NodeId};
@@ -74,6 +76,7 @@ use futures::future::join_all;
 use ractor::{ActorRef, call};
 use tokio::time::Instant;
 
+pub use approval::approve;
 pub use description::describe;
 pub use ensemble::{ModelSelection, PinnedDeployment, select_models};
 pub use health::findings;
@@ -121,6 +124,8 @@ pub async fn apply(
     recommend::check_declaration(context, caller, &spec).await?;
     rollout::check_limits(context, caller, &spec).await?;
     let (name, desired) = (spec.name.clone(), spec.clone());
+    let change = DeploymentChange::Apply(Box::new(spec.clone()));
+    approval::refresh_protection(context, caller, &name, &change).await?;
     context
         .groups
         .propose_unique(caller, GroupId::CONTROL, Command::PutDeployment(spec))
@@ -138,6 +143,7 @@ pub async fn apply(
 
 /// Removes a deployment.
 pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+    approval::refresh_protection(context, caller, &name, &DeploymentChange::Remove).await?;
     catalog_sync::commit(context, caller, Command::Remove(Removable::Deployment, name)).await
 }
 

@@ -8,10 +8,12 @@ use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::approval::DeploymentChange;
 use covey_state::deployment::{DeploymentRecord, Target};
 use covey_state::rollout::RolloutChange;
 use covey_state::{Command, Rejection};
 
+use super::approval::refresh_protection;
 use super::default_service;
 use super::pinned::resolve;
 use super::{fetch_reports, health, with_replicas};
@@ -51,6 +53,7 @@ pub async fn roll_back(
     let version = registry::version(context, caller, &model, to).await?;
     let version = default_service::bind(&context.control.current(), service.as_ref(), version)?;
     health::check_features(context, caller, &version).await?;
+    refresh_protection(context, caller, &name, &DeploymentChange::RollBack(to)).await?;
     revert(
         context,
         caller,
@@ -93,7 +96,7 @@ pub(super) async fn revert(
 }
 
 /// The version that served before `target`. After a rollback this is the serving one, so repeating a rollback changes nothing.
-async fn previous_version(
+pub(super) async fn previous_version(
     context: &Context,
     caller: &Caller,
     record: &DeploymentRecord,

@@ -213,9 +213,10 @@ const ROWS: &[Row] = &[
     row("covey.v1.Access/ListTokens", &[by_service(Describe, Access)]),
     row("covey.v1.Access/GetAccessSettings", &[all(Describe, Access)]),
     row("covey.v1.Access/SetAccessSettings", &[all(Alter, Access)]),
-    row("covey.v1.Audit/ListAudit", &[all(Read, Audit)]),
+    // A role in a project reads the records of that project's objects.
+    row("covey.v1.Audit/ListAudit", &[by_service(Read, Audit)]),
     row("covey.v1.Audit/VerifyAudit", &[all(Read, Audit)]),
-    row("covey.v1.Audit/ListNewestAudit", &[all(Read, Audit)]),
+    row("covey.v1.Audit/ListNewestAudit", &[by_service(Read, Audit)]),
 
     row("covey.v1.Features/ApplyCatalog", &[
         each(Write, Namespace, "entities.namespace"),
@@ -340,9 +341,9 @@ const ROWS: &[Row] = &[
     ]),
     row("covey.v1.Serving/RemoveDeployment", &[to(Alter, Deployment, "name")]),
     row("covey.v1.Serving/ListDeployments", &[some(Describe, Deployment, "name")]),
-    // The audit log attributes the recorded events to the first permission.
     row("covey.v1.Serving/Predict", &[each(Write, View, "record"), to(Predict, Deployment, "deployment")]),
     row("covey.v1.Serving/Recommend", &[to(Predict, Deployment, "deployment")]),
+    row("covey.v1.Serving/ApproveDeployment", &[to(Alter, Deployment, "name")]),
     row("covey.v1.Serving/RollBack", &[to(Alter, Deployment, "name")]),
     row("covey.v1.Serving/SteerRollout", &[to(Alter, Deployment, "name")]),
 

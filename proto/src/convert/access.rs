@@ -238,7 +238,10 @@ pub fn audit_record(group: GroupId, record: AuditRecord, sealed: Option<(u64, Di
         Outcome::Done => "done",
         Outcome::Denied => "denied",
     };
+    let operation = record.operation_or_permission();
     v1::AuditRecord {
+        operation: operation.name,
+        detail: operation.detail,
         group: group.get(),
         number: sealed.map_or(0, |(number, _)| number),
         at_micros: record.at.micros(),

@@ -1,5 +1,6 @@
 //! Deployments.
 
+mod approval;
 mod ensemble;
 mod outputs;
 mod retrieval;
@@ -89,6 +90,10 @@ impl From<DeploymentRecord> for v1::Deployment {
             ..record.scaled.clone().unwrap_or_default()
         });
         Self {
+            approval: record
+                .pending_approval()
+                .cloned()
+                .map(v1::DeploymentApproval::from),
             spec: Some(record.spec.into()),
             revision: record.revision,
             signature: None,

@@ -41,7 +41,7 @@ pub enum Alias {
     #[command(
         after_help = "Examples:\n  covey model alias protect flight_delay champion\n\n\
         One user approves each change, and a different user applies it. Jobs and pipelines cannot change a\n\
-        protected alias."
+        protected alias. A deployment that follows the alias is protected too: approve its changes with --approve."
     )]
     Protect {
         /// Name of the model

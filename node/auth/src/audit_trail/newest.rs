@@ -9,14 +9,21 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::{Key, Record};
 
-use super::{groups, read_head, read_page};
+use super::{AuditAccess, PAGE_SIZE, groups, read_head, read_page};
 
 /// The default and maximum number of records returned.
 const LIMIT_DEFAULT: u32 = 100;
 const LIMIT_MAX: u32 = 1_000;
+/// How many of each group's latest records are searched for a caller that may read only some.
+const SEARCHED_MAX: u64 = 10_000;
 
 /// The latest records, newest first. Requests that are still being aggregated have no record yet.
-pub async fn newest(context: &Context, caller: &Caller, limit: u32) -> Result<Vec<v1::AuditRecord>, Failure> {
+pub async fn newest(
+    context: &Context,
+    caller: &Caller,
+    access: &AuditAccess,
+    limit: u32,
+) -> Result<Vec<v1::AuditRecord>, Failure> {
     if limit > LIMIT_MAX {
         return Err(Failure::invalid(
             "limit",
@@ -29,10 +36,20 @@ pub async fn newest(context: &Context, caller: &Caller, limit: u32) -> Result<Ve
         let Some(book) = read_head(context, caller, group).await? else {
             continue;
         };
-        let from = book.next.saturating_sub(limit.into()).max(book.first);
-        for (key, record) in read_page(context, caller, group, Key::Audit(from)).await? {
-            if let (Key::Audit(number), Record::Audit(sealed)) = (key, record) {
-                newest.push(audit_record(group, sealed.record, Some((number, sealed.seal))));
+        let depth = if access.is_unlimited() {
+            limit.into()
+        } else {
+            SEARCHED_MAX
+        };
+        let first = book.next.saturating_sub(depth).max(book.first);
+        for from in (first..book.next).step_by(PAGE_SIZE) {
+            for (key, record) in read_page(context, caller, group, Key::Audit(from)).await? {
+                if let (Key::Audit(number), Record::Audit(sealed)) = (key, record)
+                    && number < from + PAGE_SIZE as u64
+                    && access.allows(&sealed.record)
+                {
+                    newest.push(audit_record(group, sealed.record, Some((number, sealed.seal))));
+                }
             }
         }
     }

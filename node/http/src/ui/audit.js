@@ -28,7 +28,7 @@ export const audit = {
         'div.tools',
         h('input', {
           type: 'search',
-          placeholder: 'User, action, object or outcome',
+          placeholder: 'User, operation, object or outcome',
           'aria-label': 'Search',
           value: query,
           oninput: search,
@@ -43,12 +43,14 @@ export const audit = {
 
 /** @param {any[]} records */
 function found(records) {
-  const matches = records.filter(({ by, action, object, outcome }) => `${by} ${action} ${object} ${outcome}`.includes(query));
+  const matches = records.filter(({ by, action, operation, object, outcome }) =>
+    `${by} ${action} ${operation} ${object} ${outcome}`.includes(query),
+  );
   if (!matches.length) return empty('No matching records. To list older records, run:', 'covey audit list --since 7d');
   return table(matches, {
     time: ({ atMicros }) => timestamp(atMicros),
     user: ({ by, method }) => [by, ' ', quiet(method)],
-    action: ({ action }) => action,
+    operation: ({ action, operation, detail }) => [operation || action, ' ', quiet(detail ?? '')],
     object: ({ object }) => h('code', object),
     outcome: ({ outcome }) => badge(outcome, outcome === 'done' ? 'good' : 'bad'),
     '#count': ({ times }) => count(times),

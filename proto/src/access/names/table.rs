@@ -41,6 +41,7 @@ pub(super) const NAMES: &[(Form, &[&str])] = &[
     ]),
     // Deployments, monitors and alert rules.
     (Name(Deployment), &[
+        "ApproveDeploymentRequest.name",
         "Alert.deployment", "Alert.monitor", "AlertRule.name", "BatchPrediction.deployment", "DeploymentActivity.deployment",
         "DeploymentSpec.name", "ExportPredictionsRequest.deployment", "FlushDriftRequest.deployment",
         "GetDriftDistributionRequest.deployment", "ListDeploymentsRequest.name", "ListDriftRequest.deployment", "Monitor.deployment",
