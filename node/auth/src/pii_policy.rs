@@ -124,7 +124,7 @@ impl PiiPolicy {
                 .pii_sources(Owner::Response(&Provenance::unknown()), feature);
             sources
                 .iter()
-                .any(|it| !scope.may_read(&Object::named(ObjectKind::Column, &it.to_string())))
+                .any(|it| !scope.may_read(&Object::named(ObjectKind::Column, it.to_string())))
         })
     }
 

@@ -3,6 +3,7 @@
 use covey_cluster::Consistency;
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::deployment::{DefaultService, Deployment, Target};
+use covey_state::ensemble::Ensemble;
 use covey_state::lineage::{Catalog, Provenance, TrainingLineage};
 use covey_state::registry::{ModelVersion, VersionId, VersionSpec};
 use covey_state::{ClusterVersion, Key, Record};
@@ -46,7 +47,8 @@ pub async fn complete(context: &Context, caller: &Caller, spec: &mut VersionSpec
     let (Some((name, version)), None) = (&spec.lineage.dataset, &spec.lineage.training) else {
         return Ok(());
     };
-    if let Some(manifest) = stored_manifest(context, caller, name, *version).await? {
+    let manifest = stored_manifest(context, caller, name, *version).await?;
+    if let Some(manifest) = manifest {
         let provenance = Provenance::of_dataset(&manifest.spec, manifest.service_revision);
         let training = TrainingLineage::new(&manifest, provenance, spec);
         spec.lineage.training = Some(Box::new(training));
@@ -103,7 +105,7 @@ pub async fn of_batch(
 ) -> Result<Provenance, Failure> {
     let mut provenance = of_version(context, caller, &primary.model, primary.number).await?;
     let ensemble = deployment.and_then(|it| it.ensemble.as_ref());
-    let members = ensemble.map(|it| it.members()).unwrap_or_default();
+    let members = ensemble.map(Ensemble::members).unwrap_or_default();
     for (_, member) in members {
         if let Target::Version(number) = member.target {
             provenance.merge(of_version(context, caller, &member.model, number).await?);

@@ -7,6 +7,7 @@ use covey_state::DataType;
 use covey_state::catalog::{Column, FeatureView};
 use covey_state::lineage::{Owner, PiiColumn, Provenance};
 use covey_state::pipeline::PredictInput;
+use covey_state::registry::SignatureField;
 use covey_state::value::embedding;
 
 /// Rejects an unmarked column of `into` that would receive a PII column of the input, an output that derives from PII, or the vector
@@ -47,10 +48,10 @@ pub(super) fn check(
                     .spec
                     .signature
                     .iter()
-                    .map(|field| field.feature()),
+                    .map(SignatureField::feature),
             );
         }
-        if let Some(source) = copied(&column.name).or_else(|| inputs.into_iter().find_map(&read)) {
+        if let Some(source) = copied(&column.name).or_else(|| inputs.into_iter().find_map(read)) {
             let reason = format!(
                 "column `{}` of view `{}` would receive personal data from `{source}`; add `pii: true` to it",
                 column.name, into.name
