@@ -29,6 +29,7 @@ const EXEMPT: &[&str] = &[
     "RemoveRoleBindingRequest.name", "RemoveRoleRequest.name", "ReportRecoveryPointRequest.cluster_id", "RevokeTokenRequest.name",
     "Role.name", "RoleBinding.name", "RunBackupScheduleRequest.name", "SetAutoSplitRequest.name", "SetFenceRequest.cluster_id",
     "SplitNamespaceRequest.name", "Token.name", "DeleteProjectRequest.name", "Project.name",
+    "LoginIssuer.client_id", "LoginIssuer.name",
     // Reports about the whole cluster, which have stored names.
     "ArtifactProblem.name", "AuditRecord.object", "AuditRecord.source", "Cost.name", "GetCostsReply.Idle.object",
     "ListAuditRequest.object", "Upgrade.Change.name",
