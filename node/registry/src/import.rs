@@ -15,7 +15,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::plan::check_name;
+use covey_state::plan::{check_name, check_object_name};
 use covey_state::registry::{
     Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec, component,
 };
@@ -132,7 +132,7 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
 pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Result<VersionSpec, Failure> {
     check_cluster(context)?;
     // The groups validate names too, but would reject a bad alias only after the version is registered.
-    check_name("model", &import.model)?;
+    check_object_name(context.control.current().version(), "model", &import.model)?;
     import
         .alias
         .iter()

@@ -40,6 +40,8 @@ pub struct JobConnection {
     pub secret: Secret,
     /// The cluster's CA certificate, or `None` without TLS.
     pub ca_certificate: Option<Bytes>,
+    /// The job's project, unless it is the default one.
+    pub project: Option<String>,
 }
 
 /// A running job process.
@@ -220,7 +222,11 @@ impl JobConnection {
             found.push((["COVEY_CA", "MLFLOW_TRACKING_SERVER_CERT_PATH"], file));
         }
         let both = |(names, value): ([&str; 2], String)| names.map(|name| (name.to_owned(), value.clone()));
-        found.into_iter().flat_map(both).collect()
+        let project = self
+            .project
+            .clone()
+            .map(|name| ("COVEY_PROJECT".to_owned(), name));
+        found.into_iter().flat_map(both).chain(project).collect()
     }
 }
 
@@ -248,8 +254,10 @@ mod tests {
             url: "https://covey-1:7400".to_owned(),
             secret: Secret::new([7; 32]),
             ca_certificate: None,
+            project: Some("risk".to_owned()),
         };
         let inherited = connection.variables(Path::new(CONTAINER_WORKDIR));
+        assert_eq!(inherited["COVEY_PROJECT"], "risk");
         let files = (&workdir, &["train.py"][..]);
         let line =
             container_command(("docker", "covey-1"), (&program, "train:1"), files, &inherited).join(" ");

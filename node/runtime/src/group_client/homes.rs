@@ -177,20 +177,19 @@ impl GroupClient {
         read_blocking(check, view).await
     }
 
-    /// Checks that a command creates the object `name` in the group of that name, and within the regions of its inputs.
+    /// Checks that a command creates the object `name` in the group of that name, from inputs that its project may use, and within
+    /// their regions.
     pub(super) async fn check_creation(
         &self,
         caller: &Caller,
         (group, name): (GroupId, &str),
         command: &Command,
     ) -> Result<(), Failure> {
-        let catalog = self.await_qualifier(caller, name).await?;
-        let is_label = matches!(command, Command::SubmitJob { .. });
-        if let Some(project) = catalog.unknown_qualifier(name)
-            && !is_label
-            && catalog.version() >= ClusterVersion::V3
-        {
-            return Err(Failure::not_found("project", project));
+        let mut catalog = self.await_qualifier(caller, name).await?;
+        if check_references(&catalog, command).is_err() {
+            // This node may not know of a new share yet.
+            catalog = self.sync_catalog(caller).await?;
+            check_references(&catalog, command)?;
         }
         if name.contains(SEPARATOR) && self.group_of_name(name) != group {
             // The caller chose the group before this node knew the project. A retry finds the right one.
@@ -201,6 +200,17 @@ impl GroupClient {
         }
         self.check_flows(caller, Flow::of_command(command)).await
     }
+}
+
+/// Rejects a definition whose project does not exist, or that refers to an object that its project may not use.
+fn check_references(catalog: &ControlState, command: &Command) -> Result<(), Rejection> {
+    if catalog.version() < ClusterVersion::V3 {
+        return Ok(());
+    }
+    let definitions = command.qualified_definitions();
+    definitions
+        .iter()
+        .try_for_each(|it| it.check(&catalog.access.rules))
 }
 
 /// The object that a command creates in a data group. Other commands need a record that is in the right group already, or a

@@ -10,6 +10,7 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::deployment::Target;
 use covey_state::ensemble::{Ensemble, Member};
 use covey_state::pipeline::Stage;
+use covey_state::project::{local_name, project_of};
 use covey_state::registry::{ModelVersion, component};
 use covey_state::value::embedding;
 use covey_state::{Key, Record, Timestamp};
@@ -73,12 +74,19 @@ async fn writers(
     };
     let (catalog, mut found) = (context.control.current(), Vec::new());
     for pipeline in catalog.pipelines.values() {
-        let Some(predict) = &pipeline.predict else {
+        let is_own = project_of(&pipeline.name) == project_of(name);
+        let Some(predict) = pipeline.predict.as_ref().filter(|_| is_own) else {
             continue;
         };
         let view = predict.into.as_str();
+        let local = local_name(view);
+        // The features of a shared view with the same local name have the same prefix.
+        let is_distinct = manifest
+            .view_versions
+            .keys()
+            .all(|it| it == view || local_name(it) != local);
         let is_source = match input.rsplit_once("__") {
-            Some((prefix, _)) => prefix == view || prefix.ends_with(&format!("__{view}")),
+            Some((prefix, _)) => is_distinct && (prefix == local || prefix.ends_with(&format!("__{local}"))),
             None => manifest.spec.spine.view() == Some(view),
         };
         if is_source {

@@ -1,4 +1,4 @@
-//! Converts a job or pipeline run to a tracking run.
+//! Converts a job or pipeline run to a tracking run. The run is in the same project, so it has local names.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use covey_runtime::error::Failure;
 use covey_state::job::{Job, JobState};
 use covey_state::lineage::is_class_metric;
 use covey_state::pipeline::{PipelineRun, Stage};
+use covey_state::project::{Scope, local_name, project_of};
 use covey_state::tracking::{
     BATCH_MAX, Batch, DatasetInput, Links, MetricValue, Point, Run, RunChange, RunKind, RunPart, RunSpec,
     RunStatus, RunUpdate, TrackingCommand,
@@ -79,11 +80,15 @@ impl TrackedRun {
             .metrics
             .iter()
             .map(|(name, value)| point(name, *value, job.step));
-        let mut tags = BTreeMap::from([("covey.job".to_owned(), job.id.clone())]);
+        let name = Scope::new(project_of(&job.spec.model)).display_label(&job.id);
+        let mut tags = BTreeMap::from([("covey.job".to_owned(), name.to_owned())]);
         let end = match &job.state {
             JobState::Pending | JobState::Running => None,
             JobState::Succeeded { version } => {
-                tags.insert("covey.model".to_owned(), format!("{}/{version}", job.spec.model));
+                tags.insert(
+                    "covey.model".to_owned(),
+                    format!("{}/{version}", local_name(&job.spec.model)),
+                );
                 if job.spec.is_training() {
                     tags.insert("covey.metrics".to_owned(), METRICS_NOTE.to_owned());
                 }
@@ -100,13 +105,13 @@ impl TrackedRun {
         };
         Self {
             id: job_run_id(&job.id),
-            name: job.id.clone(),
+            name: name.to_owned(),
             user: job.submitted_by.clone(),
             started_at: job.submitted_at,
             params: params_of(job),
             tags,
             points: losses.chain(metrics).collect(),
-            dataset: dataset(&job.spec.dataset, job.spec.dataset_version),
+            dataset: dataset(local_name(&job.spec.dataset), job.spec.dataset_version),
             end: end.map(|status| (status, job.updated_at)),
             child: None,
         }
@@ -115,7 +120,7 @@ impl TrackedRun {
     fn from_pipeline_run(run: &PipelineRun) -> Self {
         let (pipeline, name) = (&run.pipeline, format!("{}/{}", run.pipeline.name, run.number));
         let mut tags = BTreeMap::from([
-            ("covey.pipeline".to_owned(), pipeline.name.clone()),
+            ("covey.pipeline".to_owned(), local_name(&pipeline.name).to_owned()),
             ("covey.trigger".to_owned(), run.trigger.clone()),
         ]);
         let (mut points, mut status) = (Vec::new(), RunStatus::Finished);
@@ -131,7 +136,7 @@ impl TrackedRun {
             | Stage::Kept { candidate, evidence } => {
                 tags.insert(
                     "covey.model".to_owned(),
-                    format!("{}/{candidate}", pipeline.model),
+                    format!("{}/{candidate}", local_name(&pipeline.model)),
                 );
                 points.push(Point {
                     metric: pipeline.gate_metric.clone(),
@@ -151,16 +156,16 @@ impl TrackedRun {
             }
         }
         let params = [
-            ("algorithm", &pipeline.algorithm),
-            ("dataset", &pipeline.dataset),
-            ("model", &pipeline.model),
+            ("algorithm", pipeline.algorithm.as_str()),
+            ("dataset", local_name(&pipeline.dataset)),
+            ("model", local_name(&pipeline.model)),
         ];
         Self {
             id: short_id(Digest::of(format!("pipeline/{name}").as_bytes()), RunKind::Run),
             user: String::new(),
             started_at: run.started_at,
             params: params
-                .map(|(name, text)| (name.to_owned(), text.clone()))
+                .map(|(name, text)| (name.to_owned(), text.to_owned()))
                 .to_vec(),
             tags,
             points,
@@ -168,7 +173,7 @@ impl TrackedRun {
             end: run.stage.is_final().then_some((status, run.updated_at)),
             // The pipeline gives its job this id.
             child: (run.stage.rank() > 0).then(|| job_run_id(&format!("{}-{}", pipeline.name, run.number))),
-            name,
+            name: local_name(&name).to_owned(),
         }
     }
 
@@ -299,10 +304,10 @@ fn params_of(job: &Job) -> Vec<(String, String)> {
         .iter()
         .map(|(name, text)| (name.clone(), text.clone()));
     let mut params: BTreeMap<String, String> = numbers.chain(strings).collect();
-    params.insert("model".to_owned(), spec.model.clone());
+    params.insert("model".to_owned(), local_name(&spec.model).to_owned());
     match &spec.batch {
         Some(batch) => {
-            params.insert("deployment".to_owned(), batch.deployment.clone());
+            params.insert("deployment".to_owned(), local_name(&batch.deployment).to_owned());
             params.insert("rows".to_owned(), batch.rows.to_string());
         }
         None => {

@@ -161,10 +161,12 @@ async fn create_api_access(
     };
     token::create(&claim.context, &claim.job, program, secret).await?;
     let url = format!("{scheme}://{}", config.api_advertise);
+    let catalog = claim.context.control.current();
     Ok(JobConnection {
         url,
         secret: secret.clone(),
         ca_certificate: authority,
+        project: catalog.qualifier(&claim.job.id).map(|it| it.name.clone()),
     })
 }
 

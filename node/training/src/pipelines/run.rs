@@ -10,6 +10,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::job::{Job, JobSpec, JobState};
 use covey_state::pipeline::{FinishGate, GateResult, Pipeline, PipelineRun, Stage};
+use covey_state::project::local_name;
 use covey_state::registry::ModelVersion;
 use covey_state::{ClusterVersion, Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
@@ -385,10 +386,10 @@ pub fn build_job_spec(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
     let Some(mut program) = pipeline.run.clone() else {
         return training;
     };
-    let dataset = format!("{}@{dataset_version}", training.dataset);
+    let dataset = format!("{}@{dataset_version}", local_name(&training.dataset));
     let variables = [
         ("COVEY_DATASET", dataset),
-        ("COVEY_MODEL", pipeline.model.clone()),
+        ("COVEY_MODEL", local_name(&pipeline.model).to_owned()),
     ];
     program
         .environment
