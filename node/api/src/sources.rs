@@ -77,7 +77,7 @@ fn authorize_locations(visibility: &Visibility, source: &v1::Source) -> Result<(
     let others = catalog.into_iter().chain(registry).filter(|url| !url.is_empty());
     locations::authorize(
         visibility,
-        project_of(&source.name),
+        project_of(&source.view),
         others.chain([source.from.as_str()]),
     )
 }

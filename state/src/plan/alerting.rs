@@ -96,6 +96,13 @@ fn put(draft: &mut Draft<'_>, rule: &AlertRule) -> Result<(), PlanError> {
 
 fn check(rule: &AlertRule, version: ClusterVersion) -> Result<(), Rejection> {
     check_object_name(version, "name", &rule.name)?;
+    let is_in_project = rule.name.contains(crate::project::SEPARATOR);
+    ensure(!(is_in_project && rule.watch.is_cluster_wide()), "watch", || {
+        format!(
+            "`{}` concerns the whole cluster; declare the rule in the default project",
+            rule.watch.name()
+        )
+    })?;
     check_text("of", &rule.of)?;
     check_limit(rule.receivers.len(), RECEIVERS_MAX, "receivers of an alert rule")?;
     rule.receivers

@@ -8,7 +8,7 @@ use covey_state::source::Source;
 /// The node's allowlist. A project's source is also limited to its own directory and the project's locations, because a member can
 /// write metadata that names another project's files.
 pub(super) fn readable(context: &Context, source: &Source) -> Vec<Address> {
-    let (allowed, project) = (&context.config.allowed_sources, project_of(&source.name));
+    let (allowed, project) = (&context.config.allowed_sources, project_of(&source.view));
     if project == DEFAULT_PROJECT {
         return allowed.clone();
     }

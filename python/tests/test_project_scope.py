@@ -1,0 +1,289 @@
+"""Two projects use the same names on one node, each through one role, and neither sees the other."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import subprocess
+import time
+import urllib.error
+import urllib.request
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from test_changes import CAPS, cli, deploy_first_version
+
+import covey
+from covey.node import find_binary
+
+# The other project. Its name must not reach a member of `risk`.
+MARKER = "marker"
+RULE = {"name": "slow", "watch": "latency", "limit": 1, "repeatMicros": 3_600_000_000}
+# Each list, and whether the other project has something in it.
+LISTS = {
+    "Features/GetCatalog": True,
+    "Features/ListDatasets": True,
+    "Registry/ListModels": True,
+    "Registry/ListVersions": True,
+    "Training/ListJobs": True,
+    "Serving/ListDeployments": True,
+    "Monitoring/ListMonitors": True,
+    "Monitoring/ListDrift": False,
+    "Monitoring/ListAlerts": False,
+    "Monitoring/ListPipelines": False,
+    "Monitoring/ListPipelineRuns": False,
+    "Alerting/ListAlertRules": True,
+    "Tracking/ListExperiments": True,
+    "Tracking/SearchRuns": True,
+    "Definitions/GetLineage": True,
+    "Projects/ListProjects": True,
+    "Cluster/GetActivity": True,
+    "Cluster/Examine": False,
+    "Cluster/ListNamespaces": False,
+    "Admin/GetNode": True,
+}
+
+
+@dataclass(frozen=True)
+class Caller:
+    """Calls the API over HTTP with a token, and optionally selects a project."""
+
+    endpoint: str
+    token: str
+    project: str = ""
+    request_id: str = ""
+
+    def send(self, path: str, body: object = None) -> tuple[int, str]:
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
+        headers |= {"covey-project": self.project} if self.project else {}
+        headers |= {"covey-request-id": self.request_id} if self.request_id else {}
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(f"http://{self.endpoint}/{path}", data, headers)
+        try:
+            with urllib.request.urlopen(request, timeout=60) as response:  # noqa: S310 (the node is ours)
+                return response.status, response.read().decode()
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code, error.read().decode()
+
+    def call(self, method: str, **fields: object) -> Any:
+        status, text = self.send(f"covey.v1.{method}", fields)
+        assert status == 200, f"{method}: {text}"
+        return json.loads(text)
+
+    def fails(self, expected: int, method: str, **fields: object) -> str:
+        status, text = self.send(f"covey.v1.{method}", fields)
+        assert status == expected, f"{method}: {text}"
+        return str(json.loads(text)["message"])
+
+    def create_token(self, name: str, role: str, project: str = "") -> Caller:
+        secret = os.urandom(32)
+        self.call("Access/CreateToken", **token_fields(name, role, project, secret))
+        return Caller(self.endpoint, f"covey_{secret.hex()}")
+
+    def connect(self) -> covey.Client:
+        return covey.connect(self.endpoint, token=self.token, timeout=60)
+
+    def run(self, *words: str) -> str:
+        command = [find_binary(), *words, "--endpoint", self.endpoint, "--token", self.token]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+
+def token_fields(name: str, role: str, project: str, secret: bytes = b"unused") -> dict[str, object]:
+    digest, expiry = hashlib.sha256(secret).hexdigest(), int((time.time() + 3_600) * 1e6)
+    return {"name": name, "role": role, "project": project, "secretSha256": digest, "expiresAtMicros": expiry}
+
+
+@dataclass(frozen=True)
+class Teams:
+    root: Caller
+    risk: Caller
+    other: Caller
+    lake: Path
+
+
+@pytest.fixture(scope="module")
+def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
+    """Both projects have gone from definitions to a monitored deployment named `risk`."""
+    directory = tmp_path_factory.mktemp("teams")
+    lake = directory / "lake"
+    for name in ("risk", "risky", MARKER):
+        (lake / name).mkdir(parents=True)
+    options = [word for name in ("risk", "risky", MARKER) for word in ("--allow-source", str(lake / name))]
+    with covey.start(directory / "node", timeout=60, options=options) as client:
+        assert client.node
+        root = Caller(
+            client.node.endpoint, cli(client, "token", "create", "root", "--role", "admin")["token"]
+        )
+        cli(client, "auth", "enable", "--token", root.token)
+        members = []
+        for number, name in enumerate(("risk", MARKER)):
+            root.call("Projects/ApplyProject", project={"name": name, "locations": [str(lake / name)]})
+            member = root.create_token(f"team-{number}", "engineer", name)
+            with member.connect() as team:
+                deploy_first_version(team)
+                team.apply(covey.Monitor(name="drift", deployment="risk", window="1d"))
+                team.predict("risk", {"id": [1], "amount": [5.0]})
+            member.call("Alerting/ApplyAlertRule", rule=RULE)
+            member.call("Tracking/CreateRun")
+            members.append(member)
+        yield Teams(root, members[0], members[1], lake)
+
+
+@pytest.mark.parametrize("method", LISTS)
+def test_a_list_names_nothing_of_another_project(teams: Teams, method: str) -> None:
+    for project in ("", "*", "default"):
+        assert MARKER not in json.dumps(replace(teams.risk, project=project).call(method)), project
+    if LISTS[method]:
+        assert MARKER in json.dumps(replace(teams.root, project="*").call(method))
+
+
+def test_metrics_omit_other_projects(teams: Teams) -> None:
+    (_, own), (_, everything) = teams.risk.send("metrics"), teams.root.send("metrics")
+    assert 'deployment="risk.risk"' in own
+    assert f"{MARKER}.risk" not in own
+    assert f'deployment="{MARKER}.risk"' in everything
+
+
+def test_responses_have_the_names_of_the_selected_project(teams: Teams) -> None:
+    def models(caller: Caller) -> list[str]:
+        return sorted(each["name"] for each in caller.call("Registry/ListModels").get("models", []))
+
+    assert models(teams.risk) == models(replace(teams.root, project="risk")) == ["risk"]
+    assert models(teams.root) == []
+    assert models(replace(teams.root, project="*")) == [f"{MARKER}.risk", "risk.risk"]
+    edges = teams.risk.call("Definitions/GetLineage", object="view/cards")["edges"]
+    assert {"object": "column/cards.cap", "dependsOn": "view/cards"} in edges
+    assert teams.risk.send("v2/models/risk/ready")[0] == 200
+    assert teams.risk.send(f"v2/models/{MARKER}.risk/ready")[0] == 403
+
+
+def test_a_foreign_project_is_denied_like_an_unknown_one(teams: Teams) -> None:
+    foreign, unknown = (
+        replace(teams.risk, project=name).fails(403, "Registry/ListModels").replace(name, "NAME")
+        for name in (MARKER, "missing")
+    )
+    assert foreign == unknown
+    replace(teams.root, project="missing").fails(404, "Registry/ListModels")
+    assert "covey-project" in replace(teams.root, project="A b").fails(400, "Registry/ListModels")
+    teams.risk.fails(403, "Registry/GetVersion", model=f"{MARKER}.risk", number=1)
+    view = {"name": "stolen", "entity": f"{MARKER}.card"}
+    teams.risk.fails(403, "Features/ApplyCatalog", views=[view])
+
+
+def test_request_ids_and_producers_are_separate_in_each_project(teams: Teams) -> None:
+    request_id, ids = str(uuid.uuid4()), []
+    for value, member in enumerate((teams.risk, teams.other)):
+        retrying = replace(member, request_id=request_id)
+        first, again = (retrying.call("Tracking/CreateExperiment", name="same.id") for _ in range(2))
+        assert first["name"] == "same.id"
+        assert first["id"] == again["id"]
+        ids.append(first["id"])
+        cells = {
+            "id": {"int64Value": 9_000},
+            "cap": {"float64Value": value + 1},
+            "age": {"int32Value": 3},
+            "event_time": {"timestampMicros": 1_735_689_600_000_000},
+        }
+        rows = {"columns": [{"name": name, "values": [cell]} for name, cell in cells.items()]}
+        member.call("Features/Push", view="cards", rows=rows, producer="loader", sequence=1)
+        with member.connect() as team:
+            read = team.features("risk", {"id": [9_000], "amount": [1.0]})
+            assert read["cards__cap"].to_pylist() == [value + 1]
+    assert ids[0] != ids[1]
+
+
+def test_a_run_is_authorized_by_its_experiment(teams: Teams) -> None:
+    run = teams.other.call("Tracking/CreateRun")
+    assert teams.other.call("Tracking/GetRun", run=run["id"])["experiment"] == "Default"
+    teams.risk.fails(404, "Tracking/GetRun", run=run["id"])
+    teams.risk.fails(404, "Tracking/LogBatch", run=run["id"], experiment="Default", tags={"a": "b"})
+
+
+def test_a_project_admin_manages_only_tokens_of_its_project(teams: Teams) -> None:
+    teams.root.create_token("app", "viewer")
+    admin = teams.root.create_token("lead", "admin", "risk")
+    app = admin.create_token("app", "service")
+    assert app.call("Access/WhoAmI")["project"] == "risk"
+    listed = {each["name"] for each in admin.call("Access/ListTokens")["tokens"]}
+    assert {"lead", "risk.app", "team-0"} <= listed
+    assert not listed & {"root", "app", "team-1"}
+    admin.fails(403, "Access/CreateToken", **token_fields("spy", "viewer", MARKER))
+    teams.risk.fails(403, "Access/CreateToken", **token_fields("more", "viewer", "risk"))
+    teams.root.call("Access/ApplyRole", role={"name": "runner", "grants": [grant("run", "job", "*")]})
+    assert "run job" in admin.fails(403, "Access/CreateToken", **token_fields("code", "runner", "risk"))
+    admin.fails(404, "Access/RevokeToken", name="team-1")
+    assert admin.call("Access/RevokeToken", name="app")["name"] == "risk.app"
+    app.fails(401, "Access/WhoAmI")
+    teams.risk.fails(403, "Registry/ProtectAlias", model="risk", alias="next")
+    admin.call("Registry/ProtectAlias", model="risk", alias="next")
+
+
+def test_sources_and_alert_rules_stay_within_the_project(teams: Teams) -> None:
+    def source(directory: str) -> dict[str, object]:
+        return {
+            "name": "drop",
+            "view": "cards",
+            "from": str(teams.lake / directory),
+            "everyMicros": 60_000_000,
+        }
+
+    for directory in ("risky", MARKER, f"risk/../{MARKER}"):
+        assert "`locations`" in teams.risk.fails(403, "Sources/ApplySource", source=source(directory))
+    teams.risk.call("Sources/ApplySource", source=source("risk"))
+    assert [each["source"]["name"] for each in teams.risk.call("Sources/ListSources")["sources"]] == ["drop"]
+    assert teams.other.call("Sources/ListSources") == {}
+    teams.other.fails(403, "Sources/RemoveSource", name="risk.drop")
+    teams.risk.call("Sources/RemoveSource", name="drop")
+    teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"receivers": ["oncall"]})
+    teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"name": "default.slow"})
+    assert "watch" in teams.risk.fails(400, "Alerting/ApplyAlertRule", rule=RULE | {"watch": "disk"})
+
+
+def grant(action: str, kind: str, name: str) -> dict[str, list[str]]:
+    return {"actions": [action], "kinds": [kind], "names": [name]}
+
+
+def test_permission_to_predict_includes_the_schema_and_nothing_else(teams: Teams) -> None:
+    role = {"name": "scorer", "grants": [grant("predict", "deployment", "risk")]}
+    teams.root.call("Access/ApplyRole", role=role)
+    scorer = teams.root.create_token("scorer", "scorer", "risk")
+    catalog = scorer.call("Features/GetCatalog")
+    assert [each["name"] for each in catalog["services"]] == ["risk"]
+    assert [each["definition"]["name"] for each in catalog["views"]] == ["cards"]
+    assert [each["name"] for each in catalog["entities"]] == ["card"]
+    spec = scorer.call("Registry/GetVersion", model="risk", alias="live")["spec"]
+    assert {"signature", "service"} <= spec.keys() <= {"signature", "service", "serviceRevision"}
+    assert "prediction" in scorer.run("predict", "risk", "--row", "id=1,amount=5", "--output", "json")
+    scorer.fails(403, "Training/ListJobs")
+
+
+def test_replacing_a_monitor_needs_permission_on_its_deployment(teams: Teams) -> None:
+    teams.root.call("Access/ApplyRole", role={"name": "own", "grants": [grant("alter", "deployment", "own")]})
+    limited = teams.root.create_token("own", "own", "risk")
+    monitor = teams.risk.call("Monitoring/ListMonitors")["monitors"][0] | {"deployment": "own"}
+    assert "another name" in limited.fails(403, "Monitoring/ApplyMonitor", monitor=monitor)
+    assert limited.call("Monitoring/ListMonitors") == {}
+
+
+def test_a_shared_view_is_in_the_catalog_and_its_dependents_stay_hidden(teams: Teams) -> None:
+    with teams.risk.connect() as owner:
+        owner.apply(covey.FeatureView(name="caps", entity="card", columns=[covey.Column("cap", "float64")]))
+        owner.push("caps", CAPS[["id", "cap"]][:3], event_time="2024-12-01")
+    service = {"name": "borrowed", "views": [{"view": "risk.caps"}]}
+    teams.other.fails(403, "Features/ApplyCatalog", services=[service])
+    teams.risk.call("Projects/ShareView", share={"view": "caps", "projects": [MARKER]})
+    teams.other.call("Features/ApplyCatalog", services=[service])
+    views = {each["definition"]["name"] for each in teams.other.call("Features/GetCatalog")["views"]}
+    assert views == {"cards", "payments", "risk.caps"}
+    status, text = teams.risk.send("covey.v1.Definitions/DeleteView", {"name": "caps"})
+    assert status != 200
+    assert "(hidden)" in text
+    assert "borrowed" not in text
