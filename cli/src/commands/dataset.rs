@@ -279,12 +279,17 @@ async fn verify(client: &Client, dataset: VersionedName, output: Output) -> Resu
         .with("identical", reply.identical)
         .with("recorded sha256", reply.recorded_sha256)
         .with("rebuilt sha256", reply.rebuilt_sha256)
+        .with("compared", if reply.compared_by_row { "rows" } else { "bytes" })
         .print(output);
     if reply.identical {
         return Ok(());
     }
     Err(CliError::rejected(
-        "the bytes differ",
+        if reply.compared_by_row {
+            "the rows differ"
+        } else {
+            "the bytes differ"
+        },
         "the history that it read may have expired; inspect the recorded version with `covey dataset download`",
     ))
 }

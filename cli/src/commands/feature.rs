@@ -103,7 +103,8 @@ pub enum Feature {
     DeadLetters(dead_letters::DeadLetters),
     /// Permanently erase the stored data of one or more entities
     #[command(after_help = "Examples:\n  \
-        covey feature erase --entity card_id=4711\n  \
+        covey feature erase --entity card_id=4711 --dry-run\n  \
+        covey feature erase --entity card_id=4711 --rewrite-datasets\n  \
         covey feature erase --entity card_id=4711 --replace-backups /backups/fraud\n  \
         covey feature erase --file leavers.csv --output json\n\n\
         Deletes the entities' rows, history, window aggregates, dead letters and logged predictions, and\n\

@@ -58,6 +58,20 @@ impl FeaturesApi {
         arrow_table::unpack((&self.ctx.memory.requests, caller), field, table)
     }
 
+    /// Erases the entities in a request's table, or plans that.
+    async fn erase(
+        &self,
+        request: Request<Option<v1::Table>>,
+        options: erasure::Options,
+    ) -> Result<Response<v1::EraseEntitiesReply>, Status> {
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let mut entities = request.into_inner();
+        self.unpack(&caller, "entities", &mut entities)?;
+        let entities = TableRows::from_wire("entities", entities.unwrap_or_default())?;
+        let reply = erasure::erase(&self.ctx, &caller, &entities, options, &visibility).await?;
+        Ok(Response::new(reply))
+    }
+
     /// The routes of the online reads, which [`Self::server`] does not serve.
     pub fn online_routes(ctx: Context) -> axum::Router {
         covey_http::online::routes(ctx, vectors::read)
@@ -297,7 +311,7 @@ impl Features for FeaturesApi {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let v1::VerifyDatasetRequest { name, version } = request.into_inner();
         let manifest = dataset::manifest(&self.ctx, &caller, &name, (version > 0).then_some(version)).await?;
-        let rebuilt = dataset::rebuild(&self.ctx, &caller, &manifest).await?;
+        let (identical, rebuilt) = dataset::verify(&self.ctx, &caller, &manifest).await?;
         // A hash would let the caller test guesses of the hidden values.
         let is_visible = pii_policy
             .hidden_in_dataset(&self.ctx, &caller, &manifest)
@@ -308,9 +322,10 @@ impl Features for FeaturesApi {
             false => String::new(),
         };
         Ok(Response::new(v1::VerifyDatasetReply {
-            identical: rebuilt == manifest.content,
+            identical,
             recorded_sha256: mask(manifest.content),
-            rebuilt_sha256: mask(rebuilt),
+            rebuilt_sha256: rebuilt.map(mask).unwrap_or_default(),
+            compared_by_row: rebuilt.is_none(),
         }))
     }
 
@@ -412,13 +427,30 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::EraseEntitiesRequest>,
     ) -> Result<Response<v1::EraseEntitiesReply>, Status> {
-        let caller = Caller::of(&request);
-        let mut entities = request.into_inner().entities;
-        self.unpack(&caller, "entities", &mut entities)?;
-        let entities = TableRows::from_wire("entities", entities.unwrap_or_default())?;
-        Ok(Response::new(
-            erasure::erase(&self.ctx, &caller, &entities).await?,
-        ))
+        self.erase(request.map(|it| it.entities), erasure::Options::default())
+            .await
+    }
+
+    async fn erase_and_rewrite(
+        &self,
+        request: Request<v1::EraseEntitiesRequest>,
+    ) -> Result<Response<v1::EraseEntitiesReply>, Status> {
+        let options = erasure::Options {
+            dry_run: false,
+            rewrite_datasets: true,
+        };
+        self.erase(request.map(|it| it.entities), options).await
+    }
+
+    async fn plan_erasure(
+        &self,
+        request: Request<v1::PlanErasureRequest>,
+    ) -> Result<Response<v1::EraseEntitiesReply>, Status> {
+        let options = erasure::Options {
+            dry_run: true,
+            rewrite_datasets: request.get_ref().rewrite_datasets,
+        };
+        self.erase(request.map(|it| it.entities), options).await
     }
 }
 

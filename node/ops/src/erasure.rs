@@ -32,7 +32,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::access::ObjectKind;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::suppression::SuppressionLevel;
 use covey_state::{ClusterVersion, Rejection};
 
@@ -41,6 +41,15 @@ use report::Report;
 use target::Target;
 
 pub use purge::{purge_local, run_purger};
+
+/// The kinds of objects that an erasure needs the permission to alter.
+const ALTERED_KINDS: [ObjectKind; 5] = [
+    ObjectKind::Entity,
+    ObjectKind::View,
+    ObjectKind::Deployment,
+    ObjectKind::Dataset,
+    ObjectKind::Job,
+];
 
 /// How to erase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -85,6 +94,12 @@ pub async fn erase(
     options: Options,
     visibility: &Visibility,
 ) -> Result<v1::EraseEntitiesReply, Failure> {
+    if caller.lists_all_projects() {
+        // A role that is limited to the default project has been authorized only for that one.
+        for kind in ALTERED_KINDS {
+            visibility.require(Action::Alter, Object::all(kind))?;
+        }
+    }
     // An erasure must search the home of every project.
     let catalog = ctx.groups.sync_catalog(caller).await?;
     check_cluster(catalog.version(), options)?;

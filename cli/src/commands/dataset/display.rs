@@ -81,6 +81,10 @@ pub(super) fn card(manifest: &v1::DatasetManifest) -> Card {
         .with("sha256", manifest.content_sha256.clone())
         .with("built", timestamp_json(manifest.created_at_micros))
         .with(
+            "rewritten from",
+            covey_cli_core::output::version(manifest.rewritten_from),
+        )
+        .with(
             "erased",
             timestamp_json(manifest.erased_at_micros.unwrap_or_default()),
         )

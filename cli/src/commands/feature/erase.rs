@@ -34,8 +34,21 @@ pub struct Erase {
     /// Also drop pushed rows of the entities whose event time is not after the erasure, as sources always do
     #[arg(long)]
     suppress_pushes: bool,
+    /// List what would be erased and what would remain, and change nothing
+    #[arg(long, conflicts_with = "replace_backups")]
+    dry_run: bool,
+    /// Replace each affected training set with a new version without the entities' rows, instead of only erasing it
+    #[arg(long)]
+    rewrite_datasets: bool,
     #[command(flatten)]
     key: KeyFile,
+}
+
+/// What a report describes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Erased,
+    DryRun,
 }
 
 impl Erase {
@@ -53,6 +66,18 @@ impl Erase {
         };
         let batch = rows.read(join_key_types(&catalog(client).await?))?;
         let entities = Some(table::to_wire(batch.names, batch.columns));
+        if self.dry_run {
+            let request = with_long_timeout(v1::PlanErasureRequest {
+                entities,
+                rewrite_datasets: self.rewrite_datasets,
+            });
+            let reply = client.features().plan_erasure(request).await?.into_inner();
+            print(&reply, Mode::DryRun, output);
+            print_notice(
+                "dry run: nothing was changed; the erasure would also add the entities to the suppression list",
+            );
+            return Ok(());
+        }
         if self.suppress_pushes {
             let request = v1::SuppressPushesRequest {
                 entities: entities.clone(),
@@ -63,8 +88,11 @@ impl Erase {
                 .await?;
         }
         let request = with_long_timeout(v1::EraseEntitiesRequest { entities });
-        let reply = client.features().erase_entities(request).await?.into_inner();
-        print(&reply, output);
+        let reply = match self.rewrite_datasets {
+            true => client.features().erase_and_rewrite(request).await?,
+            false => client.features().erase_entities(request).await?,
+        };
+        print(reply.get_ref(), Mode::Erased, output);
         match backups {
             Some(backups) => backups.run(client).await,
             None => {
@@ -77,8 +105,11 @@ impl Erase {
     }
 }
 
-fn print(reply: &v1::EraseEntitiesReply, output: Output) {
-    let mut erased = Listing::new(&["erased", "of", "count"]);
+fn print(reply: &v1::EraseEntitiesReply, mode: Mode, output: Output) {
+    let mut erased = match (mode, output == Output::Json) {
+        (Mode::DryRun, false) => Listing::new(&["would erase", "of", "count"]),
+        (Mode::DryRun, true) | (Mode::Erased, _) => Listing::new(&["erased", "of", "count"]),
+    };
     for item in &reply.erased {
         erased.row([
             item.kind.clone().into(),
@@ -89,18 +120,52 @@ fn print(reply: &v1::EraseEntitiesReply, output: Output) {
     if output == Output::Json {
         let node = |node: &v1::CleanedNode| json!({"node": node.node, "obstacle": node.obstacle});
         let nodes: Vec<_> = reply.nodes.iter().map(node).collect();
-        return print_json(&json!({"erased": erased.json(), "left": reply.left, "nodes": nodes}));
+        let rewrite = |it: &v1::RewrittenDataset| {
+            let version = (it.version > 0).then_some(it.version);
+            json!({"dataset": it.dataset, "from_version": it.from_version, "version": version, "removed_rows": it.removed_rows})
+        };
+        let rewritten: Vec<_> = reply.rewritten.iter().map(rewrite).collect();
+        return print_json(&json!({
+            "dry_run": mode == Mode::DryRun,
+            "erased": erased.json(),
+            "rewritten": rewritten,
+            "left": reply.left,
+            "unsearched": reply.unsearched,
+            "nodes": nodes,
+        }));
     }
     erased.print(output);
+    for rewrite in &reply.rewritten {
+        print_notice(&describe_rewrite(rewrite, mode));
+    }
     for remaining in &reply.left {
         print_notice(&format!("not erased: {remaining}"));
     }
+    for place in &reply.unsearched {
+        print_notice(&format!("not searched: {place}"));
+    }
+    print_nodes(reply);
+}
+
+fn describe_rewrite(rewrite: &v1::RewrittenDataset, mode: Mode) -> String {
+    let (name, from, rows) = (&rewrite.dataset, rewrite.from_version, rewrite.removed_rows);
+    let new = match mode {
+        Mode::Erased => format!("`{name}@{}` continues", rewrite.version),
+        Mode::DryRun => "a new version would continue".to_owned(),
+    };
+    match rows {
+        0 => format!("{new} `{name}@{from}` with the same examples"),
+        rows => format!("{new} `{name}@{from}` without {rows} of its examples"),
+    }
+}
+
+fn print_nodes(reply: &v1::EraseEntitiesReply) {
     let (done, pending): (Vec<_>, Vec<_>) = reply.nodes.iter().partition(|node| node.obstacle.is_empty());
     if !done.is_empty() {
         let done: Vec<&str> = done.iter().map(|node| node.node.as_str()).collect();
-        let exception = match reply.left.is_empty() {
+        let exception = match reply.left.is_empty() && reply.unsearched.is_empty() {
             true => "",
-            false => "except for the items listed as not erased, ",
+            false => "except for the items listed above, ",
         };
         print_notice(&format!(
             "{exception}the erased values are no longer in any file on {}; a join key can remain in a file list until the node restarts",

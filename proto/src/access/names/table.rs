@@ -29,7 +29,7 @@ pub(super) const NAMES: &[(Form, &[&str])] = &[
     (Name(Dataset), &[
         "DatasetSpec.name", "EvaluateRequest.dataset", "Evaluation.dataset", "ExportOutputRequest.dataset", "JobSpec.dataset",
         "Lineage.dataset", "ListDatasetsRequest.name", "ModelReport.TrainedOn.dataset", "Pipeline.Predict.grid", "Pipeline.dataset",
-        "PlannedChange.stale_datasets", "VerifyDatasetRequest.name",
+        "PlannedChange.stale_datasets", "RewrittenDataset.dataset", "VerifyDatasetRequest.name",
     ]),
     (Name(Model), &[
         "Alert.model", "AliasHistoryRequest.model", "ApproveAliasRequest.model", "CreateModelRequest.name",
