@@ -261,7 +261,7 @@ def test_permission_to_predict_includes_the_schema_and_nothing_else(teams: Teams
     assert [each["name"] for each in catalog["entities"]] == ["card"]
     spec = scorer.call("Registry/GetVersion", model="risk", alias="live")["spec"]
     assert {"signature", "service"} <= spec.keys() <= {"signature", "service", "serviceRevision"}
-    assert "prediction" in scorer.run("predict", "risk", "--row", "id=1,amount=5", "--output", "json")
+    assert "prediction" in scorer.run("predict", "risk", "--row", "id=1", "amount=5", "--output", "json")
     scorer.fails(403, "Training/ListJobs")
 
 

@@ -48,7 +48,7 @@ pub enum Run {
         /// IDs of the runs to compare
         #[arg(value_name = "RUN", num_args = 2.., required = true)]
         runs: Vec<String>,
-        /// Experiment containing the runs. Required if your permissions are limited to that experiment
+        /// Experiment containing the runs. By default, any that you may use
         #[arg(long)]
         experiment: Option<String>,
         /// Include values that are identical across all runs
@@ -75,7 +75,7 @@ pub enum Run {
 pub struct RunSelector {
     /// Run ID
     run: String,
-    /// Experiment containing the run. Required if your permissions are limited to that experiment
+    /// Experiment containing the run. By default, any that you may use
     #[arg(long)]
     experiment: Option<String>,
 }

@@ -16,7 +16,7 @@ pub struct Files {
     run: String,
     /// Only list artifacts in this directory
     folder: Option<String>,
-    /// Experiment containing the run. Required if your permissions are limited to that experiment
+    /// Experiment containing the run. By default, any that you may use
     #[arg(long)]
     experiment: Option<String>,
 }
@@ -57,7 +57,7 @@ pub struct Upload {
     /// Artifact path within the run [default: the file name]
     #[arg(long, value_name = "PATH")]
     to: Option<String>,
-    /// Experiment containing the run. Required if your permissions are limited to that experiment
+    /// Experiment containing the run. By default, any that you may use
     #[arg(long)]
     experiment: Option<String>,
 }
@@ -87,7 +87,7 @@ pub struct Download {
     /// Output file [default: the artifact's file name, in the current directory]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// Experiment containing the run. Required if your permissions are limited to that experiment
+    /// Experiment containing the run. By default, any that you may use
     #[arg(long)]
     experiment: Option<String>,
 }

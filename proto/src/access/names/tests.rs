@@ -30,6 +30,7 @@ const EXEMPT: &[&str] = &[
     "Role.name", "RoleBinding.name", "RunBackupScheduleRequest.name", "SetAutoSplitRequest.name", "SetFenceRequest.cluster_id",
     "SplitNamespaceRequest.name", "Token.name", "DeleteProjectRequest.name", "Project.name",
     "LoginIssuer.client_id", "LoginIssuer.name",
+    "Regions.names",
     // Reports about the whole cluster, which have stored names.
     "ArtifactProblem.name", "AuditRecord.object", "AuditRecord.source", "Cost.name", "GetCostsReply.Idle.object",
     "ListAuditRequest.object", "Upgrade.Change.name",
