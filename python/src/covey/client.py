@@ -21,6 +21,7 @@ from . import (
     datasets,
     dead_letters,
     effects,
+    erasure,
     jobs,
     labeling,
     lifecycle,
@@ -112,6 +113,7 @@ class Client:
     source_status = _blocking(read_only(sources.source_status))
     replay_dead_letters = _blocking(dead_letters.replay_dead_letters)
     discard_dead_letters = _blocking(dead_letters.discard_dead_letters)
+    erase = _blocking(erasure.erase)
     export_suppression_list = _blocking(suppression.export_suppression_list)
     dead_letters = _blocking(read_only(dead_letters.dead_letters))
     features = _blocking(read_only(store.read_features))
@@ -199,6 +201,7 @@ class AsyncClient:
     source_status = _async(read_only(sources.source_status))
     replay_dead_letters = _async(dead_letters.replay_dead_letters)
     discard_dead_letters = _async(dead_letters.discard_dead_letters)
+    erase = _async(erasure.erase)
     export_suppression_list = _async(suppression.export_suppression_list)
     dead_letters = _async(read_only(dead_letters.dead_letters))
     features = _async(read_only(store.read_features))
