@@ -26,6 +26,7 @@ mod golden;
 mod labels;
 mod laws;
 mod lifecycle;
+mod lineage;
 mod loads;
 mod mirrors;
 mod placement;
