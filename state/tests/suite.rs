@@ -6,6 +6,7 @@
 
 mod access;
 mod alerts;
+mod approvals;
 mod audit;
 mod backups;
 mod builds;

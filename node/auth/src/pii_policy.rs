@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::lineage::{Catalog, Owner, PiiColumn, Provenance};
@@ -51,6 +52,18 @@ impl PiiPolicy {
     /// A policy that hides every PII column, for text whose readers are unknown, such as a notification.
     pub fn for_unknown_readers(control: Arc<ControlState>) -> Self {
         Self(Some(RequestScope::new(None, control)))
+    }
+
+    /// The denial of a change that would expose a hidden column. It is audited under the changed object.
+    pub fn deny_change(&self, kind: ObjectKind, name: &str, reason: String) -> Failure {
+        if let Some(sender) = self.0.as_ref().and_then(|scope| scope.sender.as_ref()) {
+            let (buffer, permission) = (
+                sender.authorizer.audit_buffer(),
+                (Action::Alter, Object::named(kind, name)),
+            );
+            buffer.record_denial(&sender.requester, permission, sender.request.clone());
+        }
+        Failure::Denied { reason }
     }
 
     /// The policy for the sender of a request.

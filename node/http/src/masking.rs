@@ -9,6 +9,7 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::ObjectKind;
 use covey_state::catalog::{FeatureService, is_lookup_key};
 use covey_state::dataset::DatasetManifest;
 use covey_state::lineage::{Owner, Provenance, is_class_metric};
@@ -233,18 +234,17 @@ pub fn check_marks(
                     "column `{old}` has PII: only users who may read column/{}__{old} may rename it",
                     view.name
                 );
-                return Err(Failure::Denied { reason });
+                return Err(pii_policy.deny_change(ObjectKind::View, &view.name, reason));
             }
         }
         let unmarked = view.columns.iter().filter(|column| !column.pii);
         if let Some(column) = unmarked.into_iter().find(|column| is_hidden(&column.name)) {
             let (view, column) = (&view.name, &column.name);
-            return Err(Failure::Denied {
-                reason: format!(
-                    "column `{column}` of view `{view}` has personal data: only users who may read column/{view}__{column} may \
-                     declare it without `pii`"
-                ),
-            });
+            let reason = format!(
+                "column `{column}` of view `{view}` has personal data: only users who may read column/{view}__{column} may \
+                 declare it without `pii`"
+            );
+            return Err(pii_policy.deny_change(ObjectKind::View, view, reason));
         }
     }
     Ok(())
@@ -261,7 +261,7 @@ pub fn check_services(services: &[FeatureService], pii_policy: &PiiPolicy) -> Re
                 "request feature `{feature}` of service `{service}` has personal data: only users who may read \
                  column/{service}__{feature} may declare it without `pii`"
             );
-            return Err(Failure::Denied { reason });
+            return Err(pii_policy.deny_change(ObjectKind::Service, service, reason));
         }
         // A service with more is rejected when it is applied.
         if service.transformations.len() > TRANSFORMATIONS_MAX {
@@ -278,7 +278,7 @@ pub fn check_services(services: &[FeatureService], pii_policy: &PiiPolicy) -> Re
                 let reason = format!(
                     "transformation `{name}` reads `{input}`, which has personal data that you may not see"
                 );
-                return Err(Failure::Denied { reason });
+                return Err(pii_policy.deny_change(ObjectKind::Service, &service.name, reason));
             }
         }
     }

@@ -83,6 +83,7 @@ GET_JOB_LOG = method("Training/GetJobLog", training.JobLog)
 
 APPLY_DEPLOYMENT = method("Serving/ApplyDeployment", serving.Deployment)
 LIST_DEPLOYMENTS = method("Serving/ListDeployments", serving.ListDeploymentsReply)
+APPROVE_DEPLOYMENT = method("Serving/ApproveDeployment", serving.ApproveDeploymentReply)
 ROLL_BACK = method("Serving/RollBack", serving.RolloutStatus)
 PREDICT = method("Serving/Predict", serving.PredictReply)
 RECOMMEND = method("Serving/Recommend", serving.RecommendReply)

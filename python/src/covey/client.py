@@ -15,6 +15,7 @@ from . import (
     aliases,
     api,
     applying,
+    approvals,
     backtesting,
     batches,
     builds,
@@ -146,6 +147,8 @@ class Client:
     protect_alias = _blocking(aliases.protect_alias)
     unprotect_alias = _blocking(aliases.unprotect_alias)
     approve_alias = _blocking(aliases.approve_alias)
+    approve_deployment = _blocking(approvals.approve_deployment)
+    deployment_approvals = _blocking(read_only(approvals.deployment_approvals))
     protected_aliases = _blocking(read_only(aliases.protected_aliases))
     report = _blocking(read_only(reports.report))
     predict = _blocking(read_only(serving.predict))
@@ -234,6 +237,8 @@ class AsyncClient:
     protect_alias = _async(aliases.protect_alias)
     unprotect_alias = _async(aliases.unprotect_alias)
     approve_alias = _async(aliases.approve_alias)
+    approve_deployment = _async(approvals.approve_deployment)
+    deployment_approvals = _async(read_only(approvals.deployment_approvals))
     protected_aliases = _async(read_only(aliases.protected_aliases))
     report = _async(read_only(reports.report))
     predict = _async(read_only(serving.predict))

@@ -236,7 +236,7 @@ fn cluster(command: &Command) -> Option<Effect> {
 
 fn project(command: &ProjectCommand) -> Effect {
     match command {
-        ProjectCommand::Put(project) => alter("put project").on(ObjectKind::Project, &project.name),
+        ProjectCommand::Put(project) => alter("apply project").on(ObjectKind::Project, &project.name),
         ProjectCommand::Delete(name) => alter("delete project").on(ObjectKind::Project, name),
         ProjectCommand::Share(view, projects) => {
             let names: Vec<&str> = projects.iter().map(String::as_str).collect();

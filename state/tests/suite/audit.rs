@@ -1,14 +1,15 @@
 //! The audit log: contents, tamper detection and retention.
 
-use covey_state::access::{Action, Method, Object, ObjectKind};
+use covey_state::access::{AccessCommand, Action, Method, Object, ObjectKind};
 use covey_state::audit::{
-    AGGREGATION_WINDOW_MICROS, AuditIntegrity, AuditRecord, Outcome, SealedRecord, verify,
+    AGGREGATION_WINDOW_MICROS, AuditIntegrity, AuditRecord, Operation, Origin, Outcome, SealedRecord, verify,
 };
 use covey_state::invariants::violations;
+use covey_state::restore::{RestoreEvent, audit_restore};
 use covey_state::window::DAY;
-use covey_state::{Change, Command, Digest, Key, Record, Request, Timestamp};
+use covey_state::{Change, ClusterVersion, Command, Digest, Key, Record, Request, Timestamp};
 
-use crate::suite::generated::access::{observed, origin};
+use crate::suite::generated::access::{observed, origin, token};
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
 
@@ -191,6 +192,93 @@ fn records_expire_by_day_and_the_rest_still_verify() {
     assert_eq!(
         (bounds.first, bounds.next, checked),
         (oldest.0, 11, AuditIntegrity::Intact)
+    );
+}
+
+#[test]
+fn commands_name_their_operation_and_object() {
+    let create_token = Command::Access(AccessCommand::CreateToken(token("ci", "admin", 1)));
+    for (command, expected) in [
+        (
+            samples::set_alias(Some(2), None),
+            "set alias|model/fraud|champion to version 2",
+        ),
+        (samples::create_version(), "create version|model/fraud|"),
+        (create_token, "create token|access/token:ci|role admin"),
+        (
+            Command::PutDeployment(samples::deployment(1)),
+            "apply deployment|deployment/fraud-live|fraud@champion",
+        ),
+    ] {
+        let effect = command.effect().expect("users send it");
+        let (Operation { name, detail }, object) = (effect.operation, effect.object.expect("it is named"));
+        assert_eq!(format!("{name}|{object}|{detail}"), expected);
+    }
+    assert_eq!(
+        Operation::new("export", &"é\n".repeat(200)).detail,
+        "é?".repeat(85)
+    );
+}
+
+#[test]
+fn operation_and_submitter_are_recorded_only_since_cluster_version_3() {
+    let operation = Operation::new("create model", "(by job train-1)");
+    let recorded = |version, origin| {
+        let mut world = TestGroup::at_version(version, []);
+        let request = Request {
+            origin: Some(origin),
+            ..world.request(samples::create_model())
+        };
+        assert!(world.apply(&request).outcome.is_ok());
+        audit_records(&world).remove(0).1
+    };
+    let newer = Origin {
+        operation: Some(operation.clone()),
+        on_behalf_of: Some("bob".to_owned()),
+        ..origin(2)
+    };
+    let record = recorded(ClusterVersion::V3, newer.clone()).record;
+    assert_eq!((record.by.as_str(), record.operation), ("bob", Some(operation)));
+    let old = recorded(ClusterVersion::V2, origin(2));
+    assert_eq!(recorded(ClusterVersion::V2, newer), old);
+    assert_eq!(old.record.operation_or_permission().name, "alter model");
+}
+
+#[test]
+fn different_operations_on_one_object_are_aggregated_apart() {
+    let observe = |name: &str| {
+        let mut observation = observed("bob", Outcome::Done, 1);
+        observation.origin.operation = Some(Operation::new(name, ""));
+        observation
+    };
+    let world = TestGroup::after([Command::Observe(
+        ["export", "download", "export"].map(observe).into(),
+    )]);
+    let counts = world.map.entries().filter_map(|(_, record)| match record {
+        Record::AuditCount(record) => Some((record.operation_or_permission().name, record.times)),
+        _ => None,
+    });
+    let mut counts: Vec<(String, u64)> = counts.collect();
+    counts.sort();
+    assert_eq!(counts, [("download".to_owned(), 1), ("export".to_owned(), 2)]);
+}
+
+#[test]
+fn restore_extends_the_chain() {
+    let mut world = audited_model();
+    let event = RestoreEvent {
+        operation: Operation::new("restore", "backup b1"),
+        by: "ops".to_owned(),
+        at: START,
+    };
+    for change in audit_restore(&world.map, 9, &event).expect("in-memory reads cannot fail") {
+        world.map.apply(change);
+    }
+    apply_audited(&mut world, START, samples::create_version());
+    let records = audit_records(&world);
+    assert_eq!(
+        (records.len(), &records[5].1.record.operation),
+        (7, &Some(event.operation))
     );
 }
 

@@ -4,11 +4,13 @@
 //! change, once per approval.
 
 use crate::approval::{ApprovalCommand, ChangeApproval, DeploymentChange};
+use crate::command::Command;
 use crate::deployment::DeploymentRecord;
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{ensure, wrong_state};
+use crate::plan::project;
 use crate::plan::protection::is_second_person;
 use crate::record::Record;
 use crate::rollout::RolloutChange;
@@ -46,6 +48,7 @@ fn approve(draft: &mut Draft<'_>, name: &str, change: &DeploymentChange) -> Plan
                 format!("`{}` is not the deployment `{name}`", spec.name)
             })?;
             super::check(spec)?;
+            project::check_references(draft, &Command::PutDeployment(spec.as_ref().clone()))?;
             super::pin_service(draft, Some(&record), spec)?
         }
         DeploymentChange::Remove | DeploymentChange::RollBack(_) | DeploymentChange::Steer(_) => None,

@@ -1,0 +1,128 @@
+"""The audit log names the real operation, object and user, whatever the protocol."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from manual import Shell
+from test_approvals import Team, start_team
+from test_changes import CARDS, deploy_first_version, train, wait_until
+from test_sources import start
+
+import covey
+
+MLFLOW = "/api/2.0/mlflow"
+
+
+@pytest.fixture(scope="module")
+def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Team]:
+    yield from start_team(tmp_path_factory.mktemp("audit"))
+
+
+def records(team: Team, filters: str = "", user: str = "boss") -> list[dict[str, Any]]:
+    return list(team.cli(user, f"audit list {filters}"))
+
+
+def summary(team: Team, filters: str) -> set[tuple[str, str, str]]:
+    return {(each["operation"], each["object"], each["outcome"]) for each in records(team, filters)}
+
+
+def call(team: Team, user: str, method: str, request: object) -> tuple[int, str]:
+    return team.post(user, f"/covey.v1.{method}", request)
+
+
+def add_token(team: Team, name: str, role: str, project: str = "") -> None:
+    secret = hashlib.sha256(name.encode()).digest()
+    token = {"name": name, "role": role, "project": project}
+    token["secretSha256"] = hashlib.sha256(secret).hexdigest()
+    token["expiresAtMicros"] = str(int((time.time() + 3600) * 1e6))
+    assert call(team, "boss", "Access/CreateToken", token)[0] == 200
+    team.tokens[name] = f"covey_{secret.hex()}"
+
+
+def test_changes_have_their_operation_object_and_user(team: Team) -> None:
+    deploy_first_version(team.boss)
+    train(team.eve, "live")
+    alias = {"name": "risk", "alias": "live", "version": "1"}
+    assert team.post("bob", f"{MLFLOW}/registered-models/alias", alias)[0] == 200
+    moves = [each for each in records(team, "--object model/risk") if each["operation"] == "set alias"]
+    senders = [(each["by"], each["proved_by"]) for each in moves]
+    assert senders == [("boss", "job"), ("eve", "job"), ("bob", "token")]
+    assert moves[1]["detail"].startswith("live to version 2 (by job ")
+    assert moves[2]["detail"] == "live to version 1"
+
+    created = team.post("bob", f"{MLFLOW}/experiments/create", {"name": "tuning"})[1]
+    run = json.loads(team.post("bob", f"{MLFLOW}/runs/create", json.loads(created))[1])["run"]["info"]
+    assert team.post("bob", f"{MLFLOW}/runs/delete", {"run_id": run["run_id"]})[0] == 200
+    operations = {each["operation"] for each in records(team, "--object experiment/tuning")}
+    assert operations == {"create experiment", "create run", "delete run"}
+
+    add_token(team, "newcomer", "viewer")
+    (token,) = records(team, "--object access/token:newcomer")
+    assert (token["operation"], token["by"], token["detail"]) == ("create token", "boss", "role viewer")
+    assert all(each["broken"] is None for each in team.cli("boss", "audit verify"))
+
+
+def test_denials_logins_and_backups_are_recorded_once(team: Team, tmp_path: Path) -> None:
+    for name, role in {"reader": "viewer", "leaver": "viewer", "copier": "admin"}.items():
+        add_token(team, name, role)
+    team.cli("boss", "token revoke leaver")
+    team.tokens["stranger"] = f"covey_{'ab' * 32}"
+    for user in ("leaver", "leaver", "stranger"):
+        assert call(team, user, "Cluster/GetStatus", {})[0] == 401
+    assert call(team, "reader", "Registry/SetAlias", {"model": "risk", "alias": "live"})[0] == 403
+
+    # The service, not the permission table, denies this.
+    people = replace(CARDS, name="people", entity="person", columns=[covey.Column("email", "string")])
+    marked = replace(people, columns=[covey.Column("email", "string", pii=True)])
+    team.boss.apply(covey.Entity(name="person", join_keys={"person": "int64"}), marked)
+    with pytest.raises(covey.PermissionDeniedError):
+        team.eve.apply(people)
+    team.cli("copier", f"backup create {tmp_path / 'copy'}")
+
+    wait_until(lambda: ("backup", "cluster", "done") in summary(team, "--by copier"))
+    wait_until(lambda: ("apply catalog", "view/people", "denied") in summary(team, "--by eve"))
+    wait_until(lambda: records(team, "--by reader"))
+    (denial,) = records(team, "--by reader")
+    assert (denial["operation"], denial["object"], denial["times"]) == ("set alias", "model/risk", 1)
+    logins = records(team, "--operation login")
+    assert sum(each["times"] for each in logins if each["by"] == "leaver") == 2
+    reasons = {(each["by"], each["detail"]) for each in logins}
+    assert {("leaver", "revoked token"), ("anonymous", "unknown token")} <= reasons
+    everything = json.dumps(records(team))
+    assert not any(token.removeprefix("covey_") in everything for token in team.tokens.values())
+
+
+def test_a_project_admin_reads_only_the_records_of_that_project(team: Team) -> None:
+    for project in ("ads", "loans"):
+        assert call(team, "boss", "Projects/ApplyProject", {"project": {"name": project}})[0] == 200
+        add_token(team, f"{project}-admin", "admin", project)
+        assert call(team, f"{project}-admin", "Registry/CreateModel", {"name": "rank"})[0] == 200
+    add_token(team, "ads-engineer", "engineer", "ads")
+
+    own = {"project/ads", "model/ads.rank"}
+    assert {each["object"] for each in records(team, user="ads-admin")} == own
+    assert {each["object"] for each in records(team, "--project ads")} == own
+    assert len(records(team, "--object model/rank", "ads-admin")) == 1
+    assert records(team, "--project loans", "ads-admin") == []
+    newest = json.loads(call(team, "ads-admin", "Audit/ListNewestAudit", {})[1])["records"]
+    assert {each["object"] for each in newest} == own
+    assert call(team, "ads-engineer", "Audit/ListNewestAudit", {})[0] == 403
+
+
+def test_a_restored_cluster_records_its_restore(shell: Shell) -> None:
+    start(shell, 0, "--init audited --groups 1")
+    backup = shell.json("covey backup create backups")["backup"]
+    shell.kill(0)
+    shell.run("rm -r n0 && USER=ops covey restore backups --data-dir n0")
+    start(shell, 0, "")
+    (record,) = shell.json("covey audit list --operation restore")
+    assert (record["by"], record["object"], record["detail"]) == ("ops", "cluster", f"backup {backup}")
+    shell.run("covey audit verify")
