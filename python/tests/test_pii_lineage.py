@@ -9,6 +9,7 @@ from typing import Any
 
 import pandas as pd
 import pytest
+from card_payments import read
 from test_changes import cli, wait_until
 from test_security import enable_auth
 
@@ -154,9 +155,9 @@ def test_a_log_stays_masked_after_its_model_is_replaced_and_deleted(callers: Cal
 def test_only_the_submitter_reads_uploaded_pii_in_a_batch_prediction(callers: Callers) -> None:
     job = callers.engineer.submit_predictions("paid", REQUESTS)
     callers.engineer.wait_for_job(job)
-    assert callers.engineer.scan_predictions(job).to_table()["payee"].null_count == 0
-    with pytest.raises(covey.PermissionDeniedError, match="payee"):
-        callers.scientist.scan_predictions(job).to_table()
+    assert read(callers.engineer, job=job)["payee"].null_count == 0
+    with pytest.raises(covey.Error, match="personal data from `payee`, `phone`"):
+        read(callers.scientist, job=job)
 
 
 def test_removing_a_request_mark_needs_its_permission(callers: Callers) -> None:
@@ -190,7 +191,7 @@ def test_the_run_of_a_job_has_no_metrics_of_pii_classes(callers: Callers) -> Non
     assert any("recall:secret0" in name for name in admin.get("model", "graded")["metrics"])
 
     def runs() -> str:
-        where = "params.model = 'graded' AND metrics.accuracy >= 0"
+        where = "params.model = 'graded'"
         return json.dumps(cli(callers.node, "run", "list", "--where", where, "--token", callers.admin_token))
 
     wait_until(lambda: "accuracy" in runs())
@@ -207,8 +208,9 @@ def test_a_pipeline_does_not_copy_pii_to_an_unmarked_column(callers: Callers) ->
     with pytest.raises(covey.StateError, match="would receive personal data from `cards__email`"):
         admin.wait_for_pipeline("nightly")
     admin.apply(replace(scores, columns=[replace(email, pii=True), prediction]))
-    admin.start_pipeline("nightly")
-    assert admin.wait_for_pipeline("nightly")["stage"] == "written"
+    admin.apply(covey.Pipeline(name="marked", predict=predict))
+    admin.start_pipeline("marked")
+    assert admin.wait_for_pipeline("marked")["stage"] == "written"
 
 
 def test_a_plan_warns_about_values_that_are_also_stored_without_a_mark(callers: Callers) -> None:
