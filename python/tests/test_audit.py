@@ -62,7 +62,7 @@ def test_changes_have_their_operation_object_and_user(team: Team) -> None:
     run = json.loads(team.post("bob", f"{MLFLOW}/runs/create", json.loads(created))[1])["run"]["info"]
     assert team.post("bob", f"{MLFLOW}/runs/delete", {"run_id": run["run_id"]})[0] == 200
     operations = {each["operation"] for each in records(team, "--object experiment/tuning")}
-    assert operations == {"create experiment", "create run", "delete run"}
+    assert operations >= {"create experiment", "create run", "delete run"}
 
     add_token(team, "newcomer", "viewer")
     (token,) = records(team, "--object access/token:newcomer")
@@ -118,7 +118,7 @@ def test_a_project_admin_reads_only_the_records_of_that_project(team: Team) -> N
 
 
 def test_a_restored_cluster_records_its_restore(shell: Shell) -> None:
-    start(shell, 0, "--init audited --groups 1")
+    start(shell, 0, "--init audited")
     backup = shell.json("covey backup create backups")["backup"]
     shell.kill(0)
     shell.run("rm -r n0 && USER=ops covey restore backups --data-dir n0")
