@@ -7,7 +7,10 @@ use std::time::Duration;
 use covey_cli_core::error::{CliError, chain};
 use covey_cli_core::output::{Output, print_notice};
 use covey_client::{Builder, Client, ConnectError, Files, Identity};
+use covey_proto::metadata::ALL_PROJECTS;
+use covey_proto::v1;
 use covey_state::TimeSpan;
+use covey_state::project::DEFAULT_PROJECT;
 use tokio::time::{Instant, sleep};
 
 use crate::contexts::{Context, Contexts, unknown};
@@ -29,6 +32,10 @@ pub struct Access {
     /// Cluster context to use, as saved by `covey login` [default: the context selected with `covey context use`]
     #[arg(long, global = true, env = "COVEY_CONTEXT", value_name = "NAME")]
     pub(crate) context: Option<String>,
+    /// Project to work in, or `*` to list the objects of all projects [default: the project that your roles are limited to, or
+    /// `default`]
+    #[arg(long, global = true, env = "COVEY_PROJECT", value_name = "NAME")]
+    pub(crate) project: Option<String>,
     /// API token for authentication. Prefer `covey login` or the environment variable, because other users of this machine can
     /// see command-line arguments
     #[arg(
@@ -132,9 +139,27 @@ impl Access {
     /// The value of `--user` if it was given on the command line. The environment variable is ignored, because it applies to all
     /// commands.
     pub(crate) fn explicit_user(&self) -> Option<String> {
-        let is_option = |arg: &str| arg == "--user" || arg.starts_with("--user=");
-        let is_explicit = std::env::args_os().any(|arg| arg.to_str().is_some_and(is_option));
-        self.user.clone().filter(|_| is_explicit)
+        self.user.clone().filter(|_| is_on_command_line("--user"))
+    }
+
+    /// The value of `--project` or its environment variable, unless it is empty.
+    pub(crate) fn selected_project(&self) -> Option<&str> {
+        self.project.as_deref().filter(|name| !name.is_empty())
+    }
+
+    /// The value of `--project` if it was given on the command line.
+    pub(crate) fn explicit_project(&self) -> Option<&str> {
+        self.selected_project()
+            .filter(|_| is_on_command_line("--project"))
+    }
+
+    /// These options for a command that covers every project that the caller may see.
+    #[must_use]
+    pub fn across_projects(&self) -> Self {
+        Self {
+            project: Some(ALL_PROJECTS.to_owned()),
+            ..self.clone()
+        }
     }
 
     /// Connects to a cluster. The client does not retry: errors are reported immediately, and the user decides whether to rerun
@@ -145,6 +170,7 @@ impl Access {
         let mut client = Client::builder(&context.endpoint)
             .timeout(self.timeout.duration())
             .user(user.as_deref().unwrap_or("cli"))
+            .project(self.selected_project().unwrap_or_default())
             .without_retries();
         if self.allows_stale {
             client = client.allow_stale_reads().on_stale_response(warn_stale);
@@ -167,7 +193,33 @@ impl Access {
             }
             (None, None) => {}
         }
-        Ok(connect_with_retry(client, &context.endpoint).await?)
+        let client = connect_with_retry(client, &context.endpoint).await?;
+        require_project_support(&client).await?;
+        Ok(client)
+    }
+}
+
+fn is_on_command_line(option: &str) -> bool {
+    let is_option = |arg: &str| arg.split('=').next() == Some(option);
+    std::env::args_os().any(|arg| arg.to_str().is_some_and(is_option))
+}
+
+/// Rejects a node from before projects, which would ignore the header and act on the default project's objects.
+async fn require_project_support(client: &Client) -> Result<(), CliError> {
+    let Some(project) = client
+        .project()
+        .filter(|it| ![DEFAULT_PROJECT, ALL_PROJECTS].contains(it))
+    else {
+        return Ok(());
+    };
+    let mut projects = client.in_project(ALL_PROJECTS).projects();
+    match projects.list_projects(v1::ListProjectsRequest {}).await {
+        Err(status) if status.code() == tonic::Code::Unimplemented => Err(CliError::rejected(
+            format!("project `{project}` cannot be used, because the node does not support projects"),
+            "upgrade the cluster, or omit --project and COVEY_PROJECT",
+        )),
+        // The command's own request reports any other error.
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

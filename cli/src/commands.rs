@@ -33,6 +33,8 @@ pub(crate) mod performance;
 pub(crate) mod pipeline;
 pub(crate) mod predict;
 pub(crate) mod predictions;
+pub(crate) mod project;
+mod project_scope;
 mod read_only;
 pub(crate) mod rebalance;
 pub(crate) mod replication;
@@ -116,6 +118,14 @@ pub enum ClientCommand {
             covey namespace create payments --home eu --survive region --groups 8"
     )]
     Namespace(namespace::Namespace),
+    /// List, show and delete projects
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+            covey project list\n  \
+            covey project show risk"
+    )]
+    Project(project::Project),
     /// Inspect, write and read features
     #[command(
         subcommand,
@@ -237,7 +247,7 @@ pub enum ClientCommand {
     Plan(apply::Definitions),
     /// Show which objects depend on which
     Lineage(lineage::Lineage),
-    /// Permanently delete a view, entity, dataset, model or namespace
+    /// Permanently delete a view, entity, dataset, model, share, project or namespace
     Delete(delete::Delete),
     /// Log in to a cluster, and save its endpoint and credentials as the current context
     Login(login::Login),
@@ -291,10 +301,7 @@ pub enum ClientCommand {
 impl ClientCommand {
     /// Runs the subcommand and prints its result.
     pub async fn run(self, access: &Access) -> Result<(), CliError> {
-        let access = &Access {
-            allows_stale: self.is_read_only(),
-            ..access.clone()
-        };
+        let access = &self.access(access);
         match self {
             Self::Status(command) => command.run(access).await,
             Self::Top(command) => command.run(access).await,
@@ -309,6 +316,7 @@ impl ClientCommand {
             Self::Verify(command) => command.run(access).await,
             Self::Backup(command) => command.run(access).await,
             Self::Namespace(command) => command.run(access).await,
+            Self::Project(command) => command.run(access).await,
             Self::Feature(command) => command.run(access).await,
             Self::Source(command) => command.run(access).await,
             Self::Sql(command) => command.run(access).await,

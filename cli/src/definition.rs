@@ -15,6 +15,7 @@ mod namespace;
 mod operation;
 mod outputs;
 mod program;
+mod project;
 mod retrieval;
 pub(crate) mod rollout;
 pub(crate) mod scaling;
@@ -37,10 +38,14 @@ use crate::commands::predict::BatchPrediction;
 pub(crate) enum Kind {
     /// Separate groups for some entities, and the failures that these must survive.
     Namespace,
+    /// The owner of a team's objects.
+    Project,
     /// What features describe, such as a customer, with its join keys.
     Entity,
     /// Columns and aggregates of one entity.
     FeatureView,
+    /// The other projects that may read a view.
+    Share,
     /// The features that a model is trained on and served with.
     FeatureService,
     /// An external location from which the cluster ingests rows.
@@ -70,12 +75,22 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// Whether objects of this kind belong to a project, instead of to the cluster.
+    pub(crate) const fn is_in_project(self) -> bool {
+        !matches!(
+            self,
+            Self::Namespace | Self::Project | Self::Role | Self::RoleBinding
+        )
+    }
+
     /// The kind as it is written in YAML.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Namespace => "Namespace",
+            Self::Project => "Project",
             Self::Entity => "Entity",
             Self::FeatureView => "FeatureView",
+            Self::Share => "Share",
             Self::FeatureService => "FeatureService",
             Self::Model => "Model",
             Self::Dataset => "Dataset",
@@ -98,6 +113,10 @@ impl Kind {
 pub(crate) enum Object {
     /// See [`Kind::Namespace`].
     Namespace(v1::PutNamespaceRequest),
+    /// See [`Kind::Project`].
+    Project(v1::Project),
+    /// See [`Kind::Share`].
+    Share(v1::Share),
     /// See [`Kind::Entity`].
     Entity(v1::Entity),
     /// See [`Kind::FeatureView`].
@@ -133,6 +152,8 @@ impl Object {
     pub(crate) const fn kind(&self) -> Kind {
         match self {
             Self::Namespace(_) => Kind::Namespace,
+            Self::Project(_) => Kind::Project,
+            Self::Share(_) => Kind::Share,
             Self::Entity(_) => Kind::Entity,
             Self::FeatureView(_) => Kind::FeatureView,
             Self::FeatureService(_) => Kind::FeatureService,
@@ -155,6 +176,8 @@ impl Object {
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Namespace(namespace) => &namespace.name,
+            Self::Project(project) => &project.name,
+            Self::Share(share) => &share.view,
             Self::Entity(entity) => &entity.name,
             Self::FeatureView(view) => &view.name,
             Self::FeatureService(service) => &service.name,
@@ -208,6 +231,10 @@ fn object(document: &source::Document, directory: &Path) -> Result<Object, sourc
             .read::<namespace::NamespaceDefinition>()?
             .try_into()
             .map(Object::Namespace),
+        Kind::Project => Ok(Object::Project(
+            document.read::<project::ProjectDefinition>()?.into(),
+        )),
+        Kind::Share => Ok(Object::Share(document.read::<project::ShareDefinition>()?.into())),
         Kind::Entity => document
             .read::<catalog::EntityDefinition>()?
             .try_into()

@@ -3,6 +3,7 @@
 mod compare;
 mod execute;
 mod plan;
+mod project;
 mod prune;
 mod settings;
 
@@ -15,6 +16,7 @@ use crate::access::Access;
 use crate::definition::{self, Object};
 
 use covey_client::Client;
+use covey_proto::metadata::ALL_PROJECTS;
 
 use prune::Prunable;
 
@@ -23,11 +25,11 @@ use prune::Prunable;
 #[command(after_help = "Examples:\n  \
     covey apply -f examples/flights --dry-run\n  \
     covey apply -f examples/flights/entities.yaml -f examples/flights/views.yaml\n  \
-    covey apply -f definitions\n  \
+    covey apply -f definitions --project risk\n  \
     covey apply -f definitions --prune Deployment,Monitor --dry-run\n\n\
-    Resources are applied in this order: Namespace, Entity, FeatureView, FeatureService, Source,\n\
-    Model, Dataset, Training, Pipeline, Deployment, Monitor, AlertRule, Role, RoleBinding,\n\
-    BatchPrediction, Job. Reapplying unchanged definitions has no effect.\n\n\
+    Resources are applied in this order: Namespace, Project, Entity, FeatureView, Share,\n\
+    FeatureService, Source, Model, Dataset, Training, Pipeline, Deployment, Monitor, AlertRule, Role,\n\
+    RoleBinding, BatchPrediction, Job. Reapplying unchanged definitions has no effect.\n\n\
     Apply a Training after its Dataset's rows are ingested, and a Deployment after its model version\n\
     exists. A Model gets a new version only if its file, service or inputs have changed. File paths\n\
     are relative to the YAML file.")]
@@ -82,18 +84,23 @@ impl Definitions {
     }
 
     /// The defined objects, sorted by kind.
-    fn load(&self) -> Result<Vec<Object>, CliError> {
+    fn load(&self, access: &Access) -> Result<Vec<Object>, CliError> {
+        if !self.prune.is_empty() && access.selected_project() == Some(ALL_PROJECTS) {
+            let message = "--prune cannot be used with the project `*`";
+            return Err(CliError::usage(message, "select one project with --project"));
+        }
         let mut objects: Vec<Object> = Vec::new();
         for path in &self.file {
             objects.extend(definition::load(path)?);
         }
         objects.sort_by_key(Object::kind);
         definition::reject_duplicates(&objects)?;
+        project::reject_qualified_names(&objects, access.selected_project())?;
         Ok(objects)
     }
 
     async fn apply(self, access: &Access) -> Result<(), CliError> {
-        let objects = self.load()?;
+        let objects = self.load(access)?;
         let client = access.connect().await?;
         let changes = compare::changes(&client, &objects).await?;
         let mut listing = Listing::new(&["kind", "name", "change", "version"]);

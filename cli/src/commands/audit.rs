@@ -9,6 +9,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, timestamp_json};
 use covey_client::Client;
 use covey_client::with_long_timeout;
+use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 use covey_state::{TimeSpan, Timestamp};
 use serde_json::{Value as Json, json};
@@ -37,9 +38,6 @@ pub struct AuditFilter {
     /// Filter by operation, such as 'set alias', download, backup or login
     #[arg(long, value_name = "NAME")]
     operation: Option<String>,
-    /// Filter by the project that owns the resource
-    #[arg(long, value_name = "NAME")]
-    project: Option<String>,
 }
 
 /// Subcommands of `covey audit`.
@@ -50,6 +48,7 @@ pub enum Audit {
         covey audit list --since 7d\n  \
         covey audit list --since 7d --by alice --object model/fraud\n  \
         covey audit list --operation 'set alias' --project risk\n\n\
+        --project filters by the project that owns the resource. COVEY_PROJECT is ignored.\n\n\
         Pushes, labels, reads, denied requests and failed logins are aggregated over ten minutes.")]
     List(AuditFilter),
     /// Export audit records as JSON Lines
@@ -78,7 +77,8 @@ pub enum Audit {
 
 impl Audit {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
-        let client = access.connect().await?;
+        // The log also has the records of deleted projects.
+        let client = access.across_projects().connect().await?;
         match self {
             Self::List(which) => {
                 let titles = [
@@ -170,13 +170,14 @@ async fn for_each_record(
     mut on_record: impl FnMut(v1::AuditRecord) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let since = which.since.map(|since| now().plus_micros(-since.micros()));
+    let project = access.explicit_project().filter(|name| *name != ALL_PROJECTS);
     let request = v1::ListAuditRequest {
         from_micros: since.or(which.from).map(Timestamp::micros),
         until_micros: which.until.map(Timestamp::micros),
         by: which.by.or_else(|| access.explicit_user()).unwrap_or_default(),
         object: which.object.unwrap_or_default(),
         operation: which.operation.unwrap_or_default(),
-        project: which.project.unwrap_or_default(),
+        project: project.unwrap_or_default().to_owned(),
     };
     let mut pages = client
         .audit()

@@ -26,7 +26,8 @@ pub enum Auth {
         covey auth can-i alter model/fraud --as token:ci\n\n\
         Actions: describe, read, write, predict, alter, join, run.\n\
         Objects: cluster, access, audit, KIND/NAME or KIND/*, where KIND is namespace, entity, view,\n\
-        column, service, dataset, artifact, model, deployment, job, pipeline or experiment.")]
+        column, service, dataset, artifact, model, deployment, job, pipeline, experiment or project. Names are\n\
+        those of the selected project; write OTHER.NAME for an object of another one.")]
     CanI {
         /// Action to check
         action: String,
@@ -104,9 +105,14 @@ impl Auth {
             Self::Bindings => {
                 let request = v1::ListRoleBindingsRequest {};
                 let reply = client.access().list_role_bindings(request).await?;
-                let mut listing = Listing::new(&["binding", "role", "subjects"]);
+                let mut listing = Listing::new(&["binding", "role", "subjects", "project"]);
                 for binding in reply.into_inner().bindings {
-                    listing.row([binding.name.into(), binding.role.into(), binding.subjects.into()]);
+                    listing.row([
+                        binding.name.into(),
+                        binding.role.into(),
+                        binding.subjects.into(),
+                        binding.project.into(),
+                    ]);
                 }
                 listing.print(access.output);
             }

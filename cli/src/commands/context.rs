@@ -9,17 +9,27 @@ use crate::contexts::{Contexts, unknown};
 
 /// Formats an identity as reported by the cluster.
 pub(crate) fn identity_card(identity: &v1::Identity) -> Card {
-    let granted = |granted: &v1::GivenRole| match granted.binding.as_str() {
-        "" => granted.role.clone(),
-        binding => format!("{} (binding {binding})", granted.role),
+    let granted = |granted: &v1::GivenRole| {
+        let role = match granted.project.as_str() {
+            "" => granted.role.clone(),
+            project => format!("{} in {project}", granted.role),
+        };
+        match granted.binding.as_str() {
+            "" => role,
+            binding => format!("{role} (binding {binding})"),
+        }
     };
     let roles: Vec<String> = identity.roles.iter().map(granted).collect();
-    Card::default()
+    let card = Card::default()
         .with("name", identity.name.clone())
         .with("proved by", identity.method.clone())
         .with("role", identity.role.clone())
         .with("roles", roles)
-        .with("groups", identity.groups.clone())
+        .with("groups", identity.groups.clone());
+    match identity.project.is_empty() {
+        true => card,
+        false => card.with("project", identity.project.clone()),
+    }
 }
 
 /// Subcommands of `covey context`.

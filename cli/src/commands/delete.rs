@@ -2,8 +2,10 @@
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
+use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 
+use super::project;
 use crate::access::Access;
 
 /// Options of `covey delete`.
@@ -15,7 +17,7 @@ use crate::access::Access;
 pub struct Delete {
     /// Kind of object
     kind: Kind,
-    /// Name of the object. For a dataset or model, NAME@VERSION deletes one version and NAME deletes all
+    /// Name of the object. For a dataset or model, NAME@VERSION deletes one version and NAME deletes all. For a share, its view
     name: String,
 }
 
@@ -26,6 +28,8 @@ enum Kind {
     View,
     Dataset,
     Model,
+    Share,
+    Project,
 }
 
 impl Delete {
@@ -34,19 +38,27 @@ impl Delete {
             name: self.name.clone(),
         };
         let client = access.connect().await?;
-        match self.kind {
-            Kind::Namespace => client.definitions().delete_namespace(request).await?,
-            Kind::Entity => client.definitions().delete_entity(request).await?,
-            Kind::View => client.definitions().delete_view(request).await?,
-            Kind::Dataset => {
-                client
-                    .definitions()
-                    .delete_dataset(versioned(&self.name)?)
-                    .await?
+        let mut definitions = client.definitions();
+        let deleted = match self.kind {
+            Kind::Namespace => {
+                // The selected project may have been deleted just before its namespace.
+                let mut definitions = client.in_project(ALL_PROJECTS).definitions();
+                definitions.delete_namespace(request).await.map(drop)
             }
-            Kind::Model => client.definitions().delete_model(versioned(&self.name)?).await?,
+            Kind::Entity => definitions.delete_entity(request).await.map(drop),
+            Kind::View => definitions.delete_view(request).await.map(drop),
+            Kind::Dataset => definitions.delete_dataset(versioned(&self.name)?).await.map(drop),
+            Kind::Model => definitions.delete_model(versioned(&self.name)?).await.map(drop),
+            Kind::Share => project::unshare(&client, &self.name).await,
+            Kind::Project => project::delete(&client, &self.name).await,
         };
-        print_notice(&format!("deleted `{}`", self.name));
+        deleted?;
+        let prefix = if matches!(self.kind, Kind::Share) {
+            "the share of "
+        } else {
+            ""
+        };
+        print_notice(&format!("deleted {prefix}`{}`", self.name));
         Ok(())
     }
 }

@@ -21,6 +21,7 @@ use covey_client::Client;
 use covey_files::ColumnTypes;
 use covey_proto::convert::{data_type, declared_type};
 use covey_proto::v1;
+use covey_state::project::SEPARATOR;
 
 use crate::access::Access;
 
@@ -207,17 +208,24 @@ pub(crate) fn find_view<'a>(
         .iter()
         .filter_map(defined)
         .find(|(_, view)| view.name == name);
-    found.ok_or_else(|| {
-        CliError::rejected(
-            format!("view `{name}` does not exist"),
-            "see `covey feature list`",
-        )
-    })
+    let hint = match name.contains(SEPARATOR) {
+        true => {
+            "see `covey feature list`; for a view that is not shared with you, select its project with --project"
+        }
+        false => "see `covey feature list`",
+    };
+    found.ok_or_else(|| CliError::rejected(format!("view `{name}` does not exist"), hint))
 }
 
-/// The types of all join keys of the catalog, by name.
+/// The types of all join keys of the catalog, by name. The project's own entities take precedence over those of shared views.
 pub(crate) fn join_key_types(catalog: &v1::Catalog) -> ColumnTypes {
-    let keys = catalog.entities.iter().flat_map(|entity| &entity.join_keys);
+    let own = catalog.entities.iter().filter(|it| !it.name.contains(SEPARATOR));
+    key_types(catalog.entities.iter().chain(own))
+}
+
+/// The types of these entities' join keys. The last key of a name wins.
+fn key_types<'a>(entities: impl Iterator<Item = &'a v1::Entity>) -> ColumnTypes {
+    let keys = entities.flat_map(|entity| &entity.join_keys);
     keys.filter_map(|key| Some((key.name.clone(), data_type(key.data_type, "data_type").ok()?)))
         .collect()
 }
@@ -226,6 +234,14 @@ pub(crate) fn join_key_types(catalog: &v1::Catalog) -> ColumnTypes {
 pub(crate) fn request_types(catalog: &v1::Catalog, service: &str) -> ColumnTypes {
     let mut types = join_key_types(catalog);
     let service = catalog.services.iter().filter(|known| known.name == service);
+    // Two projects may give a join key different types.
+    for selection in service.clone().flat_map(|service| &service.views) {
+        if let Ok((_, view)) = find_view(catalog, &selection.view) {
+            types.extend(key_types(
+                catalog.entities.iter().filter(|it| it.name == view.entity),
+            ));
+        }
+    }
     for (join_key, alias) in service
         .clone()
         .flat_map(|service| &service.views)

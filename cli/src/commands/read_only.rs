@@ -4,7 +4,7 @@
 
 use super::{
     ClientCommand, alert, audit, auth, dataset, drift, feature, group, job, model, namespace, node, pipeline,
-    rollout, run, source, token, upgrade,
+    project, rollout, run, source, token, upgrade,
 };
 
 impl ClientCommand {
@@ -26,6 +26,7 @@ impl ClientCommand {
             Self::Namespace(it) => {
                 matches!(it, namespace::Namespace::List | namespace::Namespace::Show { .. })
             }
+            Self::Project(it) => !matches!(it, project::Project::Delete { .. }),
             Self::Feature(it) => feature_is_read_only(it),
             Self::Source(it) => matches!(it, source::Source::List | source::Source::Show { .. }),
             Self::Dataset(it) => matches!(it, dataset::Dataset::List { .. } | dataset::Dataset::Show { .. }),

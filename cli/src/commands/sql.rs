@@ -22,7 +22,7 @@ use database::Database;
     covey sql 'select reason, count(*) from dead_letters.weather group by 1'\n\n\
     The table VIEW contains the latest row for each entity, history.VIEW contains all rows, and\n\
     dead_letters.VIEW contains the latest 10,000 rejected rows. Use datasets.NAME for a training set,\n\
-    or datasets.\"NAME@3\" for a specific version.\n\n\
+    or datasets.\"NAME@3\" for a specific version. Write a shared view as \"PROJECT.VIEW\".\n\n\
     Queries use the SQLite dialect, and timestamps are UTC strings. --timeout limits the total time to\n\
     fetch the data and run the query.")]
 pub struct Sql {

@@ -3,6 +3,7 @@
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, print_notice, timestamp_json};
+use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::access::Secret;
@@ -16,9 +17,11 @@ pub enum Token {
     #[command(after_help = "Examples:\n  \
         covey token create ci --role engineer --expires 90d\n  \
         covey token create checkout --role service --expires 365d --output json\n  \
+        covey token create team --role engineer --project risk         valid in one project only\n  \
         covey token create node-4 --role node --expires 1h --once      single-use join token\n\n\
         The cluster stores only a hash of the token, so it cannot be retrieved later. Clients send it as\n\
-        `authorization: Bearer TOKEN`, or as the password in HTTP Basic authentication.")]
+        `authorization: Bearer TOKEN`, or as the password in HTTP Basic authentication.\n\n\
+        While COVEY_PROJECT is set, --project is required: a project, or `*` for the whole cluster.")]
     Create {
         /// Name of the token, used to identify its requests
         name: String,
@@ -60,6 +63,7 @@ impl Token {
                     secret_sha256: secret.digest().to_string(),
                     expires_at_micros: now().plus_micros(expires.micros()).micros(),
                     once,
+                    project: token_project(access)?,
                     ..v1::CreateTokenRequest::default()
                 };
                 let token = client.access().create_token(request).await?.into_inner();
@@ -68,7 +72,15 @@ impl Token {
             }
             Self::List => {
                 let reply = client.access().list_tokens(v1::ListTokensRequest {}).await?;
-                let titles = ["token", "role", "state", "expires", "last used", "created by"];
+                let titles = [
+                    "token",
+                    "role",
+                    "state",
+                    "expires",
+                    "last used",
+                    "created by",
+                    "project",
+                ];
                 let mut listing = Listing::new(&titles);
                 for token in reply.into_inner().tokens {
                     listing.row([
@@ -78,6 +90,7 @@ impl Token {
                         timestamp_json(token.expires_at_micros),
                         timestamp_json(token.used_at_micros.unwrap_or(0)),
                         token.created_by.into(),
+                        token.project.into(),
                     ]);
                 }
                 listing.print(access.output);
@@ -92,10 +105,28 @@ impl Token {
     }
 }
 
+/// The project that a new token is limited to; empty for the whole cluster. The environment does not decide that.
+fn token_project(access: &Access) -> Result<String, CliError> {
+    match access.selected_project() {
+        None | Some(ALL_PROJECTS) => Ok(String::new()),
+        Some(project) if access.explicit_project().is_some() => Ok(project.to_owned()),
+        Some(project) => Err(CliError::usage(
+            format!("COVEY_PROJECT is `{project}`, so the token's project must be given explicitly"),
+            format!(
+                "pass --project {project} to limit the token to it, or --project '*' for the whole cluster"
+            ),
+        )),
+    }
+}
+
 fn card(token: &v1::Token) -> Card {
-    Card::default()
+    let card = Card::default()
         .with("name", token.name.clone())
         .with("role", token.role.clone())
         .with("state", token.state.clone())
-        .with("expires", timestamp_json(token.expires_at_micros))
+        .with("expires", timestamp_json(token.expires_at_micros));
+    match token.project.is_empty() {
+        true => card,
+        false => card.with("project", token.project.clone()),
+    }
 }

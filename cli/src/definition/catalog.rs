@@ -3,7 +3,6 @@
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::catalog::Column;
-use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::value::{DataType, Value};
 use covey_state::window::{Aggregate, Function, HOUR, LIFETIME_MICROS};
 use serde::de::{Error as _, IgnoredAny};
@@ -44,12 +43,9 @@ pub(super) struct EntityDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     tags: Vec<String>,
     join_keys: Vec<TypedName>,
-    #[serde(default = "default_namespace")]
+    /// Empty for the namespace of its project.
+    #[serde(default, deserialize_with = "empty_is_default")]
     namespace: String,
-}
-
-fn default_namespace() -> String {
-    DEFAULT_NAMESPACE.to_owned()
 }
 
 impl TryFrom<EntityDefinition> for v1::Entity {

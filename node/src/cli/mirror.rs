@@ -59,6 +59,7 @@ pub(super) enum MirrorCommand {
 
 impl MirrorCommand {
     pub(super) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let access = &access.across_projects();
         match self {
             Self::Follow { options } => {
                 follow(Config::resolve(options).map_err(tonic::Status::from)?, access).await

@@ -55,6 +55,7 @@ pub struct Builder {
     endpoints: Vec<String>,
     timeout: Duration,
     user: Option<HeaderValue>,
+    project: String,
     token: Option<HeaderValue>,
     token_source: Option<TokenSource>,
     tls: Option<Identity>,
@@ -69,6 +70,7 @@ impl Builder {
             endpoints: vec![endpoint.to_owned()],
             timeout: TIMEOUT,
             user: None,
+            project: String::new(),
             token: None,
             token_source: None,
             tls: None,
@@ -94,6 +96,13 @@ impl Builder {
     /// printable ASCII cannot be sent and is ignored.
     pub fn user(mut self, user: &str) -> Self {
         self.user = HeaderValue::from_str(user).ok();
+        self
+    }
+
+    /// The project in which names are interpreted; `*` makes lists cover all projects. By default, or if it is empty, that is
+    /// the only project that the caller has roles in, or else `default`.
+    pub fn project(mut self, project: &str) -> Self {
+        project.clone_into(&mut self.project);
         self
     }
 
@@ -195,7 +204,7 @@ impl Builder {
             on_stale: self.on_stale,
         };
         Client {
-            transport: Transport::new(nodes, preferred, settings),
+            transport: Transport::new(nodes, preferred, settings).in_project(&self.project),
         }
     }
 

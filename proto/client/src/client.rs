@@ -57,6 +57,19 @@ impl Client {
         self.transport.timeout()
     }
 
+    /// The project that requests name, if any.
+    pub fn project(&self) -> Option<&str> {
+        self.transport.project()
+    }
+
+    /// A client for another project, on the same connections. See [`Builder::project`].
+    #[must_use]
+    pub fn in_project(&self, project: &str) -> Self {
+        Self {
+            transport: self.transport.in_project(project),
+        }
+    }
+
     service!(
         /// Nodes, groups and namespaces.
         cluster, ClusterClient

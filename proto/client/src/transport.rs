@@ -53,6 +53,7 @@ pub(crate) struct Settings {
 #[derive(Debug, Clone)]
 pub struct Transport {
     shared: Arc<Shared>,
+    project: Option<HeaderValue>,
 }
 
 #[derive(Debug)]
@@ -73,7 +74,21 @@ impl Transport {
                 preferred,
                 settings,
             }),
+            project: None,
         }
+    }
+
+    /// The same connections for a project, or for none if it is empty. An invalid name is escaped, so that the node rejects it.
+    pub(crate) fn in_project(&self, project: &str) -> Self {
+        let escaped = HeaderValue::try_from(project.escape_default().to_string());
+        Self {
+            shared: Arc::clone(&self.shared),
+            project: (!project.is_empty()).then_some(escaped.expect("an escaped string is printable ASCII")),
+        }
+    }
+
+    pub(crate) fn project(&self) -> Option<&str> {
+        self.project.as_ref()?.to_str().ok()
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -95,7 +110,11 @@ impl Service<Request<Body>> for Transport {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if let Some(project) = &self.project {
+            let header = request.headers_mut().entry(metadata::PROJECT);
+            header.or_insert_with(|| project.clone());
+        }
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
             let response = shared.send(request).await?;

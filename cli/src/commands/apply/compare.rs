@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cli_core::error::CliError;
 use covey_client::Client;
+use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 
+use super::project::pending;
 use crate::commands::model::{Import, ModelRegistration};
 use crate::commands::predict::BatchPrediction;
-use crate::commands::{alert, dataset, deploy, feature, namespace};
+use crate::commands::{alert, dataset, deploy, feature, namespace, project};
 use crate::definition::{Kind, Object};
 
 /// What applying an object would do.
@@ -61,9 +63,11 @@ impl Change {
 
     fn between(desired: &Object, existing: Option<&Object>) -> Self {
         match (desired.kind(), existing) {
+            (_, None) if matches!(desired, Object::Share(it) if it.projects.is_empty()) => Self::Keep,
             (_, None) => Self::Create,
             (_, Some(existing)) if existing == desired => Self::Keep,
             (_, Some(Object::Namespace(existing))) if is_same_namespace(desired, existing) => Self::Keep,
+            (_, Some(Object::Entity(existing))) if is_same_entity(desired, existing) => Self::Keep,
             (_, Some(Object::Training(_, existing))) if is_same_job(desired, existing) => Self::Keep,
             (_, Some(Object::Pipeline(existing))) if is_same_pipeline(desired, existing) => Self::Keep,
             (_, Some(Object::Monitor(existing))) if is_same_monitor(desired, existing) => Self::Keep,
@@ -87,6 +91,13 @@ fn is_same_namespace(desired: &Object, existing: &v1::PutNamespaceRequest) -> bo
         regions: desired.regions.clone().or_else(|| existing.regions.clone()),
         ..desired.clone()
     } == *existing
+}
+
+/// Whether an entity is declared as defined. A definition without a namespace matches any.
+fn is_same_entity(desired: &Object, existing: &v1::Entity) -> bool {
+    let mut existing = existing.clone();
+    existing.namespace.clear();
+    *desired == Object::Entity(existing)
 }
 
 /// Whether a job was submitted as defined. A definition without a dataset version matches any version.
@@ -123,13 +134,15 @@ fn is_same_pipeline(desired: &Object, existing: &v1::Pipeline) -> bool {
 /// The change for each object, in the order of the objects.
 pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<Change>, CliError> {
     let kinds = objects.iter().map(Object::kind).collect();
-    let existing = list_objects(client, &kinds).await?;
+    let existing = list_objects(client, kinds, objects).await?;
+    let is_new_project = pending(client, objects).await?.is_some();
     let by_name: BTreeMap<(Kind, &str), &Object> =
         existing.iter().map(|it| ((it.kind(), it.name()), it)).collect();
     let known = |object: &Object| by_name.get(&(object.kind(), object.name())).copied();
     let mut changes = Vec::with_capacity(objects.len());
     for object in objects {
         changes.push(match object {
+            object if is_new_project => Change::between(object, known(object)),
             Object::Model(import) => Change::for_model(import, import.registration(client).await?),
             Object::BatchPrediction(batch) => batch_change(client, batch).await?,
             Object::Training(id, v1::JobSpec { run: Some(run), .. }) => {
@@ -186,12 +199,37 @@ async fn program_change(client: &Client, id: &str, desired: &v1::Program) -> Res
     })
 }
 
-/// The definitions of these kinds that the cluster holds.
-pub(super) async fn list_objects(client: &Client, kinds: &BTreeSet<Kind>) -> Result<Vec<Object>, CliError> {
+/// The definitions of these kinds that the cluster holds. The client's project need not exist if it is among the `defined` objects.
+pub(super) async fn list_objects(
+    client: &Client,
+    kinds: BTreeSet<Kind>,
+    defined: &[Object],
+) -> Result<Vec<Object>, CliError> {
+    let (cluster, mut existing) = (client.in_project(ALL_PROJECTS), Vec::new());
+    if kinds.contains(&Kind::Namespace) {
+        existing.extend(namespaces(&cluster).await?);
+    }
+    if kinds.contains(&Kind::Project) {
+        existing.extend(project::list(client).await?.into_iter().map(|mut it| {
+            it.created_at_micros = 0;
+            Object::Project(it)
+        }));
+    }
+    if kinds.contains(&Kind::Role) || kinds.contains(&Kind::RoleBinding) {
+        existing.extend(roles_and_bindings(&cluster).await?);
+    }
+    if pending(client, defined).await?.is_none() {
+        existing.extend(list_in_project(client, &kinds).await?);
+    }
+    Ok(existing)
+}
+
+/// The definitions of these kinds in the client's project, and those that other projects share with it.
+async fn list_in_project(client: &Client, kinds: &BTreeSet<Kind>) -> Result<Vec<Object>, CliError> {
     let includes = |kind: Kind| kinds.contains(&kind);
     let mut existing = Vec::new();
-    if includes(Kind::Namespace) {
-        existing.extend(namespaces(client).await?);
+    if includes(Kind::Share) {
+        existing.extend(project::shares(client).await?.into_iter().map(Object::Share));
     }
     if includes(Kind::Entity) || includes(Kind::FeatureView) || includes(Kind::FeatureService) {
         let catalog = feature::catalog(client).await?;
@@ -243,9 +281,6 @@ pub(super) async fn list_objects(client: &Client, kinds: &BTreeSet<Kind>) -> Res
     if includes(Kind::AlertRule) {
         let rules = alert::list(client).await?.into_iter();
         existing.extend(rules.filter_map(|entry| entry.rule).map(Object::AlertRule));
-    }
-    if includes(Kind::Role) || includes(Kind::RoleBinding) {
-        existing.extend(roles_and_bindings(client).await?);
     }
     Ok(existing)
 }

@@ -6,6 +6,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::warn;
 use covey_cli_core::waiting::{PollOutcome, wait_for};
 use covey_client::Client;
+use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 use futures::stream::{self, StreamExt as _};
 
@@ -21,12 +22,34 @@ pub(crate) async fn apply_objects(
     is_atomic: bool,
     mut on_applied: impl FnMut(usize, u64),
 ) -> Result<(), CliError> {
-    declare_namespaces(client, objects, &mut on_applied).await?;
+    // The client's project may not exist yet.
+    let cluster = client.in_project(ALL_PROJECTS);
+    declare_namespaces(&cluster, objects, &mut on_applied).await?;
+    apply_each(&cluster, objects, |kind| kind == Kind::Project, &mut on_applied).await?;
     match is_atomic {
         true => declare_atomically(client, objects, &mut on_applied).await?,
         false => declare_catalog(client, objects, &mut on_applied).await?,
     }
+    apply_each(
+        client,
+        objects,
+        |kind| kind > Kind::FeatureService,
+        &mut on_applied,
+    )
+    .await
+}
+
+/// Applies the objects of some kinds, one at a time.
+async fn apply_each(
+    client: &Client,
+    objects: &[Object],
+    includes: impl Fn(Kind) -> bool,
+    on_applied: &mut impl FnMut(usize, u64),
+) -> Result<(), CliError> {
     for (position, object) in objects.iter().enumerate() {
+        if !includes(object.kind()) {
+            continue;
+        }
         if let Some(version) = apply(client, object)
             .await
             .map_err(|error| error.during(&format!("{} `{}`", object.kind().name(), object.name())))?
@@ -74,14 +97,17 @@ async fn declare_namespaces(
 const OBJECTS_PER_REQUEST: usize = 100;
 const REQUESTS_IN_FLIGHT: usize = 16;
 
-/// Declares entities, then views, then services, and waits until the views are active. Objects of one kind do not refer to each
-/// other, so their order does not matter.
+/// Declares entities, views, shares and services in turn, and waits until the views are active. Objects of one kind do not refer to
+/// each other, so their order does not matter.
 async fn declare_catalog(
     client: &Client,
     objects: &[Object],
     on_applied: &mut impl FnMut(usize, u64),
 ) -> Result<(), CliError> {
     for kind in [Kind::Entity, Kind::FeatureView, Kind::FeatureService] {
+        if kind == Kind::FeatureService {
+            apply_each(client, objects, |it| it == Kind::Share, on_applied).await?;
+        }
         let of_kind = objects.iter().enumerate();
         let of_kind: Vec<(usize, &Object)> = of_kind.filter(|(_, object)| object.kind() == kind).collect();
         let mut responses = stream::iter(of_kind.chunks(OBJECTS_PER_REQUEST))
@@ -101,7 +127,7 @@ async fn declare_catalog(
     wait_active(client, &views).await
 }
 
-/// Declares all entities, views and services in one log entry.
+/// Declares all entities, views and services in one log entry, and then the shares.
 async fn declare_atomically(
     client: &Client,
     objects: &[Object],
@@ -129,7 +155,7 @@ async fn declare_atomically(
             on_applied(position, version);
         }
     }
-    Ok(())
+    apply_each(client, objects, |kind| kind == Kind::Share, on_applied).await
 }
 
 /// Declares some catalog objects in one request and returns the position and the version of each.
@@ -144,6 +170,8 @@ async fn declare(
             Object::FeatureView(view) => request.views.push(view.clone()),
             Object::FeatureService(service) => request.services.push(service.clone()),
             Object::Namespace(_)
+            | Object::Project(_)
+            | Object::Share(_)
             | Object::Model(_)
             | Object::Dataset(_)
             | Object::Training(..)
@@ -192,6 +220,15 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
         Object::Namespace(_) | Object::Entity(_) | Object::FeatureView(_) | Object::FeatureService(_) => {
             Ok(None)
         }
+        Object::Project(project) => apply_project(client, project).await.map(|()| Some(0)),
+        Object::Share(share) => {
+            let share = Some(share.clone());
+            client
+                .projects()
+                .share_view(v1::ShareViewRequest { share })
+                .await?;
+            Ok(Some(0))
+        }
         Object::Model(import) => apply_model(client, import).await.map(Some),
         Object::Dataset(spec) => apply_dataset(client, spec).await.map(Some),
         Object::Training(id, spec) => apply_training(client, id, spec).await.map(Some),
@@ -238,6 +275,15 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
         }
         Object::BatchPrediction(batch) => Ok(Some(batch.run(client).await?.version)),
     }
+}
+
+async fn apply_project(client: &Client, project: &v1::Project) -> Result<(), CliError> {
+    let project = Some(project.clone());
+    client
+        .projects()
+        .apply_project(v1::ApplyProjectRequest { project })
+        .await?;
+    Ok(())
 }
 
 /// Registers a model, or reuses the version with the same files, which keeps its reference rows.

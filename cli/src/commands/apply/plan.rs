@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, print_json, print_notice};
 use covey_client::Client;
+use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
 use tonic::Code;
 
 use super::compare::{self, Change};
-use super::{Definitions, REMOVED, prune, settings};
+use super::{Definitions, REMOVED, project, prune, settings};
 use crate::access::Access;
 use crate::definition::Object;
 
@@ -23,7 +24,7 @@ pub(super) async fn run(
     access: &Access,
     print_detail: fn(&str),
 ) -> Result<(), CliError> {
-    let objects = options.load()?;
+    let objects = options.load(access)?;
     let (mut undefined, mut planned) = (Vec::new(), Planned::new());
     let mut report = v1::SettingsReport::default();
     let changes = match access.connect().await {
@@ -111,6 +112,11 @@ async fn analyze(
     let positions: Vec<usize> = (0..objects.len())
         .filter(|it| add(&mut request, &objects[*it]))
         .collect();
+    let mut client = client.clone();
+    if let Some(name) = project::pending(&client, objects).await? {
+        request = project::with_stored_names(&request, name)?;
+        client = client.in_project(ALL_PROJECTS);
+    }
     let is_unsupported =
         |status: &tonic::Status| [Code::Unimplemented, Code::PermissionDenied].contains(&status.code());
     let cause = match client.definitions().plan_definitions(request.clone()).await {
@@ -190,6 +196,8 @@ fn with_details(mut rows: Json, planned: &Planned) -> Json {
 fn add(request: &mut v1::CheckDefinitionsRequest, object: &Object) -> bool {
     match object {
         Object::Namespace(namespace) => request.namespaces.push(namespace.clone()),
+        Object::Project(project) => request.projects.push(project.clone()),
+        Object::Share(share) => request.shares.push(share.clone()),
         Object::Entity(entity) => request.entities.push(entity.clone()),
         Object::FeatureView(view) => request.views.push(view.clone()),
         Object::FeatureService(service) => request.services.push(service.clone()),

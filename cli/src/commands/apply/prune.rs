@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::v1;
+use covey_state::project::{DEFAULT_PROJECT, SEPARATOR};
 
 use super::compare::list_objects;
+use crate::commands::project;
 use crate::definition::{Kind, Object};
 
 /// A kind that can be pruned. Variants are in removal order: each may refer to later ones.
@@ -19,6 +21,8 @@ pub(super) enum Prunable {
     Deployment,
     FeatureService,
     Source,
+    Share,
+    Project,
 }
 
 impl Prunable {
@@ -26,6 +30,8 @@ impl Prunable {
         match self {
             Self::AlertRule => Kind::AlertRule,
             Self::Source => Kind::Source,
+            Self::Share => Kind::Share,
+            Self::Project => Kind::Project,
             Self::Monitor => Kind::Monitor,
             Self::Deployment => Kind::Deployment,
             Self::Pipeline => Kind::Pipeline,
@@ -42,7 +48,7 @@ pub(super) async fn find_undefined(
 ) -> Result<Vec<Object>, CliError> {
     let kinds: BTreeSet<Prunable> = kinds.iter().copied().collect();
     let requested: BTreeSet<Kind> = kinds.iter().map(|prunable| prunable.kind()).collect();
-    let existing = list_objects(client, &requested).await?;
+    let existing = list_objects(client, requested, defined).await?;
     Ok(undefined(existing, &kinds, defined))
 }
 
@@ -54,10 +60,17 @@ fn undefined(existing: Vec<Object>, kinds: &BTreeSet<Prunable>, defined: &[Objec
         .collect();
     let mut prunable_objects: Vec<Object> = existing
         .into_iter()
+        .filter(is_removable)
         .filter(|object| rank(object).is_some() && !names.contains(&(object.kind(), object.name())))
         .collect();
     prunable_objects.sort_by_key(|object| rank(object));
     prunable_objects
+}
+
+/// Excludes the default project, and what a list includes of other projects, which has a qualified name.
+fn is_removable(object: &Object) -> bool {
+    let is_default_project = object.kind() == Kind::Project && object.name() == DEFAULT_PROJECT;
+    !is_default_project && !object.name().contains(SEPARATOR)
 }
 
 /// Removes an object.
@@ -89,6 +102,8 @@ pub(super) async fn remove(client: &Client, object: &Object) -> Result<(), CliEr
             let request = v1::RemoveSourceRequest { name };
             client.sources().remove_source(request).await.map(drop)
         }
+        Object::Share(_) => project::unshare(client, &name).await,
+        Object::Project(_) => project::delete(client, &name).await,
         Object::Namespace(_)
         | Object::Entity(_)
         | Object::FeatureView(_)
@@ -126,5 +141,27 @@ mod tests {
         let pruned = undefined(existing.clone(), &kinds, &[deployment("live"), monitor("live")]);
         assert_eq!(pruned, [monitor("old"), deployment("old")]);
         assert_eq!(undefined(existing, &[Prunable::Pipeline].into(), &[]), []);
+    }
+
+    #[test]
+    fn received_shares_and_the_default_project_are_not_pruned() {
+        let share = |view: &str| {
+            Object::Share(v1::Share {
+                view: view.to_owned(),
+                projects: vec!["web".to_owned()],
+            })
+        };
+        let default = Object::Project(v1::Project {
+            name: DEFAULT_PROJECT.to_owned(),
+            ..v1::Project::default()
+        });
+        let existing = vec![
+            default,
+            share("ads.clicks"),
+            share("default.cards"),
+            share("cards"),
+        ];
+        let kinds = [Prunable::Share, Prunable::Project].into();
+        assert_eq!(undefined(existing, &kinds, &[]), [share("cards")]);
     }
 }

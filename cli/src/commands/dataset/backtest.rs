@@ -120,6 +120,7 @@ fn connection(access: &Access) -> impl Iterator<Item = (&'static str, OsString)>
     let variables = [
         ("COVEY_ENDPOINT", access.endpoint.clone().map(OsString::from)),
         ("COVEY_CONTEXT", access.context.clone().map(OsString::from)),
+        ("COVEY_PROJECT", access.project.clone().map(OsString::from)),
         ("COVEY_TOKEN", access.token.clone().map(OsString::from)),
         ("COVEY_USER", access.user.clone().map(OsString::from)),
         ("COVEY_CA", access.ca.clone().map(OsString::from)),

@@ -101,14 +101,19 @@ impl Database {
         let Some(reference) = text.strip_prefix("no such table: ") else {
             return Err(query_error(error));
         };
-        let (schema, name) = reference
-            .split_once('.')
-            .unwrap_or((SqlTableKind::Newest.schema(), reference));
-        let kind = SqlTableKind::ALL.into_iter().find(|kind| kind.schema() == schema);
-        let hint = "use VIEW, history.VIEW, dead_letters.VIEW or datasets.NAME";
-        let kind =
-            kind.ok_or_else(|| CliError::rejected(format!("there is no table `{reference}`"), hint))?;
+        let in_schema =
+            |kind: SqlTableKind| Some((kind, reference.strip_prefix(kind.schema())?.strip_prefix('.')?));
+        let found = SqlTableKind::ALL.into_iter().find_map(in_schema);
+        let (kind, name) = found.unwrap_or((SqlTableKind::Newest, reference));
         let name = name.strip_prefix(PLACEHOLDER_PREFIX).unwrap_or(name).to_owned();
+        // SQLite reports an unknown schema and a quoted name with a dot alike.
+        if found.is_none() && name.contains('.') && !query.to_lowercase().contains(&quoted(&name)) {
+            let hint = "use VIEW, history.VIEW, dead_letters.VIEW or datasets.NAME; write a shared view as \"PROJECT.VIEW\"";
+            return Err(CliError::rejected(
+                format!("there is no table `{reference}`"),
+                hint,
+            ));
+        }
         Ok(Some(TableName { kind, name }))
     }
 

@@ -1,0 +1,119 @@
+//! `covey project`: lists, shows and deletes projects.
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, timestamp_json};
+use covey_client::Client;
+use covey_proto::metadata::ALL_PROJECTS;
+use covey_proto::v1;
+
+use crate::access::Access;
+
+/// Subcommands of `covey project`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Project {
+    /// List the projects that you are a member of or may describe
+    #[command(
+        after_help = "Examples:\n  covey project list\n\nCreate projects with `kind: Project` and `covey apply`."
+    )]
+    List,
+    /// Show a project, and the views that it shares and receives
+    #[command(after_help = "Examples:\n  covey project show risk")]
+    Show {
+        /// Name of the project
+        name: String,
+    },
+    /// Delete a project that has no objects, role bindings, valid tokens or shares
+    #[command(after_help = "Examples:\n  covey project delete risk")]
+    Delete {
+        /// Name of the project
+        name: String,
+    },
+}
+
+impl Project {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::List => {
+                let mut listing = Listing::new(&["project", "namespace", "created", "description"]);
+                for project in list(&client).await? {
+                    listing.row([
+                        project.name.into(),
+                        project.namespace.into(),
+                        timestamp_json(project.created_at_micros),
+                        project.description.into(),
+                    ]);
+                }
+                listing.print(access.output);
+            }
+            Self::Show { name } => show(&client, &name, access.output).await?,
+            Self::Delete { name } => {
+                delete(&client, &name).await?;
+                print_notice(&format!("deleted `{name}`"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The projects that the caller may know of. The client's own project need not exist.
+pub(crate) async fn list(client: &Client) -> Result<Vec<v1::Project>, CliError> {
+    let mut projects = client.in_project(ALL_PROJECTS).projects();
+    let reply = projects.list_projects(v1::ListProjectsRequest {}).await?;
+    Ok(reply.into_inner().projects)
+}
+
+/// Deletes an empty project.
+pub(crate) async fn delete(client: &Client, name: &str) -> Result<(), tonic::Status> {
+    let mut projects = client.in_project(ALL_PROJECTS).projects();
+    let name = name.to_owned();
+    projects.delete_project(v1::DeleteProjectRequest { name }).await?;
+    Ok(())
+}
+
+/// The views that the client's project shares and receives.
+pub(crate) async fn shares(client: &Client) -> Result<Vec<v1::Share>, CliError> {
+    let reply = client.projects().list_shares(v1::ListSharesRequest {}).await?;
+    Ok(reply.into_inner().shares)
+}
+
+/// Ends the share of a view with all projects.
+pub(crate) async fn unshare(client: &Client, view: &str) -> Result<(), tonic::Status> {
+    let share = Some(v1::Share {
+        view: view.to_owned(),
+        projects: Vec::new(),
+    });
+    client
+        .projects()
+        .share_view(v1::ShareViewRequest { share })
+        .await?;
+    Ok(())
+}
+
+async fn show(client: &Client, name: &str, output: Output) -> Result<(), CliError> {
+    let found = list(client).await?.into_iter().find(|it| it.name == name);
+    let project = found.ok_or_else(|| {
+        let message = format!("project `{name}` does not exist, or you may not describe it");
+        CliError::rejected(message, "see `covey project list`")
+    })?;
+    let mut listing = Listing::new(&["view", "shared with"]);
+    for share in shares(&client.in_project(name)).await? {
+        listing.row([share.view.into(), share.projects.into()]);
+    }
+    let card = Card::default()
+        .with("project", project.name)
+        .with("description", project.description)
+        .with("namespace", project.namespace)
+        .with("locations", project.locations)
+        .with("created", timestamp_json(project.created_at_micros));
+    match output {
+        Output::Table if listing.is_empty() => card.print(output),
+        Output::Table => {
+            card.print(output);
+            print_line("");
+            listing.print(output);
+        }
+        Output::Json => card.with("shares", listing.json()).print(output),
+    }
+    Ok(())
+}

@@ -1,0 +1,35 @@
+//! The subcommands that are about the whole cluster instead of one project.
+
+use super::{ClientCommand, auth};
+use crate::access::Access;
+
+impl ClientCommand {
+    /// The connection options for this subcommand. An exported `COVEY_PROJECT` never narrows a diagnosis or a copy.
+    pub(super) fn access(&self, access: &Access) -> Access {
+        let is_cluster_wide = match self {
+            Self::Status(_)
+            | Self::Debug(_)
+            | Self::Node(_)
+            | Self::Group(_)
+            | Self::Rebalance(_)
+            | Self::ReplicationFactor(_)
+            | Self::Upgrade(_)
+            | Self::Verify(_)
+            | Self::Backup(_)
+            | Self::Namespace(_)
+            | Self::Project(_)
+            | Self::Login(_) => true,
+            Self::Top(_) | Self::Doctor(_) => access.explicit_project().is_none(),
+            Self::Auth(it) => !matches!(it, auth::Auth::CanI { .. }),
+            _ => false,
+        };
+        let access = match is_cluster_wide {
+            true => access.across_projects(),
+            false => access.clone(),
+        };
+        Access {
+            allows_stale: self.is_read_only(),
+            ..access
+        }
+    }
+}
