@@ -112,11 +112,13 @@ async fn analyze(
     let positions: Vec<usize> = (0..objects.len())
         .filter(|it| add(&mut request, &objects[*it]))
         .collect();
-    let mut client = client.clone();
-    if let Some(name) = project::pending(&client, objects).await? {
-        request = project::with_stored_names(&request, name)?;
-        client = client.in_project(ALL_PROJECTS);
-    }
+    let (request, client) = match project::pending(client, objects).await? {
+        Some(name) => (
+            project::with_stored_names(&request, name)?,
+            client.in_project(ALL_PROJECTS),
+        ),
+        None => (request, client.clone()),
+    };
     let is_unsupported =
         |status: &tonic::Status| [Code::Unimplemented, Code::PermissionDenied].contains(&status.code());
     let cause = match client.definitions().plan_definitions(request.clone()).await {
