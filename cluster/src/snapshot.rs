@@ -141,7 +141,7 @@ impl SnapshotStore {
 
 /// A new directory in `path`.
 fn scratch(path: &Path) -> Result<SnapshotDir, Error> {
-    fs::create_dir_all(path).map_err(Error::file("create directory", path))?;
+    covey_private::create_dir(path).map_err(Error::file("create directory", path))?;
     loop {
         let directory = path.join(NEXT_DIRECTORY.fetch_add(1, Ordering::Relaxed).to_string());
         match fs::create_dir(&directory) {

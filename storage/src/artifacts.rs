@@ -56,7 +56,7 @@ impl ArtifactStore {
         files::remove_dir(&temp_dir)?;
         files::create_dir(&temp_dir)?;
         for bucket in (0..=u8::MAX).map(|first| path.join(format!("{first:02x}"))) {
-            fs::create_dir_all(&bucket).map_err(Error::file("create directory", &bucket))?;
+            covey_private::create_dir(&bucket).map_err(Error::file("create directory", &bucket))?;
         }
         files::sync_dir(path)?;
         Ok(Self(Arc::new(Directory {

@@ -37,10 +37,10 @@ pub(crate) fn full_compaction_options() -> rocksdb::CompactOptions {
     options
 }
 
-/// Creates the directory and its parents durably: a synced file is of no use if its directory is lost.
+/// Creates the directory and its parents, for their owner only and durably: a synced file is of no use if its directory is lost.
 pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {
     let missing: Vec<&Path> = path.ancestors().take_while(|dir| !dir.exists()).collect();
-    fs::create_dir_all(path).map_err(Error::file("create directory", path))?;
+    covey_private::create_dir(path).map_err(Error::file("create directory", path))?;
     for parent in missing.into_iter().filter_map(Path::parent) {
         let is_cwd = parent.as_os_str().is_empty();
         sync_dir(if is_cwd { Path::new(".") } else { parent })?;
@@ -65,10 +65,10 @@ pub(crate) fn remove_dir(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Replaces a file atomically: a crash leaves either the old or the new contents.
+/// Replaces a file atomically with one for its owner only: a crash leaves either the old or the new contents.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let temp_path = path.with_extension("unfinished");
-    let written = File::create(&temp_path).and_then(|mut file| {
+    let written = covey_private::create_file(&temp_path).and_then(|mut file| {
         file.write_all(bytes)?;
         file.sync_all()
     });

@@ -34,7 +34,7 @@ impl NodeProcess {
     /// A node that is not running yet, with its data directory and its log file in `root`.
     pub fn new(root: &Path, number: usize) -> Result<Self> {
         let dir = root.join(format!("node-{number}"));
-        std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        covey_private::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self {
             number,
             dir,

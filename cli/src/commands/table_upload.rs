@@ -112,7 +112,7 @@ impl ParquetFile {
         path: &Path,
         write: impl FnOnce(&Path) -> Result<(), CliError>,
     ) -> Result<Self, CliError> {
-        let directory = tempfile::tempdir().map_err(|error| CliError::file(path, &error))?;
+        let directory = covey_private::temp_dir().map_err(|error| CliError::file(path, &error))?;
         let name = path.file_name().unwrap_or_default();
         let output = directory.path().join(name).with_extension("parquet");
         write(&output)?;

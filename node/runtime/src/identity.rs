@@ -97,10 +97,10 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if necessary, and locks it.
+    /// Creates the directory for its owner only if it is missing, and locks it.
     pub fn lock(path: &Path) -> anyhow::Result<Self> {
         let display_path = path.display();
-        fs::create_dir_all(path)
+        covey_private::create_dir(path)
             .with_context(|| format!("cannot create the data directory `{display_path}`"))?;
         let lock =
             File::create(path.join(LOCK)).with_context(|| format!("cannot write in `{display_path}`"))?;

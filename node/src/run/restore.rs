@@ -261,7 +261,7 @@ pub(super) fn stage(
     staging: &Path,
     encryption: &Encryption,
 ) -> anyhow::Result<SnapshotManifest> {
-    fs::create_dir_all(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
+    covey_private::create_dir(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
     let mut files = Vec::with_capacity(group_backup.files.len());
     for file in &group_backup.files {
         check_name(&file.name)?;

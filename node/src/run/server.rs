@@ -27,6 +27,12 @@ impl Server {
     pub async fn start(config: Config, mode: StartMode) -> anyhow::Result<Self> {
         let driver = driver::spawn_waker().context("cannot start a thread")?;
         let data = DataDir::lock(&config.data_dir)?;
+        if covey_private::is_shared(&config.data_dir).context("cannot inspect the data directory")? {
+            tracing::warn!(
+                path = %config.data_dir.display(),
+                "other users can access the data directory; restrict it with `chmod 700`"
+            );
+        }
         let ports = Ports::bind(config.api_listen, config.peer_listen).await?;
         let seeds = mode.seeds();
         let encryption = encryption::unlock(&config, &data).await?;

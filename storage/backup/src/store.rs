@@ -2,9 +2,8 @@
 //!
 //! Invariant: a file gets its final name, and a backup its manifest, only once it is complete and durable.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use covey_sources::{Address, Bucket, ObjectWriter, StorageLocation};
@@ -129,7 +128,7 @@ impl Store {
     pub fn create(&self, path: &Path) -> io::Result<PendingFile> {
         match self {
             Self::Disk => {
-                path.parent().map(create_private_dir).transpose()?;
+                path.parent().map(covey_private::create_dir).transpose()?;
                 let temporary = temporary_path(path)?;
                 Ok(PendingFile::File(
                     File::create(&temporary)?,
@@ -154,7 +153,7 @@ impl Store {
     pub fn begin(&self, backup: &Path) -> Result<(), BackupError> {
         let directory = pending_path(backup);
         let created = match self {
-            Self::Disk => create_private_dir(&directory),
+            Self::Disk => covey_private::create_dir(&directory),
             Self::Bucket(..) => self
                 .create(&directory.join(IN_PROGRESS_MARKER))
                 .and_then(PendingFile::finish),
@@ -271,11 +270,6 @@ fn temporary_path(path: &Path) -> io::Result<PathBuf> {
 fn publish(temporary: &Path, path: &Path) -> io::Result<()> {
     fs::rename(temporary, path)?;
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
-}
-
-/// Creates a directory that only its owner can read, because backups contain personal data.
-fn create_private_dir(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {

@@ -135,7 +135,7 @@ fn convert(directory: &Path, encrypting: &Path, stores: &[&str], key: &OperatorK
 }
 
 fn copy_directory(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64, Error> {
-    fs::create_dir(to).map_err(Error::file("create directory", to))?;
+    covey_private::create_dir(to).map_err(Error::file("create directory", to))?;
     let mut bytes = 0;
     for entry in fs::read_dir(from).map_err(Error::file("list directory", from))? {
         let source = entry.map_err(Error::file("list directory", from))?.path();

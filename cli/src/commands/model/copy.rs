@@ -2,9 +2,6 @@
 //!
 //! Invariants: an existing version is not duplicated, and each cluster receives only its own credentials.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
-
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
 use covey_client::Client;
@@ -143,9 +140,7 @@ async fn copy_files(
     to: &Client,
     mut spec: v1::VersionSpec,
 ) -> Result<v1::VersionSpec, CliError> {
-    let directory = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir();
+    let directory = covey_private::temp_dir();
     let directory = directory.map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
     let path = directory.path().join("file");
     for file in &mut spec.artifacts {

@@ -72,8 +72,8 @@ async fn read(client: &Client, spec: &v1::VersionSpec) -> Result<Artifact, CliEr
         |reason: String| CliError::rejected(reason, "only models trained by Covey can be exported");
     let file = spec.artifacts.first();
     let file = file.ok_or_else(|| unreadable("the version has no files".to_owned()))?;
-    let directory =
-        tempfile::tempdir().map_err(|error| CliError::file(Path::new("a temporary directory"), &error))?;
+    let directory = covey_private::temp_dir()
+        .map_err(|error| CliError::file(Path::new("a temporary directory"), &error))?;
     let path = directory.path().join("model");
     artifact::download(client, file, &path).await?;
     let bytes = std::fs::read(&path).map_err(|error| CliError::file(&path, &error))?;

@@ -60,7 +60,8 @@ impl External {
                 _temp_dir: None,
             });
         }
-        let directory = TempDir::new().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+        let directory =
+            covey_private::temp_dir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
         let path = directory.path().join(DESCRIPTION);
         std::fs::write(&path, self.description(inputs).to_string())
             .map_err(|error| CliError::file(&path, &error))?;

@@ -66,14 +66,16 @@ impl BatchPrediction {
         if let Some(to) = &self.to {
             return self.run_to(client, to).await;
         }
-        let directory = tempfile::tempdir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+        let directory =
+            covey_private::temp_dir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
         self.run_to(client, &directory.path().join("predictions.parquet"))
             .await
     }
 
     /// Submits the job, and returns its ID without waiting for it.
     pub(crate) async fn start(&self, client: &Client) -> Result<String, CliError> {
-        let directory = tempfile::tempdir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+        let directory =
+            covey_private::temp_dir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
         let id_file = JobIdFile::for_output(&directory.path().join("predictions.parquet"));
         self.submit(client, &self.rows(client).await?, &id_file).await
     }

@@ -112,7 +112,8 @@ async fn load_training_set(
         .map_err(|reason| CliError::rejected(reason, "use datasets.NAME or datasets.\"NAME@VERSION\""))?;
     let manifest = dataset::find(client, &reference).await?;
     artifact::check_pii_access("the training set", &manifest.personal)?;
-    let directory = tempfile::tempdir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+    let directory =
+        covey_private::temp_dir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
     let path = directory.path().join("rows.parquet");
     artifact::download(client, &manifest.artifact.unwrap_or_default(), &path).await?;
     database.create(name, &manifest.columns)?;

@@ -165,7 +165,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
             return None;
         }
         if self.file.is_none() {
-            self.file = tempfile::tempfile().ok();
+            self.file = covey_private::temp_file().ok();
         }
         let file = self.file.as_mut()?;
         file.seek(SeekFrom::Start(place.start)).ok()?;

@@ -96,7 +96,7 @@ pub(super) struct SheetWriter {
 
 impl SheetWriter {
     pub(super) fn new() -> Result<Self, FileReadError> {
-        let file = tempfile::tempfile().map_err(|error| write_error(&error))?;
+        let file = covey_private::temp_file().map_err(|error| write_error(&error))?;
         Ok(Self {
             output: csv::WriterBuilder::new().flexible(true).from_writer(file),
             row: 0,

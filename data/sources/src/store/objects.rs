@@ -114,7 +114,7 @@ pub(super) async fn read(bucket: &AmazonS3, key: &str, range: Range<u64>) -> io:
 pub(super) async fn download(bucket: &AmazonS3, key: &str) -> io::Result<File> {
     let key = parse_key(key)?;
     let head = bucket.head(&key).await.map_err(io_error)?;
-    let mut copy = tokio::fs::File::from_std(tempfile::tempfile()?);
+    let mut copy = tokio::fs::File::from_std(covey_private::temp_file()?);
     for part in 0..head.size.div_ceil(PART_BYTES) {
         // Require the same object version for all parts.
         let options = GetOptions {

@@ -28,7 +28,7 @@ pub(super) async fn group(
     if staging.exists() {
         fs::remove_dir_all(staging)?;
     }
-    fs::create_dir_all(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
+    covey_private::create_dir(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
     let request = with_long_timeout(v1::BackupGroupRequest { group: group.get() });
     let mut parts = source
         .cluster()
