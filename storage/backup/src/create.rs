@@ -20,7 +20,7 @@ use tonic::Status;
 use crate::encryption::Keys;
 use crate::shelf::BackupBlobs;
 use crate::store::Store;
-use crate::{Backup, BackupError, FORMAT, Manifest, Occurrence, UNFINISHED};
+use crate::{Authenticity, Backup, BackupError, FORMAT, Manifest, Occurrence, UNFINISHED};
 use writer::BackupWriter;
 
 /// Separates the time in the name of a scheduled backup from the name of its schedule.
@@ -130,13 +130,14 @@ async fn write(source: &impl Source, request: &Request<'_>, store: &Store) -> Re
     if let Some(published) = take_over(source, request, store)? {
         return Ok(published);
     }
-    let backup = Backup {
+    let mut backup = Backup {
         manifest: copy(source, request, store).await?,
         store: store.clone(),
         root: request.root.to_owned(),
         name: request.name(),
         keys: request.keys.clone(),
     };
+    backup.sign();
     match request.scheduled {
         Some(_) => verify(source, &backup)?,
         None => check_blobs_exist(&backup)?,
@@ -169,11 +170,15 @@ fn take_over(
     }
     let is_same =
         |backup: &Backup| backup.manifest.due_micros(cluster_id, &due.schedule) == Some(due.due_micros);
+    let is_trusted = |backup: &Backup| {
+        request.keys.current_id().is_none()
+            || backup.authenticate(request.keys) == Ok(Authenticity::Authenticated)
+    };
     // An earlier backup that cannot be read must not prevent this one.
     Ok(Backup::all_in(store, request.root)
         .into_iter()
         .flatten()
-        .rfind(is_same))
+        .rfind(|backup| is_same(backup) && is_trusted(backup)))
 }
 
 /// Stores the snapshots, logs and artifacts.
@@ -214,6 +219,7 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
         cut_micros,
         continues,
         scheduled: request.scheduled.as_ref().map(|(_, due)| due.clone()),
+        mac: None,
     })
 }
 
@@ -223,6 +229,7 @@ fn predecessor(request: &Request<'_>, store: &Store, cluster_id: &str) -> Option
     // An earlier backup that cannot be read must not prevent this one.
     let mut earlier = Backup::all_in(store, request.root).unwrap_or_default();
     earlier.retain(|backup| backup.manifest.cluster.0 == cluster_id && backup.manifest.cut_micros.is_some());
+    earlier.retain(|backup| backup.authenticate(request.keys).is_ok());
     let Some((_, due)) = &request.scheduled else {
         return earlier.pop();
     };

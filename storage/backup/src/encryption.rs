@@ -3,7 +3,10 @@
 //! A file starts with magic bytes, the key ID, and a random salt from which a per-file key is derived. The content follows in
 //! AES-256-GCM frames, whose nonces hold the frame number and a last-frame flag.
 //!
-//! Invariants: no two files share a key. A modified, truncated or spliced file never yields data that was not written to it.
+//! The group chunks of a backup whose manifest has a MAC are *marked*: their salt is a keyed hash of their content. The mark cannot be
+//! removed without the key, and release 0.2 reads such a file like any other.
+//!
+//! Invariants: no two files with different content share a key. A modified, truncated or spliced file never yields data that was not written to it.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -11,10 +14,12 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use covey_state::Digest;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use sha2::{Digest as _, Sha256};
 
 use super::store::PendingFile;
 use crate::BackupError;
@@ -25,6 +30,15 @@ const SALT_BYTES: usize = 16;
 const HEADER_BYTES: usize = MAGIC.len() + ID_BYTES + SALT_BYTES;
 /// Plaintext bytes per frame. Only the last frame is shorter.
 const FRAME_BYTES: usize = 1 << 20;
+/// The HKDF labels of the MAC keys.
+const MANIFEST_LABEL: &[u8] = b"covey backup manifest";
+const CHUNK_NAME_LABEL: &[u8] = b"covey backup chunk name";
+const CHUNK_SALT_LABEL: &[u8] = b"covey backup chunk salt";
+
+/// A marked file was read through a manifest without a MAC.
+#[derive(Debug, thiserror::Error)]
+#[error("the manifest's MAC was removed")]
+pub(crate) struct MacRemoved;
 
 /// Where the key of encrypted backups is.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -83,6 +97,18 @@ impl Key {
         hex::encode(self.id)
     }
 
+    fn mac_key(&self, label: &[u8]) -> hmac::Key {
+        let (extracted, info) = (Salt::new(HKDF_SHA256, &[]).extract(&self.secret), [label]);
+        let expanded = extracted.expand(&info, hmac::HMAC_SHA256);
+        expanded.expect("a key is not too long").into()
+    }
+
+    /// The salt of a marked file whose content has this hexadecimal SHA-256.
+    fn marked_salt(&self, sha256: &str) -> [u8; SALT_BYTES] {
+        let tag = hmac::sign(&self.mac_key(CHUNK_SALT_LABEL), sha256.as_bytes());
+        *tag.as_ref().first_chunk().expect("a tag has 32 bytes")
+    }
+
     /// The cipher of the file with this salt.
     fn cipher(&self, salt: &[u8]) -> LessSafeKey {
         let extracted = Salt::new(HKDF_SHA256, salt).extract(&self.secret);
@@ -92,7 +118,7 @@ impl Key {
 }
 
 impl Keys {
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let secret = |word: &str| {
             let bytes = match word.len() {
                 64 => hex::decode(word).ok()?,
@@ -135,6 +161,45 @@ impl Keys {
         }
     }
 
+    /// The name of the marked file with this content, or `None` without a key. It differs from the name of an unmarked one, so that
+    /// a backup of release 0.2 never shares it.
+    pub(crate) fn marked_name(&self, sha256: &str) -> Option<String> {
+        let key = self.0.first()?.mac_key(CHUNK_NAME_LABEL);
+        Some(hex::encode(hmac::sign(&key, sha256.as_bytes())))
+    }
+
+    /// Writes a whole file, encrypted and marked if there is a key.
+    pub(crate) fn write_marked(&self, mut file: PendingFile, content: &[u8]) -> io::Result<()> {
+        let Some(key) = self.0.first() else {
+            file.write_all(content)?;
+            return file.finish();
+        };
+        let salt = key.marked_salt(&Digest::of(content).to_string());
+        let mut writer = EncryptingWriter::with_salt(file, key, salt)?;
+        writer.write_all(content)?;
+        writer.finish()?.finish()
+    }
+
+    /// The hexadecimal MAC of a manifest under the current key, if there is one.
+    pub(crate) fn sign(&self, manifest: &[u8]) -> Option<String> {
+        let key = self.0.first()?.mac_key(MANIFEST_LABEL);
+        Some(hex::encode(hmac::sign(&key, manifest)))
+    }
+
+    /// Whether `mac` is the MAC of a manifest under the key with this ID.
+    pub(crate) fn verifies(&self, id: &str, manifest: &[u8], mac: &str) -> bool {
+        let key = self.0.iter().find(|key| key.name() == id);
+        key.zip(hex::decode(mac).ok())
+            .is_some_and(|(key, mac)| hmac::verify(&key.mac_key(MANIFEST_LABEL), manifest, &mac).is_ok())
+    }
+
+    /// Like [`Self::open`], but the last frame of a marked file fails with [`MacRemoved`].
+    pub(crate) fn open_unmarked<R: Read>(&self, inner: R) -> io::Result<DecryptingReader<R>> {
+        let mut reader = self.open(inner)?;
+        reader.mark_check = Some(Sha256::new());
+        Ok(reader)
+    }
+
     /// Reads an encrypted file.
     pub fn open<R: Read>(&self, inner: R) -> io::Result<DecryptingReader<R>> {
         let mut inner = BufReader::with_capacity(FRAME_BYTES, inner);
@@ -147,6 +212,9 @@ impl Keys {
         Ok(DecryptingReader {
             inner,
             cipher: key.cipher(salt),
+            key: key.clone(),
+            salt: salt.to_vec(),
+            mark_check: None,
             frame: Vec::new(),
             position: 0,
             number: 0,
@@ -159,7 +227,7 @@ fn invalid_data(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-/// Nonces are unique because each file has its own key and uses each frame number once.
+/// Nonces are unique because each content has its own key and uses each frame number once.
 fn nonce(number: u64, is_last: bool) -> Nonce {
     let mut nonce = [0; NONCE_LEN];
     nonce[..8].copy_from_slice(&number.to_be_bytes());
@@ -207,10 +275,14 @@ pub struct EncryptingWriter<W> {
 }
 
 impl<W: Write> EncryptingWriter<W> {
-    fn begin(mut inner: W, key: &Key) -> io::Result<Self> {
+    fn begin(inner: W, key: &Key) -> io::Result<Self> {
         let mut salt = [0; SALT_BYTES];
         let filled = SystemRandom::new().fill(&mut salt);
         filled.map_err(|_| io::Error::other("the system random number generator failed"))?;
+        Self::with_salt(inner, key, salt)
+    }
+
+    fn with_salt(mut inner: W, key: &Key, salt: [u8; SALT_BYTES]) -> io::Result<Self> {
         inner.write_all(&[MAGIC.as_slice(), &key.id, &salt].concat())?;
         Ok(Self {
             inner,
@@ -259,6 +331,10 @@ impl<W: Write> Write for EncryptingWriter<W> {
 pub struct DecryptingReader<R> {
     inner: BufReader<R>,
     cipher: LessSafeKey,
+    key: Key,
+    salt: Vec<u8>,
+    /// Hashes the content, if the file must not be marked.
+    mark_check: Option<Sha256>,
     frame: Vec<u8>,
     position: usize,
     number: u64,
@@ -277,6 +353,15 @@ impl<R: Read> DecryptingReader<R> {
             .map_err(|_| invalid_data("it was modified or truncated"))?
             .len();
         self.frame.truncate(length);
+        if let Some(hasher) = &mut self.mark_check {
+            hasher.update(&self.frame);
+        }
+        if let Some(hasher) = self.mark_check.take_if(|_| self.is_done) {
+            let sha256 = Digest::new(hasher.finalize().into()).to_string();
+            if self.salt == self.key.marked_salt(&sha256) {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, MacRemoved));
+            }
+        }
         (self.position, self.number) = (0, self.number + 1);
         Ok(())
     }

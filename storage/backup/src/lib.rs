@@ -13,6 +13,7 @@
 //!
 //! Invariant: a backup gets its final name only once it is complete and durable. Until then, it has the suffix `.unfinished`.
 
+mod authentication;
 mod check;
 pub mod chunker;
 pub mod create;
@@ -29,6 +30,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+pub use authentication::Authenticity;
 use encryption::Keys;
 pub use error::{BackupError, chain};
 pub use restore_point::RestorePoint;
@@ -76,6 +78,9 @@ pub struct Manifest {
     /// The run of a schedule that wrote it. `None` for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<Occurrence>,
+    /// HMAC-SHA256 of the backup's name and all other fields, hexadecimal. `None` without a key, and before release 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<String>,
 }
 
 /// One due time of a backup schedule. All attempts to take its backup share it.
@@ -125,7 +130,7 @@ pub struct GroupFile {
 /// A chunk of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupChunk {
-    /// SHA-256 of its content, hexadecimal.
+    /// Its blob's name: the SHA-256 of its content, hexadecimal. For a group's file in a manifest with a MAC, a keyed hash of that.
     pub sha256: String,
     /// Its length.
     pub bytes: u64,
@@ -255,7 +260,8 @@ impl Backup {
         })
     }
 
-    /// Sets the decryption keys. Fails if the backup is encrypted with a key that is not among them.
+    /// Sets the decryption keys. Fails if the backup is encrypted with a key that is not among them, or if its manifest fails
+    /// authentication.
     pub fn with_keys(self, keys: Keys) -> Result<Self, BackupError> {
         match &self.manifest.key {
             Some(needed) if !keys.contains(needed) => Err(BackupError::rejected(
@@ -265,7 +271,10 @@ impl Backup {
                 ),
                 "specify the key file with --backup-key-file",
             )),
-            _ => Ok(Self { keys, ..self }),
+            _ => {
+                self.authenticate(&keys)?;
+                Ok(Self { keys, ..self })
+            }
         }
     }
 
@@ -276,6 +285,7 @@ impl Backup {
         };
         let file = self.store.open(path).map_err(with_path)?;
         Ok(match self.manifest.key {
+            Some(_) if self.manifest.mac.is_none() => Box::new(self.keys.open_unmarked(file)?),
             Some(_) => Box::new(self.keys.open(file)?),
             None => file,
         })

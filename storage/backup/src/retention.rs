@@ -8,8 +8,9 @@ use std::path::Path;
 
 use covey_state::Timestamp;
 
+use crate::encryption::Keys;
 use crate::store::Store;
-use crate::{Backup, BackupError, shelf};
+use crate::{Authenticity, Backup, BackupError, shelf};
 
 /// Selects the backups of a schedule to keep.
 #[derive(Debug, Clone, Copy)]
@@ -26,11 +27,21 @@ pub struct Retention<'a> {
     pub keep_after: Timestamp,
 }
 
-/// Deletes the expired backups in `root` with their unshared data, and returns their names.
-pub fn prune(root: &Path, retention: &Retention<'_>) -> Result<Vec<String>, BackupError> {
+/// Deletes the expired backups in `root` with their unshared data, and returns their names. Deletes nothing if a manifest fails
+/// authentication with `keys`.
+pub fn prune(root: &Path, keys: &Keys, retention: &Retention<'_>) -> Result<Vec<String>, BackupError> {
     let store = Store::for_path(root)?;
     let all = Backup::all_in(&store, root)?;
-    let names = expired(&all, retention);
+    let mut authenticated = Vec::new();
+    for backup in &all {
+        if backup.authenticate(keys)? == Authenticity::Authenticated {
+            authenticated.push(backup.clone());
+        }
+    }
+    // Writing a manifest without a MAC needs no key, so such a backup never displaces an authenticated one.
+    let displaced = expired(&authenticated, retention);
+    let mut names = expired(&all, retention);
+    names.retain(|name| displaced.contains(name) || authenticated.iter().all(|backup| backup.name != *name));
     if !names.is_empty() {
         shelf::remove_all(&store, root, &names)?;
     }
@@ -80,7 +91,6 @@ fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>) -> BTreeSet<&'a str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encryption::Keys;
     use crate::{Manifest, Occurrence};
 
     /// Backups of the schedule `nightly` with these due times, named `0`, `1` and so on.

@@ -51,6 +51,25 @@ impl<'a> BackupBlobs<'a> {
         Ok((chunk, new))
     }
 
+    /// Like [`Self::put`], for a chunk of a group's file. With a key, the blob is marked as part of an authenticated backup.
+    pub(crate) fn put_group_chunk(&self, content: &[u8]) -> Result<(BackupChunk, u64), BackupError> {
+        let (sha256, bytes) = (Digest::of(content).to_string(), content.len() as u64);
+        let chunk = BackupChunk {
+            sha256: self.keys.marked_name(&sha256).unwrap_or(sha256),
+            bytes,
+        };
+        let path = self.path(&chunk.sha256);
+        if self.store.exists(&path)? {
+            return Ok((chunk, 0));
+        }
+        let written = self
+            .store
+            .create(&path)
+            .and_then(|file| self.keys.write_marked(file, content));
+        written.map_err(|error| self.store.io_error(&path, &error))?;
+        Ok((chunk, bytes))
+    }
+
     /// Starts writing the blob with this SHA-256. Returns `None` if it already exists.
     pub fn begin(&self, sha256: &str) -> Result<Option<BackupFileWriter>, BackupError> {
         let path = self.path(sha256);

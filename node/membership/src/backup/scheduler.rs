@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use covey_backup::create::{LogHistory, Request, Source as _, abandon, create};
+use covey_backup::encryption::Keys;
 use covey_backup::retention::{Retention, prune};
 use covey_backup::{Backup, Occurrence};
 use covey_runtime::caller::Caller;
@@ -213,6 +214,12 @@ impl Job {
             Ok(resolved) => resolved,
             Err(failure) => return failed(&chain(&failure)),
         };
+        if !self.spec.is_encrypted && self.source.context.config.key.is_some() {
+            tracing::warn!(
+                schedule = self.spec.name,
+                "data that is encrypted at rest is backed up in clear text; set the schedule without --plaintext"
+            );
+        }
         let occurrence = Occurrence {
             schedule: self.spec.name.clone(),
             due_micros: self.attempt.due.micros(),
@@ -229,7 +236,7 @@ impl Job {
             .cancelled
             .run_until_cancelled(create(&self.source, &request));
         match runtime.block_on(creation) {
-            Some(Ok(backup)) => self.published(&root, backup),
+            Some(Ok(backup)) => self.published(&root, &keys, backup),
             Some(Err(error)) => failed(&error.to_string()),
             None => match abandon(&request) {
                 Ok(()) => failed("the attempt was superseded"),
@@ -238,9 +245,9 @@ impl Job {
         }
     }
 
-    fn published(&self, root: &Path, backup: Backup) -> AttemptResult {
+    fn published(&self, root: &Path, keys: &Keys, backup: Backup) -> AttemptResult {
         let (name, missing) = (backup.name, backup.manifest.missing.len());
-        let not_pruned = self.delete_expired(root, &name).err();
+        let not_pruned = self.delete_expired(root, keys, &name).err();
         let problem = match missing {
             0 => not_pruned.map(|reason| format!("expired backups were not deleted: {reason}")),
             _ => Some(format!(
@@ -261,7 +268,7 @@ impl Job {
         }
     }
 
-    fn delete_expired(&self, root: &Path, written: &str) -> Result<(), String> {
+    fn delete_expired(&self, root: &Path, keys: &Keys, written: &str) -> Result<(), String> {
         self.source
             .check_cancelled()
             .map_err(|status| status.message().to_owned())?;
@@ -277,7 +284,7 @@ impl Job {
             keep: self.spec.keep.max(current.keep) as usize,
             keep_after: self.attempt.started_at.plus_micros(-keep_for_micros),
         };
-        for backup in prune(root, &retention).map_err(|error| error.to_string())? {
+        for backup in prune(root, keys, &retention).map_err(|error| error.to_string())? {
             tracing::info!(schedule = self.spec.name, backup, "deleted an expired backup");
         }
         Ok(())

@@ -77,7 +77,7 @@ fn store_chunk(
     content: &[u8],
     (chunks, added): (&mut Vec<BackupChunk>, &mut u64),
 ) -> Result<(), CreateError> {
-    let (chunk, new) = blobs.put(content)?;
+    let (chunk, new) = blobs.put_group_chunk(content)?;
     chunks.push(chunk);
     *added += new;
     Ok(())
