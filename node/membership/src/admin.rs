@@ -68,6 +68,7 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
         members_wanted,
         members_in_place,
         artifacts: Some(reports.artifacts()),
+        encrypted_at_rest: context.config.key.is_some(),
     })
 }
 
