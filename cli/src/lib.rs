@@ -5,6 +5,7 @@
 //! progress to stderr. Every error ends with a hint.
 
 pub mod access;
+pub mod clear_text;
 pub mod residency;
 pub mod suppression_list;
 

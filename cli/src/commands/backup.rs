@@ -7,10 +7,10 @@ mod source;
 use std::path::{Path, PathBuf};
 
 use covey_backup::create::LogHistory;
-use covey_backup::encryption::KeyFile;
-use covey_backup::{Backup, Manifest, describe_missing, shelf};
+use covey_backup::encryption::{KeyFile, Keys};
+use covey_backup::{Authenticity, Backup, Manifest, describe_missing, shelf};
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json};
+use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json, warn};
 use covey_cli_core::progress;
 
 use crate::access::Access;
@@ -43,6 +43,8 @@ pub enum BackupCommand {
     List {
         /// Backup directory or s3://BUCKET/PREFIX
         folder: PathBuf,
+        #[command(flatten)]
+        key: KeyFile,
     },
     /// Read an entire backup and report missing or corrupt data
     #[command(after_help = "Examples:\n  \
@@ -96,13 +98,16 @@ impl BackupCommand {
                 ));
                 Ok(())
             }
-            Self::List { folder } => list(&folder, access.output),
+            Self::List { folder, key } => list(&folder, &key.read()?, access.output),
             Self::Verify {
                 backup,
                 key,
                 allow_missing,
             } => {
                 let backup = Backup::open(&backup)?.with_keys(key.read()?)?;
+                if let Some(note) = backup.authentication_note() {
+                    warn(&note);
+                }
                 verify(&backup, access.output)?;
                 report_missing(&backup, allow_missing)
             }
@@ -147,7 +152,8 @@ fn card(backup: &Backup) -> Card {
         .with("files missing", backup.manifest.missing.len())
 }
 
-fn list(directory: &Path, output: Output) -> Result<(), CliError> {
+/// Lists all backups, then fails if a manifest failed authentication.
+fn list(directory: &Path, keys: &Keys, output: Output) -> Result<(), CliError> {
     let mut listing = Listing::new(&[
         "backup",
         "cluster",
@@ -158,7 +164,9 @@ fn list(directory: &Path, output: Output) -> Result<(), CliError> {
         "from",
         "until",
         "files missing",
+        "manifest",
     ]);
+    let mut outcome = Ok(());
     let all = Backup::all(directory)?;
     for backup in &all {
         let previous = all
@@ -166,6 +174,15 @@ fn list(directory: &Path, output: Output) -> Result<(), CliError> {
             .find(|previous| backup.manifest.continues.as_ref() == Some(&previous.name));
         let [from, until] = [previous.unwrap_or(backup), backup]
             .map(|entry| timestamp_json(entry.manifest.cut_micros.unwrap_or(0)));
+        let manifest = match backup.authenticate(keys) {
+            Ok(Authenticity::Authenticated) => "authenticated",
+            Ok(Authenticity::Unchecked) => "unchecked",
+            Ok(Authenticity::Unauthenticated) => "unauthenticated",
+            Err(error) => {
+                outcome = Err(CliError::from(error));
+                "invalid"
+            }
+        };
         listing.row([
             backup.name.clone().into(),
             backup.manifest.cluster.1.clone().into(),
@@ -176,10 +193,11 @@ fn list(directory: &Path, output: Output) -> Result<(), CliError> {
             from,
             until,
             backup.manifest.missing.len().into(),
+            manifest.into(),
         ]);
     }
     listing.print(output);
-    Ok(())
+    outcome
 }
 
 fn verify(backup: &Backup, output: Output) -> Result<(), CliError> {

@@ -1,8 +1,10 @@
 //! `covey mirror`: replicates a cluster to another site, and fails over to it.
 
 use std::path::Path;
+use std::time::Duration;
 
 use covey_cli::access::Access;
+use covey_cli::clear_text::{self, ENCRYPT_DIRECTORY};
 use covey_cli::suppression_list::{self, ListFiles};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
@@ -14,6 +16,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::run::RegionCheck;
 use crate::run::mirror::{Mirror, MirrorStatus};
+
+/// How long a promotion waits to learn whether the source cluster is encrypted.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Subcommands of `covey mirror`.
 #[derive(Debug, clap::Subcommand)]
@@ -105,6 +110,9 @@ impl MirrorCommand {
 async fn follow(config: Config, access: &Access) -> Result<(), CliError> {
     let source = access.connect().await?;
     covey_cli::residency::warn_about_copy(&source, "the mirror").await;
+    if config.key.is_none() {
+        clear_text::warn_if_encrypted(&source, "the mirror", ENCRYPT_DIRECTORY).await;
+    }
     let mut mirror = Mirror::open(config).await.map_err(to_cli_error)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(|error| to_cli_error(error.into()))?;
     tokio::select! {
@@ -147,10 +155,19 @@ async fn promote(
 ) -> Result<(), CliError> {
     let data_dir = config.data_dir.display().to_string();
     read_mirror_state(&config.data_dir)?;
+    let is_clear_text = config.key.is_none();
     let mut mirror = Mirror::open(config).await.map_err(to_cli_error)?;
     mirror.check_regions(regions).map_err(to_cli_error)?;
     let caught_up = match access.connect().await {
-        Ok(source) => mirror.catch_up(&source).await.map_err(to_cli_error),
+        Ok(source) => {
+            if is_clear_text {
+                // A cluster without a quorum must not delay the failover.
+                let warning =
+                    clear_text::warn_if_encrypted(&source, "the promoted mirror", ENCRYPT_DIRECTORY);
+                let _ = tokio::time::timeout(WARNING_TIMEOUT, warning).await;
+            }
+            mirror.catch_up(&source).await.map_err(to_cli_error)
+        }
         Err(unreachable) => Err(unreachable),
     };
     let is_complete = match caught_up {

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use covey_backup::RestorePoint;
 use covey_backup::encryption::Keys;
+use covey_cli::clear_text::{self, ENCRYPT_DIRECTORY};
 use covey_cli::suppression_list::{self, ListFiles};
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, print_notice};
+use covey_cli_core::output::{Card, Output, print_notice, warn};
 use covey_files::{format_timestamp, parse_timestamp};
 use covey_runtime::config::{Config, Options};
 use covey_state::Timestamp;
@@ -49,6 +50,7 @@ impl Restore {
             Some(at) => RestorePoint::between(&self.backup, at, keys)?,
             None => RestorePoint::from_backup(&self.backup, keys)?,
         };
+        warn_before_restore(&config, &point);
         let data_dir = config.data_dir.display().to_string();
         let erasures = run::Erasures {
             list: self.lists.read()?,
@@ -75,5 +77,16 @@ impl Restore {
             "next: covey start --data-dir {data_dir}, with the same options"
         ));
         Ok(())
+    }
+}
+
+/// Warns about manifests without a MAC, and about decrypting a backup into an unencrypted directory.
+fn warn_before_restore(config: &Config, point: &RestorePoint) {
+    let backups = || [&point.base].into_iter().chain(&point.next);
+    for note in backups().filter_map(|backup| backup.authentication_note()) {
+        warn(&note);
+    }
+    if config.key.is_none() && backups().any(|backup| backup.manifest.key.is_some()) {
+        clear_text::warn_about("the backup is encrypted", "the restored data", ENCRYPT_DIRECTORY);
     }
 }

@@ -65,6 +65,10 @@ impl ScheduleCommand {
         let client = access.connect().await?;
         match self {
             Self::Set(declaration) => {
+                if declaration.plaintext {
+                    let remedy = "omit --plaintext, and start every node with --backup-key-file";
+                    crate::clear_text::warn_if_encrypted(&client, "each backup", remedy).await;
+                }
                 let name = declaration.name.clone();
                 let request = v1::PutBackupScheduleRequest {
                     schedule: Some(declaration.into_message()),

@@ -16,12 +16,17 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use prost::bytes::Bytes;
 use tonic::Status;
 
+use crate::clear_text;
+
 /// Writes a backup.
 pub(super) async fn create(
     client: &Client,
     (root, keys): (&Path, &Keys),
     history: LogHistory,
 ) -> Result<Backup, CliError> {
+    if keys.current_id().is_none() {
+        warn_about_clear_text(client, root).await;
+    }
     let request = Request {
         root,
         keys,
@@ -36,6 +41,18 @@ pub(super) async fn create(
         CreateError::Interrupted(operation, status) => CliError::from(status).during(&operation),
         CreateError::Transfer(message) => CliError::unavailable(message, "retry the command"),
     })
+}
+
+async fn warn_about_clear_text(client: &Client, root: &Path) {
+    let (copy, remedy) = ("the backup", "pass --backup-key-file to encrypt it");
+    if clear_text::warn_if_encrypted(client, copy, remedy).await {
+        return;
+    }
+    // The destination may not exist yet.
+    let newest = Backup::all(root).unwrap_or_default().pop();
+    if newest.is_some_and(|backup| backup.manifest.key.is_some()) {
+        clear_text::warn_about("the previous backup is encrypted", copy, remedy);
+    }
 }
 
 struct ApiSource(Client);
