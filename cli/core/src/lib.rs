@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod error;
+pub mod escape;
 pub mod output;
 pub mod progress;
 pub mod waiting;

@@ -1,10 +1,14 @@
 //! Prints command results as tables or JSON.
+//!
+//! Invariant: control characters are escaped in everything that is printed here.
 
 use std::io::{IsTerminal, Write};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use covey_files::format_timestamp;
 use serde_json::{Map, Value as Json};
+
+use crate::escape;
 
 /// How results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -24,6 +28,8 @@ pub struct Listing {
     /// Column names in tables.
     titles: Vec<String>,
     rows: Vec<Vec<Json>>,
+    /// The column whose cells may span several lines.
+    multiline: Option<String>,
 }
 
 impl Listing {
@@ -35,6 +41,7 @@ impl Listing {
             keys,
             titles,
             rows: Vec::new(),
+            multiline: None,
         }
     }
 
@@ -44,7 +51,13 @@ impl Listing {
             keys: headers.clone(),
             titles: headers,
             rows: Vec::new(),
+            multiline: None,
         }
+    }
+
+    /// Keeps the line breaks in the column with this JSON name. In other columns, they are escaped.
+    pub fn allow_line_breaks(&mut self, name: &str) {
+        self.multiline = Some(name.to_owned());
     }
 
     /// The position of the column with this name, as the user wrote it. An unknown name is appended as an empty column.
@@ -99,9 +112,18 @@ impl Listing {
     /// The rows as a table.
     pub fn table(&self) -> String {
         let mut table = plain_table();
-        table.set_header(&self.titles);
+        table.set_header(self.titles.iter().map(|title| escape::inline(title).into_owned()));
+        let multiline = self
+            .keys
+            .iter()
+            .position(|key| Some(key) == self.multiline.as_ref());
+        // Escaping comes first, because it changes the widths.
+        let escaped = |(index, value): (usize, &Json)| match Some(index) == multiline {
+            true => escape::multiline(&cell(value)).into_owned(),
+            false => escape::inline(&cell(value)).into_owned(),
+        };
         for row in &self.rows {
-            table.add_row(row.iter().map(cell));
+            table.add_row(row.iter().enumerate().map(escaped));
         }
         trimmed(table)
     }
@@ -131,7 +153,8 @@ impl Card {
             Output::Table => {
                 let mut table = plain_table();
                 for (name, value) in &self.0 {
-                    table.add_row([format!("{name}:"), cell(value)]);
+                    let text = escape::multiline(&cell(value)).into_owned();
+                    table.add_row([format!("{}:", escape::inline(name)), text]);
                 }
                 print_line(&trimmed(table));
             }
@@ -186,7 +209,7 @@ fn cell(value: &Json) -> String {
 
 /// Prints a line on standard output. Write errors are ignored, because the reader may have closed the pipe.
 pub fn print_line(line: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{line}");
+    let _ = writeln!(std::io::stdout().lock(), "{}", escape::multiline(line));
 }
 
 /// Prints JSON on standard output.
@@ -196,7 +219,7 @@ pub fn print_json(value: &Json) {
 
 /// Prints a line on standard error: progress and notices, never results.
 pub fn print_notice(line: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{line}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", escape::multiline(line));
 }
 
 /// Prints a warning on standard error: the command continues, but its result is probably not the intended one.
@@ -259,6 +282,18 @@ mod tests {
         assert_eq!(listing.table().lines().count(), 2);
         assert!(listing.table().contains("1970-01-01T00:00:01Z"));
         assert_eq!(listing.json()[0]["at_time"], "1970-01-01T00:00:01Z");
+    }
+
+    #[test]
+    fn control_characters_are_escaped_in_tables_only() {
+        let mut listing = Listing::with_headers(vec!["a\r".to_owned(), "b".to_owned()]);
+        listing.row(["\x1b\n".into(), "x\ny".into()]);
+        let table = listing.table();
+        assert!(table.contains(r"a\r") && table.contains(r"\u001b\n"), "{table}");
+        assert_eq!(table.lines().count(), 2);
+        assert_eq!(listing.json()[0]["a\r"], "\x1b\n");
+        listing.allow_line_breaks("b");
+        assert_eq!(listing.table().lines().count(), 3);
     }
 
     #[test]

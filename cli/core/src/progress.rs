@@ -11,7 +11,7 @@ const TICK: Duration = Duration::from_millis(120);
 pub fn bar(total: u64, message: &str) -> ProgressBar {
     let bar = ProgressBar::new(total);
     bar.set_style(style("{msg} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}").progress_chars("=> "));
-    bar.set_message(message.to_owned());
+    set_message(&bar, message);
     bar
 }
 
@@ -19,7 +19,7 @@ pub fn bar(total: u64, message: &str) -> ProgressBar {
 pub fn counter(message: &str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_style(style("{spinner} {msg} {human_pos} {per_sec} {elapsed}"));
-    bar.set_message(message.to_owned());
+    set_message(&bar, message);
     bar.enable_steady_tick(TICK);
     bar
 }
@@ -28,9 +28,14 @@ pub fn counter(message: &str) -> ProgressBar {
 pub fn spinner(message: &str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_style(style("{spinner} {msg} {elapsed}"));
-    bar.set_message(message.to_owned());
+    set_message(&bar, message);
     bar.enable_steady_tick(TICK);
     bar
+}
+
+/// Replaces the message of a progress display, escaping its control characters.
+pub fn set_message(bar: &ProgressBar, message: &str) {
+    bar.set_message(crate::escape::inline(message).into_owned());
 }
 
 /// Turns a spinner into a progress bar as soon as the total is known.

@@ -51,7 +51,7 @@ pub async fn wait_for<T>(
             Err(error) if error.is_unavailable() => "temporarily unavailable".to_owned(),
             Err(error) => return Err(error),
         };
-        spinner.set_message(format!("{label}: {status}"));
+        progress::set_message(&spinner, &format!("{label}: {status}"));
         if Instant::now() >= deadline {
             let text = format!("{label}: not done after {} s: {status}", limit.as_secs());
             return Err(CliError::unavailable(

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
+use covey_cli_core::escape;
 use covey_cli_core::output::{Listing, timestamp_json};
 use covey_client::Client;
 use covey_client::with_long_timeout;
@@ -191,8 +192,7 @@ async fn for_each_record(
 }
 
 fn write(to: &mut impl Write, record: v1::AuditRecord) -> std::io::Result<()> {
-    serde_json::to_writer(&mut *to, &record_json(record))?;
-    to.write_all(b"\n")
+    writeln!(to, "{}", escape::inline(&record_json(record).to_string()))
 }
 
 /// Converts a record to JSON. Digests and numbers are omitted while the request is still being aggregated.

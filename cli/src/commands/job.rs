@@ -174,7 +174,7 @@ pub(crate) async fn wait_until_finished(client: &Client, id: &str) -> Result<v1:
             if let Some(stage) = job.progress.as_ref().filter(|stage| stage.total > 0) {
                 progress::set_progress(&spinner, stage.done, stage.total);
             }
-            spinner.set_message(progress_text(job));
+            progress::set_message(&spinner, &progress_text(job));
         })
         .await
         {

@@ -14,10 +14,7 @@ pub(super) async fn logs(client: &Client, id: String, output: Output) -> Result<
     let text = log.into_inner().text;
     match output {
         Output::Json => print_json(&serde_json::json!({ "text": text })),
-        // Strip control characters, so that untrusted output cannot manipulate the terminal.
-        Output::Table => text
-            .lines()
-            .for_each(|line| print_line(&line.replace(|c: char| c.is_control() && c != '\t', " "))),
+        Output::Table => text.lines().for_each(print_line),
     }
     Ok(())
 }

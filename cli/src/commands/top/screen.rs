@@ -1,6 +1,7 @@
 //! Terminal handling for `covey top`: the alternate screen and the quit keys.
 
 use console::{Key, Term};
+use covey_cli_core::escape;
 use tokio::sync::oneshot;
 
 /// Escape sequences that enter and leave the alternate screen.
@@ -41,6 +42,7 @@ impl Screen {
     /// Replaces the screen contents, truncated to the terminal height.
     pub(super) fn show(&self, text: &str) {
         let (rows, _) = self.terminal.size();
+        let text = escape::multiline(text);
         let lines = text.lines().take(usize::from(rows).saturating_sub(3));
         let shown = lines.collect::<Vec<_>>().join("\n");
         // Ignore errors: if the terminal is gone, the key reader ends the command.

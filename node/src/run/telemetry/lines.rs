@@ -1,33 +1,25 @@
 //! Prevents log injection.
 //!
 //! Errors quote client input, and a quoted line break must not look like a new event. So continuation lines are indented, and no
-//! event starts with an indent.
+//! event starts with an indent. Other control characters are escaped, which leaves the value of a JSON event unchanged.
 
 use std::io::{self, Write};
 
-/// The prefix of continuation lines.
-const INDENT: &[u8] = b"    ";
+use covey_cli_core::escape;
+
+/// A line break, and the prefix of the continuation line.
+const CONTINUATION: &str = "\n    ";
 
 /// A writer that receives one whole event per write.
 pub(super) struct IndentingWriter<W>(pub(super) W);
 
 impl<W: Write> Write for IndentingWriter<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let last = event.len().saturating_sub(1);
-        let is_break = |(at, byte): (usize, &u8)| *byte == b'\r' || *byte == b'\n' && at < last;
-        if !event.iter().enumerate().any(is_break) {
-            return self.0.write(event);
-        }
-        let mut indented = Vec::with_capacity(event.len() + 64);
-        for (at, byte) in event.iter().enumerate() {
-            match byte {
-                // A carriage return would make a terminal overwrite the line.
-                b'\r' => indented.extend_from_slice(b"\\r"),
-                b'\n' if at < last => indented.extend([b"\n", INDENT].concat()),
-                byte => indented.push(*byte),
-            }
-        }
-        self.0.write_all(&indented)?;
+        let text = String::from_utf8_lossy(event);
+        let escaped = escape::multiline(&text);
+        let body = escaped.strip_suffix('\n').unwrap_or(&escaped);
+        let indented = body.replace('\n', CONTINUATION) + &escaped[body.len()..];
+        self.0.write_all(indented.as_bytes())?;
         Ok(event.len())
     }
 
@@ -48,6 +40,7 @@ mod tests {
             String::from_utf8(lines.0).unwrap()
         };
         assert_eq!(written("a line\n"), "a line\n");
+        assert_eq!(written("\x1b[2J\u{202e}\n"), "\\u001b[2J\\u202e\n");
         let sent = "12:00 WARN no column `a\r\n12:01 INFO ready`\n";
         assert_eq!(
             written(sent),
