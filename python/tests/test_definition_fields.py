@@ -109,7 +109,7 @@ EFFECTIVE = {
     "AlertRule": "name lasts_micros severity repeat_micros labels above",
     "Role": "name description grants built_in limits",
     "Limits": "requests_per_second bytes_per_second in_flight stored_rows",
-    "RoleBinding": "name role subjects",
+    "RoleBinding": "name role subjects project",
 }
 
 

@@ -32,6 +32,7 @@ mod loads;
 mod mirrors;
 mod placement;
 mod prediction_log;
+mod projects;
 mod protection;
 mod rejections;
 mod replication;

@@ -1,0 +1,76 @@
+"""Creating, planning and deleting projects, and the checks that span several groups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from test_changes import cli
+from test_project_scope import Caller
+
+import covey
+
+KEY = {"name": "card_id", "dataType": "DATA_TYPE_STRING"}
+AMOUNT = {"name": "amount", "dataType": "DATA_TYPE_FLOAT64"}
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Caller]:
+    with covey.start(tmp_path_factory.mktemp("projects") / "node", timeout=60) as client:
+        assert client.node
+        token = cli(client, "token", "create", "root", "--role", "admin")["token"]
+        cli(client, "auth", "enable", "--token", token)
+        yield Caller(client.node.endpoint, token)
+
+
+def names(caller: Caller) -> list[str]:
+    return [project["name"] for project in caller.call("Projects/ListProjects")["projects"]]
+
+
+def test_a_project_is_deleted_only_when_it_is_empty_and_can_then_be_created_again(root: Caller) -> None:
+    assert "which does not exist" in root.fails(400, "Registry/CreateModel", name="hr.churn")
+    root.call("Projects/ApplyProject", project={"name": "hr"})
+    member = root.create_token("hr-team", "admin", "hr")
+    member.call("Registry/CreateModel", name="churn")
+    assert names(member) == ["hr"]
+    member.fails(403, "Projects/DeleteProject", name="hr")
+
+    assert "model `hr.churn`" in root.fails(400, "Projects/DeleteProject", name="hr")
+    member.call("Definitions/DeleteModel", name="churn")
+    assert "token `hr-team`" in root.fails(400, "Projects/DeleteProject", name="hr")
+    root.call("Access/RevokeToken", name="hr-team")
+    root.call("Projects/DeleteProject", name="hr")
+    assert "hr" not in names(root)
+    assert "which does not exist" in root.fails(400, "Registry/CreateModel", name="hr.churn")
+
+    root.call("Projects/ApplyProject", project={"name": "hr"})
+    assert names(root)[0] == "default"
+    assert "hr" in names(root)
+
+
+def test_locations_need_permission_on_the_cluster(root: Caller) -> None:
+    grant = {"actions": ["alter"], "kinds": ["project"], "names": ["*"]}
+    root.call("Access/ApplyRole", role={"name": "founder", "grants": [grant]})
+    founder = root.create_token("founder", "founder")
+    founder.call("Projects/ApplyProject", project={"name": "lake"})
+    project = {"name": "lake", "locations": ["s3://lake/"]}
+    assert "alter cluster" in founder.fails(403, "Projects/ApplyProject", project=project)
+    root.call("Projects/ApplyProject", project=project)
+    founder.call("Projects/ApplyProject", project={**project, "description": "same locations"})
+
+
+def test_a_plan_covers_new_projects_and_their_shares(root: Caller) -> None:
+    definitions: dict[str, object] = {
+        "projects": [{"name": "risk"}, {"name": "ads"}],
+        "entities": [{"name": "risk.card", "joinKeys": [KEY]}],
+        "views": [{"name": "risk.cards", "entity": "risk.card", "columns": [AMOUNT]}],
+        "services": [{"name": "ads.offers", "views": [{"view": "risk.cards"}]}],
+    }
+    *valid, service = root.call("Definitions/CheckDefinitions", **definitions)["refusals"]
+    assert valid == [""] * 4
+    assert "is not shared with project `ads`" in service
+
+    definitions["shares"] = [{"view": "risk.cards", "projects": ["ads"]}]
+    changes = root.call("Definitions/PlanDefinitions", **definitions)["changes"]
+    assert [change.get("action") for change in changes] == ["create"] * 6
+    assert "risk" not in names(root)
