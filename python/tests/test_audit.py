@@ -110,7 +110,7 @@ def test_a_project_admin_reads_only_the_records_of_that_project(team: Team) -> N
     own = {"project/ads", "model/ads.rank"}
     assert {each["object"] for each in records(team, user="ads-admin")} == own
     assert {each["object"] for each in records(team, "--project ads")} == own
-    assert len(records(team, "--object model/rank", "ads-admin")) == 1
+    assert len(records(team, "--project ads --object model/rank", "ads-admin")) == 1
     assert records(team, "--project loans", "ads-admin") == []
     newest = json.loads(call(team, "ads-admin", "Audit/ListNewestAudit", {})[1])["records"]
     assert {each["object"] for each in newest} == own

@@ -39,11 +39,16 @@ pub struct AuditFilter {
 }
 
 impl AuditFilter {
-    /// The filter of a request in a project. Its object may have a stored name, or a name in that project.
+    /// The filter of a request in a project. Its object may have a stored name, or a name in the project that it
+    /// filters by, or else in its own.
     pub fn new(request: v1::ListAuditRequest, scope: &Scope) -> Result<Self, Failure> {
+        let scope = match request.project.as_str() {
+            "" => scope.clone(),
+            project => Scope::new(project),
+        };
         let object = match request.object.as_str() {
             "" => None,
-            object => Some(stored(parse_field(object, "object")?, scope)),
+            object => Some(stored(parse_field(object, "object")?, &scope)),
         };
         Ok(Self {
             from: Timestamp::from_micros(request.from_micros.unwrap_or(i64::MIN)),
@@ -301,7 +306,7 @@ mod tests {
                 project: "risk".to_owned(),
                 ..v1::ListAuditRequest::default()
             };
-            AuditFilter::new(request, &Scope::new("risk")).unwrap()
+            AuditFilter::new(request, &Scope::default()).unwrap()
         };
         let old = record("ada", Object::named(ObjectKind::Model, "risk.fraud"), 10);
         let new = AuditRecord {
