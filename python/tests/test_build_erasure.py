@@ -50,6 +50,11 @@ def test_erasing_a_training_set_with_concatenated_parts_leaves_no_chunk(
     node.wait_for_job(node.submit_dataset("scans", examples(450), service="cards", part_rows=150))
     assert pa.table(node.dataset("scans"))["cards__scan"].to_pylist() == scans
     assert chunks()
+    # A rewrite must not store a chunk that its version does not list either.
+    node.erase({"id": [7, 300]}, rewrite_datasets=True)
+    assert pa.table(node.dataset("scans"))["cards__scan"].to_pylist() == [
+        scan for key, scan in enumerate(scans) if key not in (7, 300)
+    ]
     erase(node, "id=449")
     wait_until(lambda: not chunks())
 

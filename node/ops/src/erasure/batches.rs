@@ -45,7 +45,11 @@ pub(super) async fn erase(
             .copied();
         let is_reached = run.lineage.reaches(run.project_of(ObjectKind::Job, &job.id))
             || set.is_some_and(|set| set != Finding::Absent)
-            || batch.input.is_some()
+            || match &batch.input {
+                Some(PredictInput::Entities(view)) => run.target.has_view(view),
+                Some(PredictInput::Grid(_)) => job.erased_at.is_none(),
+                None => false,
+            }
             || pinned_columns(run, &job, batch)
                 .iter()
                 .any(|columns| !columns.bound.is_empty());

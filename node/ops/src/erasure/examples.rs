@@ -7,7 +7,7 @@ use covey_features::snapshot;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::{Timestamp, Value};
+use covey_state::{GroupId, Timestamp, Value};
 
 use super::Run;
 use super::columns::RowFilter;
@@ -93,23 +93,8 @@ pub(super) async fn search(
         keep_ties: manifest.spec.keep_ties,
     };
     let (positions, names) = identifying_columns(manifest, view, timestamp);
-    let mut found = KeyStrings::new();
-    for pinned in snapshot::in_namespace(&catalog.slots, view.span, &manifest.log_indexes) {
-        let mut pages = Pages::history(ctx, pinned, page.clone());
-        while found.len() <= EXAMPLES_MAX {
-            // Memory for a page from another node is released after the page has been read.
-            let step = &caller.attempt();
-            let Some(page) = pages.next_rows(ctx, step).await? else {
-                break;
-            };
-            found.extend(
-                page.rows
-                    .iter()
-                    .filter(|row| is_match(run, row, &sources))
-                    .map(|row| identity(row, &positions)),
-            );
-        }
-    }
+    let groups = snapshot::in_namespace(&catalog.slots, view.span, &manifest.log_indexes);
+    let found = scan(run, (groups, page), &sources, &positions).await?;
     let is_inseparable = found.len() > EXAMPLES_MAX || names.is_empty() && !found.is_empty();
     Ok(Examples {
         filter: (!is_inseparable && !found.is_empty()).then(|| RowFilter::with_values(&names, found)),
@@ -119,6 +104,32 @@ pub(super) async fn search(
             .retention_micros
             .map(|_| "its spine view has limited retention"),
     })
+}
+
+/// The [`identity`] of each example of the entities. The scan ends once there are more than [`EXAMPLES_MAX`].
+async fn scan(
+    run: &Run<'_>,
+    (groups, first): (Vec<(GroupId, u64)>, SpinePage),
+    sources: &[Source],
+    positions: &[usize],
+) -> Result<KeyStrings, Failure> {
+    let mut found = KeyStrings::new();
+    for pinned in groups {
+        let mut pages = Pages::history(run.ctx, pinned, first.clone());
+        while found.len() <= EXAMPLES_MAX {
+            // Memory for a page from another node is released after the page has been read.
+            let step = &run.caller.attempt();
+            let Some(page) = pages.next_rows(run.ctx, step).await? else {
+                break;
+            };
+            for row in &page.rows {
+                if is_match(run, row, sources) {
+                    found.insert(identity(row, positions));
+                }
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Where each join key is, and the columns to read; `None` if the view lacks one.
