@@ -56,8 +56,10 @@ impl Listing {
     }
 
     /// Keeps the line breaks in the column with this JSON name. In other columns, they are escaped.
-    pub fn allow_line_breaks(&mut self, name: &str) {
+    #[must_use]
+    pub fn with_line_breaks(mut self, name: &str) -> Self {
         self.multiline = Some(name.to_owned());
+        self
     }
 
     /// The position of the column with this name, as the user wrote it. An unknown name is appended as an empty column.
@@ -292,8 +294,7 @@ mod tests {
         assert!(table.contains(r"a\r") && table.contains(r"\u001b\n"), "{table}");
         assert_eq!(table.lines().count(), 2);
         assert_eq!(listing.json()[0]["a\r"], "\x1b\n");
-        listing.allow_line_breaks("b");
-        assert_eq!(listing.table().lines().count(), 3);
+        assert_eq!(listing.with_line_breaks("b").table().lines().count(), 3);
     }
 
     #[test]

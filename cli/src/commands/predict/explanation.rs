@@ -6,7 +6,7 @@ use covey_proto::v1::Explanations;
 use serde_json::Value as Json;
 
 /// The name of the column.
-const EXPLANATION: &str = "explanation";
+pub(super) const EXPLANATION: &str = "explanation";
 
 /// The column with the explanation of each row.
 pub(super) fn column(explanations: &Explanations, output: Output) -> (String, Vec<Json>) {

@@ -6,6 +6,7 @@ use covey_files::Batch;
 use covey_state::Value;
 use serde_json::Value as Json;
 
+use super::explanation::EXPLANATION;
 use super::importance::Importance;
 
 /// The column with the predictions.
@@ -41,7 +42,7 @@ pub(super) struct PredictionResults {
 impl PredictionResults {
     pub(super) fn new(id_column: Option<String>, shows_features: bool) -> Self {
         Self {
-            listing: Listing::with_headers(vec![PREDICTION.to_owned()]),
+            listing: Listing::with_headers(vec![PREDICTION.to_owned()]).with_line_breaks(EXPLANATION),
             id_column,
             shows_features,
             predicted: 0,
