@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 from typing import Any
 
 # The list items and characters that a cell shows.
 _ITEMS_MAX, _CHARS_MAX = 50, 1_000
+# C0, DEL, C1 and bidirectional formatting characters, with which stored text could control a terminal.
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+_SHORT_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
 
 
 class Card:
@@ -17,6 +21,17 @@ class Card:
     def _repr_html_(self: Any) -> str:
         shown = {each.name: getattr(self, each.name) for each in dataclasses.fields(self) if each.repr}
         return fields_html(shown, type(self).__name__)
+
+
+def printable(text: str, *, multiline: bool = False) -> str:
+    """Escapes control characters as the CLI does. `multiline` keeps line feeds and tabs."""
+
+    def replacement(match: re.Match[str]) -> str:
+        if multiline and match[0] in "\n\t":
+            return match[0]
+        return _SHORT_ESCAPES.get(match[0], f"\\u{ord(match[0]):04x}")
+
+    return _CONTROL.sub(replacement, text)
 
 
 def cell_text(value: object) -> str:

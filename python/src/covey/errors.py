@@ -10,6 +10,8 @@ import warnings
 
 import grpc
 
+from .display import printable
+
 
 class Error(Exception):
     """The base class of Covey errors. `reason` describes the problem and `next_step` how to fix it."""
@@ -21,7 +23,7 @@ class Error(Exception):
         self.code = code
 
     def __str__(self) -> str:
-        return f"{self.reason}\nnext: {self.next_step}"
+        return printable(f"{self.reason}\nnext: {self.next_step}", multiline=True)
 
 
 class InvalidError(Error):
@@ -109,7 +111,7 @@ def warn(text: str | Warning) -> None:
     level, frame = 1, inspect.currentframe()
     while frame and frame.f_globals.get("__name__", "").startswith("covey."):
         level, frame = level + 1, frame.f_back
-    warnings.warn(text, stacklevel=level)
+    warnings.warn(printable(text, multiline=True) if isinstance(text, str) else text, stacklevel=level)
 
 
 def from_status(status: grpc.StatusCode, details: str, code: str) -> Error:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from .display import cell_text, table_html
+from .display import cell_text, printable, table_html
 
 if TYPE_CHECKING:
     import pandas
@@ -75,7 +75,8 @@ class Frame:
     def _lines(self) -> list[str]:
         """The first rows, in columns of equal width."""
         rows = self.arrow.slice(0, _PREVIEW_ROWS).to_pylist()
-        preview = [self.columns, *([cell_text(value) for value in row.values()] for row in rows)]
+        texts = [self.columns, *([cell_text(value) for value in row.values()] for row in rows)]
+        preview = [[printable(text) for text in row] for row in texts]
         if not self.columns:
             return []
         widths = [max(map(len, cells)) for cells in zip(*preview, strict=True)]

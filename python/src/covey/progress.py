@@ -6,6 +6,8 @@ import sys
 from collections.abc import Callable
 from typing import TypeAlias
 
+from .display import printable
+
 # A progress callback. It receives the stage, the completed amount and the maximum (0 if unknown).
 ProgressCallback: TypeAlias = Callable[[str, int, int], None]
 
@@ -30,7 +32,7 @@ def _is_notebook() -> bool:
 
 def _print_line(label: str, done: int, total: int) -> None:
     counter = f" {done} of {total}" if total else ""
-    sys.stderr.write(f"\r{label}{counter}".ljust(_WIDTH))
+    sys.stderr.write(f"\r{printable(label)}{counter}".ljust(_WIDTH))
     sys.stderr.flush()
 
 

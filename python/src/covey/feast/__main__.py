@@ -13,6 +13,7 @@ from typing import Any
 
 import yaml
 
+from ..display import printable
 from ..errors import Error
 from .repository import read
 from .translation import Translation, translate_repository
@@ -43,7 +44,7 @@ def main() -> int:
     else:
         sys.stdout.write(output)
     for omission in translation.omissions:
-        sys.stderr.write(f"not translated: {omission}\n")
+        sys.stderr.write(f"not translated: {printable(str(omission))}\n")
     return 0
 
 
