@@ -1,6 +1,7 @@
 //! Arrow Flight: bulk reads and writes as record batches, and joins and scoring for distributed clients.
 //!
-//! Invariant: a ticket grants nothing. Every use is authorized, masked and audited like the equivalent RPC.
+//! Invariants: a ticket grants nothing, and every use is authorized, masked and audited like the equivalent RPC; descriptors have the
+//! names of the request's project, and tickets have stored names, so a ticket means the same in every project.
 
 mod command;
 mod exchange;
@@ -15,7 +16,6 @@ mod ticket;
 mod views;
 
 use std::pin::Pin;
-use std::sync::Arc;
 
 use arrow_flight::flight_service_server::{FlightService, FlightServiceServer};
 use arrow_flight::{self as flight, FlightData, FlightDescriptor, FlightInfo};
@@ -30,8 +30,9 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::project::Scope;
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
-use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
@@ -107,8 +108,12 @@ impl FlightApi {
                 return Err(Failure::invalid("path", reason));
             }
         };
-        let view = schema::usable(&self.ctx, &Caller::of(&request), view).await?;
-        views::info(&view, history)
+        let caller = Caller::of(&request);
+        let name = caller.scope().resolve(view);
+        Guard::visibility(request.extensions())?
+            .require(Action::Describe, Object::named(ObjectKind::View, &*name))?;
+        let view = schema::usable(&self.ctx, &caller, &name).await?;
+        views::info(caller.scope(), &view, history)
     }
 
     async fn get(&self, request: Request<flight::Ticket>) -> Result<Replies<FlightData>, Status> {
@@ -129,10 +134,7 @@ impl FlightApi {
 
     /// Writes the batches of a stream, whose first message names the view.
     async fn put(&self, request: Request<Streaming<FlightData>>) -> Result<PushSummary, Failure> {
-        let (caller, guard) = (
-            Caller::of(&request),
-            request.extensions().get::<Arc<Guard>>().cloned(),
-        );
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let mut messages = request.into_inner().map_err(broken_stream).boxed();
         let mut first = messages.try_next().await?.unwrap_or_default();
         let descriptor = first.flight_descriptor.take().unwrap_or_default();
@@ -142,16 +144,15 @@ impl FlightApi {
                 format!("{:?} is not the name of one view", descriptor.path),
             ));
         };
+        let view = caller.scope().resolve(&view).into_owned();
+        let object = Object::named(ObjectKind::View, &view);
+        visibility.require(Action::Write, object.clone())?;
+        let caller = caller.for_object(object.clone());
         schema::destination(&self.ctx, &caller, &view).await?;
-        let descriptor_message = FlightData {
-            flight_descriptor: Some(FlightDescriptor::new_path(descriptor.path)),
-            ..FlightData::default()
-        };
         let all = stream::iter([Ok(first)]).chain(messages);
         let mut all = all.try_filter(|message| std::future::ready(!message.data_header.is_empty()));
         let schema = all.try_next().await?.unwrap_or_default();
-        let (schema, view, guard) = (&schema, &view, &guard);
-        let descriptor_message = &descriptor_message.encode_to_vec();
+        let (schema, view, visibility, object) = (&schema, &view, &visibility, &object);
         let memory = (&self.ctx.memory.requests, &caller);
         // Each step yields a push, or nothing for a dictionary.
         let state = (all.boxed(), MessageDecoder::default());
@@ -159,9 +160,7 @@ impl FlightApi {
             let Some(message) = all.try_next().await? else {
                 return Ok::<_, Failure>(None);
             };
-            guard
-                .as_ref()
-                .map_or(Ok(()), |guard| guard.check(descriptor_message))?;
+            visibility.require(Action::Write, object.clone())?;
             let table = v1::Table {
                 arrow: messages::join([schema, &message]),
                 ..v1::Table::default()
@@ -197,10 +196,13 @@ impl FlightService for FlightApi {
         &self,
         request: Request<flight::Criteria>,
     ) -> Result<Response<Replies<FlightInfo>>, Status> {
-        let views = catalog::read(&self.ctx, &Caller::of(&request)).await?.views;
+        let mut views = catalog::read(&self.ctx, &Caller::of(&request)).await?.views;
+        let visibility = Guard::visibility(request.extensions())?;
+        views.retain(|view| views::is_listed(&visibility, &view.definition.name));
+        let scope = visibility.scope().clone();
         let flights = views
             .into_iter()
-            .flat_map(|view| [false, true].map(|history| views::info(&view, history)));
+            .flat_map(move |view| [false, true].map(|history| views::info(&scope, &view, history)));
         Ok(Response::new(Box::pin(stream::iter(flights).err_into())))
     }
 
@@ -238,7 +240,8 @@ impl FlightService for FlightApi {
         &self,
         request: Request<Streaming<FlightData>>,
     ) -> Result<Response<Self::DoPutStream>, Status> {
-        let app_metadata = totals(push_reply(self.put(request).await?));
+        let scope = Caller::of(&request).scope().clone();
+        let app_metadata = totals(&scope, push_reply(self.put(request).await?));
         Ok(Response::new(Box::pin(stream::iter([Ok(flight::PutResult {
             app_metadata,
         })]))))
@@ -272,7 +275,7 @@ impl FlightService for FlightApi {
     }
 }
 
-fn totals(reply: v1::PushReply) -> Bytes {
+fn totals(scope: &Scope, reply: v1::PushReply) -> Bytes {
     let first = reply.refused.iter().take(REJECTED_ROWS_MAX);
     let first: Vec<_> = first
         .map(|it| serde_json::json!({"row": it.row, "reason": it.reason}))
@@ -280,7 +283,7 @@ fn totals(reply: v1::PushReply) -> Bytes {
     let mut totals =
         serde_json::json!({"accepted": reply.accepted, "refused": reply.refused.len(), "reasons": first});
     for it in &reply.views {
-        totals["views"][it.view.as_str()] =
+        totals["views"][&*scope.display(&it.view)] =
             serde_json::json!({"accepted": it.accepted, "refused": it.refused, "skipped": it.skipped});
     }
     totals.to_string().into()

@@ -16,7 +16,7 @@ use covey_state::tracking::{
     Batch, Experiment, ExperimentChange, Lifecycle, Point, RunContent, RunKind, RunSpec, RunUpdate, Search,
     filter,
 };
-use covey_state::{Key, Rejection, Timestamp};
+use covey_state::{Key, Timestamp};
 use covey_tracking::PAGE_POINTS_MAX;
 use tonic::{Request, Response, Status};
 
@@ -75,16 +75,9 @@ impl TrackingApi {
         let default = caller.scope().resolve_label(Experiment::DEFAULT_NAME);
         let name = if name.is_empty() { &*default } else { name };
         visibility.require(Action::Write, Object::named(ObjectKind::Experiment, name))?;
-        match covey_tracking::experiment_named(&self.context, caller, name).await {
-            Err(Failure::NotFound { .. }) if name == default => {}
-            found => return found,
-        }
-        let options = covey_tracking::ExperimentOptions::default();
-        match covey_tracking::create_experiment(&self.context, caller, name, options).await {
-            Err(Failure::Rejected(Rejection::Exists { .. })) => {
-                covey_tracking::experiment_named(&self.context, caller, name).await
-            }
-            created => created,
+        match name == default {
+            true => covey_tracking::ensure_experiment(&self.context, caller, name).await,
+            false => covey_tracking::experiment_named(&self.context, caller, name).await,
         }
     }
 

@@ -2,14 +2,11 @@
 //!
 //! A failed lookup is ignored, because the request itself then reports the error.
 
-use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::tracking::RunPart;
-use covey_state::{Key, Record};
 
-use super::experiments::experiment;
+use super::experiments::{experiment, experiment_of_run};
 
 /// The caller for a change to the experiment with this number.
 pub(super) async fn for_experiment(context: &Context, caller: &Caller, id: u64) -> Caller {
@@ -23,16 +20,10 @@ pub(super) async fn for_experiment(context: &Context, caller: &Caller, id: u64) 
 
 /// The caller for a change to a run.
 pub(super) async fn for_run(context: &Context, caller: &Caller, run: &str) -> Caller {
-    if !lacks_name(caller) {
-        return caller.clone();
-    }
-    let (groups, key) = (&context.groups, Key::Run(run.to_owned(), RunPart::Head));
-    // A run never changes its experiment.
-    for consistency in [Consistency::Local, Consistency::Linearizable] {
-        let found = groups.get(caller, groups.group_of_run(run), key.clone(), consistency);
-        if let Ok(Some(Record::Run(found))) = found.await {
-            return for_experiment(context, caller, found.experiment).await;
-        }
+    if lacks_name(caller)
+        && let Ok(found) = experiment_of_run(context, caller, run).await
+    {
+        return caller.for_object(Object::named(ObjectKind::Experiment, found.name));
     }
     caller.clone()
 }

@@ -9,7 +9,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::output::CommandOutput;
 use covey_state::slot::Span;
-use covey_state::tracking::{Experiment, ExperimentChange, TrackingCommand};
+use covey_state::tracking::{Experiment, ExperimentChange, RunPart, TrackingCommand};
 use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
 
 use super::group;
@@ -87,6 +87,39 @@ pub async fn experiment_named(context: &Context, caller: &Caller, name: &str) ->
             None => Err(Failure::not_found(KIND, name)),
         },
         _ => Err(Failure::not_found(KIND, name)),
+    }
+}
+
+/// The experiment of a run or logged model.
+pub async fn experiment_of_run(context: &Context, caller: &Caller, run: &str) -> Result<Experiment, Failure> {
+    let (groups, key) = (&context.groups, Key::Run(run.to_owned(), RunPart::Head));
+    // A run never changes its experiment.
+    for consistency in [Consistency::Local, Consistency::Linearizable] {
+        let found = groups.get(caller, groups.group_of_run(run), key.clone(), consistency);
+        if let Some(Record::Run(found)) = found.await? {
+            match experiment(context, caller, found.experiment).await {
+                // The run is being purged with it.
+                Err(Failure::NotFound { .. }) => break,
+                result => return result,
+            }
+        }
+    }
+    Err(Failure::not_found("run", run))
+}
+
+/// The experiment with this name, which is created if it does not exist.
+pub async fn ensure_experiment(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+) -> Result<Experiment, Failure> {
+    match experiment_named(context, caller, name).await {
+        Err(Failure::NotFound { .. }) => {}
+        found => return found,
+    }
+    match create_experiment(context, caller, name, ExperimentOptions::default()).await {
+        Err(Failure::Rejected(Rejection::Exists { .. })) => experiment_named(context, caller, name).await,
+        created => created,
     }
 }
 

@@ -23,7 +23,8 @@ use covey_state::tracking::{
 use covey_state::{Command, Digest, RequestId, StateReader};
 
 pub use experiments::{
-    ExperimentOptions, change_experiment, create_experiment, experiment, experiment_named, experiments,
+    ExperimentOptions, change_experiment, create_experiment, ensure_experiment, experiment, experiment_named,
+    experiment_of_run, experiments,
 };
 pub use files::{file, files, put_file, remove_file};
 pub use notes::{notes, update_notes};

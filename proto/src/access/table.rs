@@ -360,10 +360,10 @@ const ROWS: &[Row] = &[
     row("covey.v1.Sources/GetSource", &[some(Describe, View, "")]),
     row("covey.v1.Sources/RemoveSource", &[by_service(Alter, Cluster)]),
 
-    row("arrow.flight.protocol.FlightService/ListFlights", &[everywhere(Describe, View)]),
-    // For a command, the node also checks the object that it names.
-    row("arrow.flight.protocol.FlightService/GetFlightInfo", &[everywhere(Describe, View)]),
-    row("arrow.flight.protocol.FlightService/GetSchema", &[everywhere(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/ListFlights", &[some(Describe, View, "")]),
+    // The service checks the object that the path or command names. Tickets have stored names.
+    row("arrow.flight.protocol.FlightService/GetFlightInfo", &[by_service(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/GetSchema", &[by_service(Describe, View)]),
     row("arrow.flight.protocol.FlightService/DoGet", &[
         each(Read, View, "ticket.view"),
         each(Read, Deployment, "ticket.predictions"),
@@ -376,8 +376,8 @@ const ROWS: &[Row] = &[
         each(Read, Service, "flight_descriptor.cmd.join"),
         each(Predict, Deployment, "flight_descriptor.cmd.score"),
     ]),
-    // Only the first message names the view, so the service reauthorizes it for every batch.
-    row("arrow.flight.protocol.FlightService/DoPut", &[each(Write, View, "flight_descriptor.path")]),
+    // Only the first message names the view, so the service resolves it, and authorizes it for every batch.
+    row("arrow.flight.protocol.FlightService/DoPut", &[some(Write, View, "")]),
 
     row("covey.v1.Monitoring/ApplyMonitor", &[
         to(Alter, Deployment, "monitor.deployment"),
@@ -457,15 +457,15 @@ const ROWS: &[Row] = &[
     public("v2"),
     public("v2/health/live"),
     public("v2/health/ready"),
-    row("v2/models", &[everywhere(Describe, Deployment)]),
-    row("v2/models/stats", &[everywhere(Describe, Deployment)]),
+    row("v2/models", &[some(Describe, Deployment, "")]),
+    row("v2/models/stats", &[some(Describe, Deployment, "")]),
     row("v2/models/{model}", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/ready", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/config", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/stats", &[to(Describe, Deployment, "model")]),
     row("v2/models/{model}/infer", &[to(Predict, Deployment, "model")]),
     row("v2/models/{model}/trace/setting", &[to(Describe, Deployment, "model")]),
-    row("v2/repository/index", &[everywhere(Describe, Deployment)]),
+    row("v2/repository/index", &[some(Describe, Deployment, "")]),
     row("v2/repository/models/{model}/load", &[to(Alter, Deployment, "model"), to(Read, Model, "model")]),
     row("v2/repository/models/{model}/unload", &[to(Alter, Deployment, "model")]),
     authenticated("v2/trace/setting"),
@@ -480,7 +480,7 @@ const ROWS: &[Row] = &[
     authenticated("v2/cudasharedmemory/region/{region}/status"),
     authenticated("v2/cudasharedmemory/region/{region}/register"),
     authenticated("v2/cudasharedmemory/region/{region}/unregister"),
-    row("v1/models", &[everywhere(Describe, Deployment)]),
+    row("v1/models", &[some(Describe, Deployment, "")]),
     // Checks readiness or predicts, depending on the method suffix after the name.
     row("v1/models/{call}", &[to(Predict, Deployment, "call")]),
     authenticated("v1/{*path}"),

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use covey_proto::flight::TicketRows;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::project::Scope;
 use covey_state::{ClusterVersion, GroupId, Rejection};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
@@ -73,7 +74,7 @@ impl Command {
     /// Pins a snapshot and divides its rows into tickets.
     pub(super) async fn plan(self, session: Session) -> Result<Plan, Failure> {
         check_version(session.ctx.control.current().version())?;
-        let (source, ticket) = self.ticket()?;
+        let (source, ticket) = self.ticket(session.caller.scope())?;
         match source {
             Source::View => views::plan(&session, &self, ticket).await,
             Source::Dataset | Source::Job => {
@@ -91,16 +92,16 @@ impl Command {
         self.endpoint_rows.unwrap_or(ENDPOINT_ROWS)
     }
 
-    /// The fields that all tickets of the command share.
-    fn ticket(&self) -> Result<(Source, TicketRows), Failure> {
+    /// The fields that all tickets of the command share, with stored names.
+    fn ticket(&self, scope: &Scope) -> Result<(Source, TicketRows), Failure> {
         let ticket = TicketRows {
-            view: self.view.clone(),
+            view: scope.resolve(&self.view).into_owned(),
             history: !self.view.is_empty() && self.history.unwrap_or(true),
-            dataset: self.dataset.clone(),
-            job: self.job.clone(),
-            predictions: self.predictions.clone(),
-            join: self.join.clone(),
-            score: self.score.clone(),
+            dataset: scope.resolve(&self.dataset).into_owned(),
+            job: scope.resolve_label(&self.job).into_owned(),
+            predictions: scope.resolve(&self.predictions).into_owned(),
+            join: scope.resolve(&self.join).into_owned(),
+            score: scope.resolve(&self.score).into_owned(),
             columns: self.columns.clone().unwrap_or_default(),
             from_micros: self.from_micros.into_iter().collect(),
             until_micros: self.until_micros.into_iter().collect(),

@@ -3,12 +3,15 @@
 use std::mem;
 
 use arrow_flight::{FlightData, FlightDescriptor, FlightEndpoint, FlightInfo, Ticket};
+use covey_auth::Visibility;
 use covey_features::push::EVENT_TIME;
 use covey_features::scan::{self, Scan, ScanScope};
 use covey_features::schema;
 use covey_proto::flight::{TicketRows, TicketSnapshot};
 use covey_runtime::error::Failure;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::InstalledView;
+use covey_state::project::Scope;
 use covey_state::{DataType, Value};
 use futures::TryStreamExt as _;
 use prost::Message as _;
@@ -19,10 +22,19 @@ use super::{HISTORY, Replies, Session, quorum, ticket};
 
 const CREATED_TIME: &str = "created_time";
 
+/// Whether a list includes a view: the caller may describe it, and the request's project owns it or it is shared with that.
+pub(super) fn is_listed(visibility: &Visibility, stored: &str) -> bool {
+    let is_available = visibility
+        .rules()
+        .is_view_available(stored, visibility.scope().project());
+    (is_available || visibility.covers(ObjectKind::View, stored))
+        && visibility.describes(ObjectKind::View, stored)
+}
+
 /// The flight of a path. Its only ticket is not pinned.
-pub(super) fn info(view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
+pub(super) fn info(scope: &Scope, view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
     let name = &view.definition.name;
-    let path = [name.clone()]
+    let path = [scope.display(name).into_owned()]
         .into_iter()
         .chain(history.then(|| HISTORY.to_owned()));
     let ticket = TicketRows {
@@ -46,6 +58,9 @@ pub(super) async fn plan(
     command: &Command,
     mut shared: TicketRows,
 ) -> Result<Plan, Failure> {
+    session
+        .access
+        .check(Action::Describe, Object::named(ObjectKind::View, &shared.view))?;
     let view = schema::usable(&session.ctx, &session.caller, &shared.view).await?;
     let mut available = scan::columns(&view);
     if shared.columns.is_empty() {

@@ -66,7 +66,7 @@ async fn get_online_features(
     body: Body,
 ) -> Result<Response, FeastError> {
     let request: OnlineFeaturesRequest = read_json(&ctx, &caller, &headers, body).await?;
-    let features = read::read(&ctx, &caller, request).await?;
+    let features = read::read(&ctx, (&caller, &Guard::visibility(&extensions)?), request).await?;
     Ok(response::encode(
         &ctx,
         &caller,
@@ -79,26 +79,34 @@ async fn get_online_features(
 async fn write_to_online_store(
     State(ctx): State<Context>,
     Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
+    (headers, extensions): (HeaderMap, Extensions),
     body: Body,
 ) -> Result<Response, FeastError> {
     let WriteRequest {
         feature_view_name,
         df,
     } = read_json(&ctx, &caller, &headers, body).await?;
-    write::write(&ctx, &caller, feature_view_name, df).await?;
+    let visibility = Guard::visibility(&extensions)?;
+    write::write(&ctx, (&caller, &visibility), &feature_view_name, df).await?;
     Ok(with_length("application/json", b"null".to_vec()))
 }
 
 async fn push(
     State(ctx): State<Context>,
     Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
+    (headers, extensions): (HeaderMap, Extensions),
     body: Body,
 ) -> Result<Response, FeastError> {
     let request: FeastPushRequest = read_json(&ctx, &caller, &headers, body).await?;
     request.check_store()?;
-    write::write(&ctx, &caller, request.push_source_name, request.df).await?;
+    let visibility = Guard::visibility(&extensions)?;
+    write::write(
+        &ctx,
+        (&caller, &visibility),
+        &request.push_source_name,
+        request.df,
+    )
+    .await?;
     Ok(with_length("application/json", Vec::new()))
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use covey_auth::Visibility;
 use covey_features::consistency::Freshness;
 use covey_features::online::{self, OnlineRows};
 use covey_features::{plan, schema};
@@ -12,7 +13,9 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::{FeatureSource, Schemas, ServicePlan, ViewPlan};
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::{FeatureService, ViewSelection};
+use covey_state::project::{Scope, local_name};
 use covey_state::{DataType, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -44,10 +47,10 @@ pub(super) struct KeyedFeatures {
     pub(super) has_full_names: bool,
 }
 
-/// Reads the newest features of the entities.
+/// Reads the newest features of the entities. It requires `read` on the service, or on each view.
 pub(super) async fn read(
     ctx: &Context,
-    caller: &Caller,
+    (caller, visibility): (&Caller, &Visibility),
     request: OnlineFeaturesRequest,
 ) -> Result<KeyedFeatures, Failure> {
     let OnlineFeaturesRequest {
@@ -58,9 +61,17 @@ pub(super) async fn read(
         include_future,
     } = request;
     let plan = match (feature_service, features) {
-        (Some(service), _) => plan::current(ctx, caller, &service).await?,
+        (Some(service), _) => {
+            let service = caller.scope().resolve(&service);
+            visibility.require(Action::Read, Object::named(ObjectKind::Service, &*service))?;
+            plan::current(ctx, caller, &service).await?
+        }
         (None, Some(features)) if !features.is_empty() => {
-            Arc::new(ad_hoc_plan(ctx, caller, selections(&features)?).await?)
+            let views = selections(caller.scope(), &features)?;
+            for selection in &views {
+                visibility.require(Action::Read, Object::named(ObjectKind::View, &selection.view))?;
+            }
+            Arc::new(ad_hoc_plan(ctx, caller, views).await?)
         }
         (None, _) => {
             let reason = "no features requested; list them as `view:feature`, or set `feature_service`";
@@ -127,8 +138,8 @@ async fn read_latest(
     read(as_of).await
 }
 
-/// Groups the features by view, in order of first appearance.
-fn selections(features: &[String]) -> Result<Vec<ViewSelection>, Failure> {
+/// Groups the features by the stored name of their view, in order of first appearance.
+fn selections(scope: &Scope, features: &[String]) -> Result<Vec<ViewSelection>, Failure> {
     let mut selections: Vec<ViewSelection> = Vec::new();
     for reference in features {
         let Some((view, feature)) = reference.split_once(':') else {
@@ -141,12 +152,22 @@ fn selections(features: &[String]) -> Result<Vec<ViewSelection>, Failure> {
             );
             return Err(Failure::invalid("features", reason));
         }
-        let existing = selections.iter_mut().find(|selection| selection.view == view);
+        let view = scope.resolve(view);
+        let existing = selections
+            .iter_mut()
+            .find(|selection| local_name(&selection.view) == local_name(&view));
         match existing {
+            Some(existing) if existing.view != view => {
+                let (other, view) = (scope.display(&existing.view), scope.display(&view));
+                let reason = format!(
+                    "views `{other}` and `{view}` would give the same feature names; read them separately"
+                );
+                return Err(Failure::invalid("features", reason));
+            }
             Some(existing) if existing.features.iter().any(|existing| existing == feature) => {}
             Some(existing) => existing.features.push(feature.to_owned()),
             None => selections.push(ViewSelection {
-                view: view.to_owned(),
+                view: view.into_owned(),
                 features: vec![feature.to_owned()],
                 ..ViewSelection::default()
             }),
@@ -256,7 +277,7 @@ mod tests {
         let service = FeatureService {
             name: String::new(),
             description: String::new(),
-            views: selections(&named(features)).unwrap(),
+            views: selections(&Scope::default(), &named(features)).unwrap(),
             request: Vec::new(),
             annotations: Default::default(),
             transformations: Vec::new(),
@@ -267,7 +288,7 @@ mod tests {
 
     #[test]
     fn features_are_grouped_by_view_and_deduplicated() {
-        let selected = selections(&named(&["a:x", "b:y", "a:z", "a:x"])).unwrap();
+        let selected = selections(&Scope::default(), &named(&["a:x", "b:y", "a:z", "a:x"])).unwrap();
         let selected: Vec<_> = selected
             .iter()
             .map(|it| (&*it.view, it.features.concat()))
@@ -276,8 +297,22 @@ mod tests {
     }
 
     #[test]
+    fn references_are_resolved_in_the_project_and_must_be_unambiguous() {
+        let select = |features: &[&str]| selections(&Scope::new("risk"), &named(features));
+        let selected = select(&["a:x", "ads.b:y", "risk.a:z"]).unwrap();
+        let views: Vec<&str> = selected.iter().map(|it| it.view.as_str()).collect();
+        assert_eq!(views, ["risk.a", "ads.b"]);
+        let error = select(&["a:x", "ads.a:y"]).unwrap_err().to_string();
+        assert!(error.contains("views `a` and `ads.a`"), "{error}");
+    }
+
+    #[test]
     fn invalid_feature_reference_is_rejected_with_a_hint() {
-        let error = |name: &str| selections(&named(&[name])).unwrap_err().to_string();
+        let error = |name: &str| {
+            selections(&Scope::default(), &named(&[name]))
+                .unwrap_err()
+                .to_string()
+        };
         assert!(error("wind").ends_with("write it as `view:feature`"));
         assert!(error("weather@v2:wind").ends_with("write `weather:wind`"));
     }

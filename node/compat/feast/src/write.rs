@@ -4,12 +4,14 @@ use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher as _;
 
+use covey_auth::Visibility;
 use covey_features::push::{self, EVENT_TIME, Push, PushId};
 use covey_features::schema;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::InstalledView;
 use covey_state::{DataType, Timestamp, Value};
 use serde::Deserialize;
@@ -59,13 +61,17 @@ impl FeastPushRequest {
     }
 }
 
-/// Writes rows to a view. Valid rows are stored even if others are rejected.
+/// Authorizes and writes rows to a view or stream. Valid rows are stored even if others are rejected.
 pub(super) async fn write(
     ctx: &Context,
-    caller: &Caller,
-    view: String,
+    (caller, visibility): (&Caller, &Visibility),
+    name: &str,
     df: DataFrame,
 ) -> Result<(), Failure> {
+    let view = caller.scope().resolve(name).into_owned();
+    let object = Object::named(ObjectKind::View, &view);
+    visibility.require(Action::Write, object.clone())?;
+    let caller = &caller.for_object(object);
     let destination = schema::destination(ctx, caller, &view).await?;
     let rows = table(&destination.schema, &df)?;
     let total = rows.len() * destination.members.len().max(1);

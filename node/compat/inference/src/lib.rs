@@ -17,10 +17,10 @@ use covey_proto::inference::grpc_inference_service_server::GrpcInferenceService;
 use covey_proto::inference::{
     CudaSharedMemoryRegisterRequest, CudaSharedMemoryRegisterResponse, CudaSharedMemoryStatusRequest,
     CudaSharedMemoryStatusResponse, CudaSharedMemoryUnregisterRequest, CudaSharedMemoryUnregisterResponse,
-    LogSettingsRequest, LogSettingsResponse, ModelConfigRequest, ModelConfigResponse, ModelInferRequest,
-    ModelInferResponse, ModelMetadataRequest, ModelMetadataResponse, ModelReadyRequest, ModelReadyResponse,
-    ModelStatisticsRequest, ModelStatisticsResponse, ModelStreamInferResponse, RepositoryIndexRequest,
-    RepositoryIndexResponse, RepositoryModelLoadRequest, RepositoryModelLoadResponse,
+    LogSettingsRequest, LogSettingsResponse, ModelConfig, ModelConfigRequest, ModelConfigResponse,
+    ModelInferRequest, ModelInferResponse, ModelMetadataRequest, ModelMetadataResponse, ModelReadyRequest,
+    ModelReadyResponse, ModelStatisticsRequest, ModelStatisticsResponse, ModelStreamInferResponse,
+    RepositoryIndexRequest, RepositoryIndexResponse, RepositoryModelLoadRequest, RepositoryModelLoadResponse,
     RepositoryModelUnloadRequest, RepositoryModelUnloadResponse, ServerLiveRequest, ServerLiveResponse,
     ServerMetadataRequest, ServerMetadataResponse, ServerReadyRequest, ServerReadyResponse,
     SystemSharedMemoryRegisterRequest, SystemSharedMemoryRegisterResponse, SystemSharedMemoryStatusRequest,
@@ -30,7 +30,6 @@ use covey_proto::inference::{
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_serving::ReplicaTable;
-use covey_state::access::ObjectKind;
 use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status, Streaming};
@@ -103,8 +102,12 @@ impl GrpcInferenceService for InferenceApi {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let ModelConfigRequest { name, version } = request.into_inner();
         let model = self.model(&caller, (&name, &version), &pii_policy).await?;
-        let config = Some((&model).into());
-        Ok(Response::new(ModelConfigResponse { config }))
+        let mut config = ModelConfig::from(&model);
+        // Admission control translates only the configuration's own name.
+        for group in &mut config.instance_group {
+            group.name = models::local(&caller, &group.name);
+        }
+        Ok(Response::new(ModelConfigResponse { config: Some(config) }))
     }
 
     async fn model_statistics(
@@ -113,8 +116,7 @@ impl GrpcInferenceService for InferenceApi {
     ) -> Result<Response<ModelStatisticsResponse>, Status> {
         let visibility = Guard::visibility(request.extensions())?;
         let ModelStatisticsRequest { name, version } = request.into_inner();
-        let mut model_stats = self.statistics((&name, &version)).await?;
-        model_stats.retain(|model| !name.is_empty() || visibility.lists(ObjectKind::Deployment, &model.name));
+        let model_stats = self.statistics(&visibility, (&name, &version)).await?;
         Ok(Response::new(ModelStatisticsResponse { model_stats }))
     }
 
@@ -149,10 +151,9 @@ impl GrpcInferenceService for InferenceApi {
         request: Request<RepositoryIndexRequest>,
     ) -> Result<Response<RepositoryIndexResponse>, Status> {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
-        let mut index = self.index(&caller, request.into_inner().ready).await?;
-        index
-            .models
-            .retain(|model| visibility.lists(ObjectKind::Deployment, &model.name));
+        let index = self
+            .index((&caller, &visibility), request.into_inner().ready)
+            .await?;
         Ok(Response::new(index))
     }
 

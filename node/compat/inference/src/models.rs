@@ -1,6 +1,6 @@
 //! Model queries and repository changes.
 
-use covey_auth::PiiPolicy;
+use covey_auth::{PiiPolicy, Visibility};
 use covey_http::masking;
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::convert::inference::repository;
@@ -10,6 +10,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_serving::ReplicaTable;
+use covey_state::access::ObjectKind;
 use tonic::{Code, Status};
 
 use super::InferenceApi;
@@ -61,7 +62,7 @@ impl InferenceApi {
         Ok(replicas.any(is_ready))
     }
 
-    /// The description of a model.
+    /// The description of a model. Only its own name is a stored one.
     pub(super) async fn model(
         &self,
         caller: &Caller,
@@ -72,16 +73,22 @@ impl InferenceApi {
         self.check_exists(name)?;
         let model = covey_serving::describe(&self.context, caller, name).await?;
         match requested.filter(|requested| !model.versions.contains(requested)) {
-            None => Ok(masking::served_model(&self.context, caller, model, pii_policy).await?),
+            None => {
+                let mut model = masking::served_model(&self.context, caller, model, pii_policy).await?;
+                model.model = local(caller, &model.model);
+                model.service = model.service.map(|service| local(caller, &service));
+                Ok(model)
+            }
             Some(requested) => Err(unknown_model(format!(
                 "'{name}' version {requested} is not found"
             ))),
         }
     }
 
-    /// The statistics of one model, or of all of them, on this node.
+    /// The statistics of one model, or of all that the request may list, on this node.
     pub(super) async fn statistics(
         &self,
+        visibility: &Visibility,
         (name, number): NameAndVersion<'_>,
     ) -> Result<Vec<ModelStatistics>, Status> {
         let requested = version(number)?;
@@ -90,20 +97,27 @@ impl InferenceApi {
         }
         let mut statistics = self.replicas().await?.statistics();
         statistics.retain(|model| {
-            let is_match = name.is_empty() || model.name == name;
+            let is_match = match name {
+                "" => visibility.lists(ObjectKind::Deployment, &model.name),
+                name => model.name == name,
+            };
             is_match && requested.is_none_or(|requested| model.version == requested.to_string())
         });
         Ok(statistics)
     }
 
-    /// All deployments, or only those that can predict.
+    /// The deployments that the request may list, or only those that can predict.
     pub(super) async fn index(
         &self,
-        caller: &Caller,
+        (caller, visibility): (&Caller, &Visibility),
         ready: bool,
     ) -> Result<RepositoryIndexResponse, Status> {
         let deployments = covey_serving::list(&self.context, caller, "").await?;
-        Ok(repository::index(&deployments, ready))
+        let mut index = repository::index(&deployments, ready);
+        index
+            .models
+            .retain(|model| visibility.lists(ObjectKind::Deployment, &model.name));
+        Ok(index)
     }
 
     /// Deploys a registered model.
@@ -117,6 +131,11 @@ impl InferenceApi {
         let unloaded = covey_serving::unload(&self.context, caller, name).await;
         unloaded.map_err(|failure| with_context(failure, &format!("failed to unload '{name}'")))
     }
+}
+
+/// The name of an object in the caller's project.
+pub(super) fn local(caller: &Caller, stored: &str) -> String {
+    caller.scope().display(stored).into_owned()
 }
 
 /// The error for a model or version that does not exist.

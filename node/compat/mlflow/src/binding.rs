@@ -26,6 +26,8 @@ pub(super) struct Binding {
     pub(super) model: String,
     /// The tags that apply.
     tags: BTreeMap<&'static str, String>,
+    /// The stored name of the service.
+    service: Option<String>,
     revision: Option<u64>,
     inputs: Vec<String>,
     reference: Option<Artifact>,
@@ -40,7 +42,7 @@ impl Binding {
         source: &RunContent,
     ) -> Result<Self, MlflowError> {
         let parent = match &source.run.source {
-            Some(id) => optional(covey_tracking::run(&request.context, &request.caller, id).await)?,
+            Some(id) => optional(request.source_run(id).await)?,
             None => None,
         };
         let runs: Vec<&RunContent> = std::iter::once(source).chain(&parent).collect();
@@ -59,7 +61,10 @@ impl Binding {
                 .map_err(|_| invalid(SERVICE_REVISION, text, "expected a revision number"))
         });
         let revision = revision.transpose()?;
-        if let Some(name) = tags.get(SERVICE) {
+        let service = tags
+            .get(SERVICE)
+            .map(|name| request.scope().resolve(name).into_owned());
+        if let Some(name) = &service {
             request.files.check_read_service(name)?;
             let service = ServiceRef {
                 revision,
@@ -80,6 +85,7 @@ impl Binding {
         Ok(Self {
             model: model.model.name.clone(),
             tags,
+            service,
             revision,
             inputs: inputs.unwrap_or_default(),
             reference,
@@ -89,7 +95,7 @@ impl Binding {
     /// The import of a model file with these options.
     pub(super) fn import(&self, file: Artifact) -> Import {
         let mut import = Import::new(self.model.clone(), file);
-        import.service = self.tags.get(SERVICE).cloned();
+        import.service.clone_from(&self.service);
         import.service_revision = self.revision;
         import.inputs.clone_from(&self.inputs);
         import.reference.clone_from(&self.reference);
@@ -161,6 +167,9 @@ async fn find_reference(
         ));
     }
     for id in ids {
+        if optional(request.source_run(id).await)?.is_none() {
+            continue;
+        }
         if let Some(file) =
             optional(covey_tracking::file(&request.context, &request.caller, id, &path).await)?
         {

@@ -1,5 +1,8 @@
 //! Experiments.
 
+use covey_runtime::error::Failure;
+use covey_state::Rejection;
+use covey_state::access::{Action, ObjectKind};
 use covey_state::tracking::filter::{self, EXPERIMENTS, Entity};
 use covey_state::tracking::{Experiment, ExperimentChange, Lifecycle};
 use serde_json::{Value as Json, json};
@@ -44,6 +47,40 @@ pub(super) fn parse_view_type(fields: &Fields, name: &str) -> Result<Lifecycle, 
     }
 }
 
+/// The stored name for a new or renamed experiment.
+fn new_name(request: &MlflowRequest, name: &str) -> Result<String, Failure> {
+    match name == Experiment::DEFAULT_NAME && !request.scope().is_default() {
+        true => Err(Failure::Rejected(Rejection::Exists {
+            kind: "experiment".to_owned(),
+            name: name.to_owned(),
+        })),
+        false => Ok(request.scope().resolve_label(name).into_owned()),
+    }
+}
+
+/// Removes the project from the name in a conflict, because callers match on its message.
+fn with_local_name(request: &MlflowRequest, mut failure: Failure) -> Failure {
+    if let Failure::Rejected(Rejection::Exists { name, .. }) = &mut failure {
+        *name = request.scope().display_label(name).to_owned();
+    }
+    failure
+}
+
+/// The experiment with this stored name, for display.
+async fn named(request: &MlflowRequest, stored: &str) -> Result<Experiment, Failure> {
+    match covey_tracking::experiment_named(&request.context, &request.caller, stored).await {
+        Err(failure @ Failure::NotFound { .. }) => request
+            .initial_default()
+            .filter(|it| it.name == stored)
+            .ok_or(failure),
+        found => found,
+    }
+}
+
+fn respond(request: &MlflowRequest, experiment: Experiment) -> Reply {
+    Reply::new(&json!({"experiment": to_json(&request.display_experiment(experiment))}))
+}
+
 pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
     let (name, tags) = (request.fields.string("name")?, request.fields.tags()?);
     let files_at = request.fields.optional_string("artifact_location")?;
@@ -52,27 +89,32 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         tags,
         artifact_location: files_at,
     };
-    let experiment =
-        covey_tracking::create_experiment(&request.context, &request.caller, name, metadata).await?;
+    let stored = new_name(&request, name)?;
+    let created =
+        covey_tracking::create_experiment(&request.context, &request.caller, &stored, metadata).await;
+    let experiment = created.map_err(|failure| with_local_name(&request, failure))?;
     Ok(Reply::new(&json!({"experiment_id": experiment.id.to_string()})))
 }
 
 pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
     let id = parse_experiment_id(request.fields.string("experiment_id")?)?;
-    let experiment = covey_tracking::experiment(&request.context, &request.caller, id).await?;
-    Ok(Reply::new(&json!({"experiment": to_json(&experiment)})))
+    let experiment = match request.project_default().filter(|_| id == Experiment::DEFAULT) {
+        Some(stored) => named(&request, &stored).await?,
+        None => covey_tracking::experiment(&request.context, &request.caller, id).await?,
+    };
+    Ok(respond(&request, experiment))
 }
 
 pub(super) async fn get_by_name(request: MlflowRequest) -> MlflowResult {
     let name = request.fields.string("experiment_name")?;
-    let found = covey_tracking::experiment_named(&request.context, &request.caller, name).await;
+    let found = named(&request, &request.scope().resolve_label(name)).await;
     let found = found
         .map_err(MlflowError::from)
         .map_err(|error| match error.is_not_found() {
             true => MlflowError::not_found(format!("Could not find experiment with name '{name}'")),
             false => error,
         });
-    Ok(Reply::new(&json!({"experiment": to_json(&found?)})))
+    Ok(respond(&request, found?))
 }
 
 impl Searchable for Experiment {
@@ -101,11 +143,19 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
         filter::parse_columns(&fields.strings("order_by")?, &EXPERIMENTS).map_err(MlflowError::invalid)?;
     let limit = fields.count("max_results", 1_000, PAGE_MAX)?;
     let mut all = covey_tracking::experiments(&request.context, &request.caller).await?;
-    all.retain(|experiment| lifecycle.includes(experiment.deleted_at.is_some()));
+    if let Some(initial) = request.initial_default()
+        && all.iter().all(|experiment| experiment.name != initial.name)
+    {
+        all.insert(0, initial);
+    }
+    all.retain(|experiment| {
+        lifecycle.includes(experiment.deleted_at.is_some())
+            && request.visibility.lists(ObjectKind::Experiment, &experiment.name)
+    });
     // Ties are ordered newest first.
-    all.reverse();
+    let all = all.into_iter().rev().map(|it| request.display_experiment(it));
     let (page, next) = select(
-        all,
+        all.collect::<Vec<Experiment>>(),
         (&clauses, &order),
         (limit, fields.string_or_empty("page_token")?),
     )?;
@@ -114,12 +164,21 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
 
 async fn change(request: &MlflowRequest, change: ExperimentChange) -> MlflowResult {
     let id = parse_experiment_id(request.fields.string("experiment_id")?)?;
-    covey_tracking::change_experiment(&request.context, &request.caller, id, change).await?;
+    if id == Experiment::DEFAULT
+        && !request.scope().is_default()
+        && matches!(change, ExperimentChange::Rename(_))
+    {
+        return Err(MlflowError::invalid("The default experiment cannot be renamed."));
+    }
+    let id = request.experiment_for_write(id).await?;
+    let changed = covey_tracking::change_experiment(&request.context, &request.caller, id, change).await;
+    changed.map_err(|failure| with_local_name(request, failure))?;
     Ok(Reply::empty())
 }
 
 pub(super) async fn update(request: MlflowRequest) -> MlflowResult {
-    let name = request.fields.string("new_name")?.to_owned();
+    let name = new_name(&request, request.fields.string("new_name")?)?;
+    request.authorize_experiment(Action::Alter, &name)?;
     change(&request, ExperimentChange::Rename(name)).await
 }
 

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{Extensions, HeaderValue};
 use axum::response::Response;
 use covey_auth::FileAccess;
-use covey_http::admission::Guard;
 use covey_http::idle::body_failure;
 use covey_registry::registry;
 use covey_runtime::artifacts::Upload;
@@ -26,10 +23,10 @@ use super::error::MlflowError;
 use super::location::artifact_uri;
 use super::logged_models::model;
 use super::mlmodel::generated_files;
-use super::names::{FILE_BYTES_MAX, escape_path, to_internal_name};
+use super::names::{FILE_BYTES_MAX, escape_path};
 use super::query::url_decode;
 use super::reply::{MlflowResult, Reply};
-use super::request::{Fields, MlflowRequest};
+use super::request::{Fields, FileRequest, MlflowRequest};
 use super::runs::load_run;
 
 /// A file that clients can download.
@@ -55,13 +52,9 @@ pub(super) fn file_name(path: &str) -> &str {
 }
 
 /// Uploads a file. Checks that the run exists before reading the body.
-pub(super) async fn upload(
-    State(context): State<Context>,
-    Extension(caller): Extension<Caller>,
-    Path(path): Path<String>,
-    body: Body,
-) -> MlflowResult {
-    let (id, path) = match ArtifactPath::parse(&path)? {
+pub(super) async fn upload(FileRequest(request): FileRequest, body: Body) -> MlflowResult {
+    let (context, caller, path) = (&request.context, &request.caller, request.fields.string("path")?);
+    let (id, path) = match request.artifact_path()? {
         ArtifactPath::Run { id, path } if !path.is_empty() => (id, path),
         ArtifactPath::Run { .. } => {
             return Err(MlflowError::invalid(format!(
@@ -74,7 +67,7 @@ pub(super) async fn upload(
             ));
         }
     };
-    if covey_tracking::run(&context, &caller, &id)
+    if covey_tracking::run(context, caller, &id)
         .await?
         .run
         .deleted_at
@@ -94,7 +87,7 @@ pub(super) async fn upload(
         upload.push(part.map_err(body_failure)?).await?;
     }
     let content = upload.finish().await?;
-    covey_tracking::put_file(&context, &caller, (&id, &path), content).await?;
+    covey_tracking::put_file(context, caller, (&id, &path), content).await?;
     Ok(Reply::empty())
 }
 
@@ -180,17 +173,12 @@ async fn send_file(
     Ok(response)
 }
 
-pub(super) async fn download(
-    State(context): State<Context>,
-    Extension(caller): Extension<Caller>,
-    Path(path): Path<String>,
-    extensions: Extensions,
-) -> Result<Response, MlflowError> {
+pub(super) async fn download(FileRequest(request): FileRequest) -> Result<Response, MlflowError> {
     send_file(
-        &context,
-        &caller,
-        &Guard::files(&extensions)?,
-        ArtifactPath::parse(&path)?,
+        &request.context,
+        &request.caller,
+        &request.files,
+        request.artifact_path()?,
     )
     .await
 }
@@ -211,7 +199,7 @@ pub(super) async fn download_version_artifact(request: MlflowRequest) -> Result<
         .integer("version")?
         .and_then(|number| u64::try_from(number).ok());
     let artifact_path = ArtifactPath::Version {
-        model: to_internal_name(request.fields.string("name")?),
+        model: request.stored_model(request.fields.string("name")?),
         number: number.ok_or_else(|| request.fields.missing("version"))?,
         path: normalize_path(request.fields.string("path")?)?,
     };
@@ -219,22 +207,19 @@ pub(super) async fn download_version_artifact(request: MlflowRequest) -> Result<
 }
 
 /// Deletes a file or a directory's contents.
-pub(super) async fn delete(
-    State(context): State<Context>,
-    Extension(caller): Extension<Caller>,
-    Path(path): Path<String>,
-) -> MlflowResult {
-    let ArtifactPath::Run { id, path } = ArtifactPath::parse(&path)? else {
+pub(super) async fn delete(FileRequest(request): FileRequest) -> MlflowResult {
+    let (context, caller) = (&request.context, &request.caller);
+    let ArtifactPath::Run { id, path } = request.artifact_path()? else {
         return Err(MlflowError::invalid(
             "The files of a registered version are immutable",
         ));
     };
     let targets = match path.as_str() {
-        "" => covey_tracking::files(&context, &caller, &id, "").await?,
+        "" => covey_tracking::files(context, caller, &id, "").await?,
         _ => vec![FileEntry { path, bytes: None }],
     };
     for entry in targets {
-        covey_tracking::remove_file(&context, &caller, &id, &entry.path).await?;
+        covey_tracking::remove_file(context, caller, &id, &entry.path).await?;
     }
     Ok(Reply::empty())
 }
@@ -290,11 +275,7 @@ pub(super) async fn entries(
 
 /// Lists a directory by file name.
 pub(super) async fn list(request: MlflowRequest) -> MlflowResult {
-    let entries = entries(
-        &request,
-        ArtifactPath::parse(request.fields.string_or_empty("path")?)?,
-    )
-    .await?;
+    let entries = entries(&request, request.artifact_path()?).await?;
     let files: Vec<Json> = entries
         .iter()
         .map(|entry| entry_json(file_name(&entry.path), entry.bytes))

@@ -37,9 +37,7 @@ pub(super) async fn source(request: &MlflowRequest, uri: &str) -> Result<String,
     let Some(Ok(ArtifactPath::Run { id, path })) = artifact_path.map(ArtifactPath::parse) else {
         return Ok(uri.to_owned());
     };
-    let run = covey_tracking::run(&request.context, &request.caller, &id)
-        .await?
-        .run;
+    let run = request.source_run(&id).await?.run;
     let files = versions::files(request, &id, "").await?;
     let directory = resolve_model_directory(files.keys().map(String::as_str), &path);
     let source = format!("{}/{directory}", artifact_uri(&run));
@@ -66,7 +64,7 @@ fn resolve_model_directory<'p>(files: impl Iterator<Item = &'p str>, path: &'p s
 /// Lists a directory by full path.
 pub(super) async fn list(request: MlflowRequest) -> MlflowResult {
     let directory = normalize_path(request.fields.string("path")?)?;
-    let entries = files::entries(&request, ArtifactPath::parse(&directory)?).await?;
+    let entries = files::entries(&request, request.artifact_path()?).await?;
     let to_json = |entry: &covey_state::tracking::FileEntry| {
         let path = format!("/{directory}/{}", files::file_name(&entry.path));
         json!({"path": path, "is_dir": entry.bytes.is_none(), "file_size": entry.bytes.unwrap_or(0)})
@@ -77,7 +75,7 @@ pub(super) async fn list(request: MlflowRequest) -> MlflowResult {
 
 /// Whether a path is a directory.
 pub(super) async fn status(request: MlflowRequest) -> MlflowResult {
-    let artifact_path = ArtifactPath::parse(request.fields.string("path")?)?;
+    let artifact_path = request.artifact_path()?;
     let (ArtifactPath::Run { path, .. } | ArtifactPath::Version { path, .. }) = &artifact_path;
     let is_dir = path.is_empty() || !files::entries(&request, artifact_path.clone()).await?.is_empty();
     if !is_dir {

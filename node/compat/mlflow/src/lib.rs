@@ -6,6 +6,7 @@
 //! Traces, prompts, evaluation and other LLM features are not supported; see docs/integrations/mlflow.md.
 
 mod artifact_path;
+mod authorization;
 mod binding;
 mod error;
 mod experiments;
@@ -24,6 +25,7 @@ mod reply;
 mod request;
 mod run_json;
 mod runs;
+mod scoping;
 mod search;
 mod servable;
 mod versions;
@@ -36,6 +38,7 @@ use covey_runtime::context::Context;
 
 use error::MlflowError;
 pub use error::error_response;
+use request::NodeState;
 
 /// The MLflow release whose API is implemented.
 const RELEASE: &str = "3.17.2";
@@ -43,10 +46,12 @@ const RELEASE: &str = "3.17.2";
 /// The MLflow routes.
 pub fn routes(context: Context) -> Router {
     let for_importer = api_routes().layer(Extension(importer::Importing));
-    api_routes().nest("/import", for_importer).with_state(context)
+    api_routes()
+        .nest("/import", for_importer)
+        .with_state(NodeState::new(context))
 }
 
-fn api_routes() -> Router<Context> {
+fn api_routes() -> Router<NodeState> {
     Router::new()
         .nest("/api/2.0/mlflow", tracking().merge(registry()))
         .route("/api/2.0/mlflow-artifacts/artifacts", get(files::list))
@@ -68,7 +73,7 @@ fn api_routes() -> Router<Context> {
 }
 
 /// Experiments, runs and the models that they log.
-fn tracking() -> Router<Context> {
+fn tracking() -> Router<NodeState> {
     Router::new()
         .route("/experiments/create", post(experiments::create))
         .route("/experiments/get", get(experiments::get))
@@ -125,7 +130,7 @@ fn tracking() -> Router<Context> {
 }
 
 /// Registered models, their versions and aliases.
-fn registry() -> Router<Context> {
+fn registry() -> Router<NodeState> {
     let latest = get(models::latest_versions).post(models::latest_versions);
     Router::new()
         .route("/registered-models/create", post(models::create))

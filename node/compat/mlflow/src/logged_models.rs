@@ -1,5 +1,6 @@
 //! MLflow 3 logged models, which runs log before they are registered.
 
+use covey_runtime::error::Failure;
 use covey_state::tracking::{
     Attribute, Batch, Column, Condition, Order, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search,
     ValuePredicate, filter,
@@ -13,7 +14,7 @@ use super::location::{self, artifact_uri};
 use super::reply::{MlflowResult, Reply};
 use super::request::{Fields, MlflowRequest};
 use super::run_json::{millis, pairs, point};
-use super::runs::{conditions, experiments};
+use super::runs::{conditions, experiments, search_page};
 
 /// The default and maximum page size.
 const PAGE_MAX: usize = 100;
@@ -56,20 +57,25 @@ fn to_json(content: &RunContent) -> Json {
     })
 }
 
+/// The error for a failed lookup of a logged model.
+pub(super) fn model_error(id: &str, failure: Failure) -> MlflowError {
+    match MlflowError::from(failure) {
+        error if error.is_not_found() => {
+            MlflowError::not_found(format!("Logged model with ID '{id}' not found."))
+        }
+        error => error,
+    }
+}
+
 /// A model that a run has logged.
 pub(super) async fn model(request: &MlflowRequest, id: &str) -> Result<RunContent, MlflowError> {
-    let missing = || MlflowError::not_found(format!("Logged model with ID '{id}' not found."));
     let found = covey_tracking::run(&request.context, &request.caller, id).await;
-    let found = found
-        .map_err(MlflowError::from)
-        .map_err(|error| match error.is_not_found() {
-            true => missing(),
-            false => error,
-        })?;
-    match found.run.kind {
-        RunKind::Model if found.run.deleted_at.is_none() => Ok(found),
-        RunKind::Model | RunKind::Run => Err(missing()),
+    let mut found = found.map_err(|failure| model_error(id, failure))?;
+    if found.run.kind != RunKind::Model || found.run.deleted_at.is_some() {
+        return Err(model_error(id, Failure::not_found("run", id)));
     }
+    request.display_run(&mut found.run).await?;
+    Ok(found)
 }
 
 async fn respond(request: &MlflowRequest) -> MlflowResult {
@@ -83,9 +89,10 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
     let fields = &request.fields;
     let id = covey_tracking::new_id(&request.caller, RunKind::Model);
     let name = fields.optional_string("name")?.map(str::to_owned);
+    let experiment = parse_experiment_id(fields.string("experiment_id")?)?;
     let spec = RunSpec {
         kind: RunKind::Model,
-        experiment: parse_experiment_id(fields.string("experiment_id")?)?,
+        experiment: request.experiment_for_write(experiment).await?,
         name: name
             .unwrap_or_else(|| format!("model-{}", id.chars().skip(2).take(SHORT_ID).collect::<String>())),
         id,
@@ -101,7 +108,8 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         files_at: None,
     };
     let spec = location::with_location(&request, spec).await?;
-    let created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
+    let mut created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
+    request.display_run(&mut created.run).await?;
     Ok(Reply::new(
         &json!({"model": to_json(&importer::rewrite_artifact_uri(&request, created))}),
     ))
@@ -235,8 +243,8 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     };
     let limit = fields.count("max_results", PAGE_MAX, PAGE_MAX)?;
     let from = (limit, fields.string_or_empty("page_token")?);
-    let page = covey_tracking::search(&request.context, &request.caller, &search, from).await?;
-    Ok(Reply::page("models", page.items.iter().map(to_json), page.next))
+    let (models, next) = search_page(&request, search, from).await?;
+    Ok(Reply::page("models", models.iter().map(to_json), next))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use covey_state::access::Action;
 use covey_state::tracking::{Batch, DatasetInput, DatasetRef, Links, MetricValue, Point, RunUpdate};
 use covey_tracking::PAGE_POINTS_MAX;
 use serde_json::{Value as Json, json};
@@ -55,6 +56,9 @@ async fn log(request: &MlflowRequest, batch: Batch) -> MlflowResult {
             };
             by_model.entry(model.clone()).or_default().push(point);
         }
+    }
+    for model in by_model.keys() {
+        request.authorize_run(Action::Write, model).await?;
     }
     let name = batch.tags.iter().rfind(|(key, _)| key == NAME_TAG);
     let name = name.map(|(_, name)| name.clone());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use covey_registry::registry::{self, AliasChange};
-use covey_state::access::Action;
+use covey_state::access::{Action, ObjectKind};
 use covey_state::tracking::ValuePredicate;
 use covey_state::tracking::filter::{self, Entity, MODELS, Name};
 use serde_json::json;
@@ -69,14 +69,13 @@ pub(super) async fn find_reusable(
     request: &MlflowRequest,
     name: &str,
 ) -> Result<Option<RegisteredModel>, MlflowError> {
-    let internal_name = to_internal_name(name);
-    let existing = registry::model(&request.context, &request.caller, &internal_name).await;
+    let existing = registry::model(&request.context, &request.caller, &request.stored_model(name)).await;
     let existing = match existing.map_err(MlflowError::from) {
         Err(error) if error.is_not_found() => return Ok(None),
         existing => RegisteredModel::load(request, existing?).await?,
     };
     // A missing name note indicates an interrupted creation.
-    let is_named = internal_name == name || existing.note(0, note::NAME).is_some();
+    let is_named = to_internal_name(name) == name || existing.note(0, note::NAME).is_some();
     if is_named && !existing.is_deleted() {
         return Err(MlflowError::already_exists(format!(
             "Registered Model (name={name}) already exists."
@@ -89,7 +88,7 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
     let fields = &request.fields;
     let name = fields.string("name")?;
     check_name("name", name)?;
-    let (context, caller, internal_name) = (&request.context, &request.caller, to_internal_name(name));
+    let (context, caller, internal_name) = (&request.context, &request.caller, request.stored_model(name));
     let (mut notes, mut remove) = (parse_notes(fields)?, Vec::new());
     match find_reusable(&request, name).await? {
         Some(existing) => {
@@ -106,7 +105,7 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         }
         None => drop(registry::create_model(context, caller, &internal_name, "").await?),
     }
-    if internal_name != name {
+    if to_internal_name(name) != name {
         notes.insert(note::NAME.to_owned(), name.to_owned());
     }
     remove.retain(|name| !notes.contains_key(name));
@@ -190,7 +189,7 @@ pub(super) fn alias_change(found: &RegisteredModel, alias: &str, version: Option
     }
 }
 
-/// Loads the models that could match these clauses.
+/// Loads the project's models that the caller may describe and that could match these clauses.
 pub(super) async fn candidates(
     request: &MlflowRequest,
     clauses: &[(Name, ValuePredicate)],
@@ -199,7 +198,13 @@ pub(super) async fn candidates(
         ValuePredicate::Is(wanted) if name.entity == Entity::Attribute && name.key == "name" => Some(wanted),
         _ => None,
     });
+    let is_listed = |stored: &str| {
+        request.owns(ObjectKind::Model, stored) && request.visibility.describes(ObjectKind::Model, stored)
+    };
     if let Some(name) = name {
+        if !is_listed(&request.stored_model(name)) {
+            return Ok(Vec::new());
+        }
         return match RegisteredModel::by_name(request, name).await {
             Ok(found) => Ok(vec![found]),
             Err(error) if error.is_not_found() => Ok(Vec::new()),
@@ -209,6 +214,9 @@ pub(super) async fn candidates(
     let mut found = Vec::new();
     let caller = request.caller.clone().for_listing();
     for (model, _) in registry::models(&request.context, &caller).await? {
+        if !is_listed(&model.name) {
+            continue;
+        }
         let registered = RegisteredModel::load(request, model).await?;
         if !registered.is_deleted() {
             found.push(registered);

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_registry::registry;
 use covey_state::notes::Notes;
+use covey_state::project::local_name;
 use covey_state::registry::{Model, ModelVersion};
 use covey_state::tracking::filter::Entity;
 use serde_json::{Value as Json, json};
 
 use super::artifact_path;
 use super::error::MlflowError;
-use super::names::to_internal_name;
 use super::request::MlflowRequest;
 use super::run_json::{millis, pairs};
 use super::search::{Searchable, Value};
@@ -73,8 +73,17 @@ pub(super) struct Version<'r> {
 impl RegisteredModel {
     /// Loads a model by its MLflow name.
     pub(super) async fn by_name(request: &MlflowRequest, name: &str) -> Result<Self, MlflowError> {
+        Self::by_stored_name(request, &request.stored_model(name), name).await
+    }
+
+    /// Loads a model by its stored name. An error calls it `name`.
+    pub(super) async fn by_stored_name(
+        request: &MlflowRequest,
+        stored: &str,
+        name: &str,
+    ) -> Result<Self, MlflowError> {
         let missing = || MlflowError::not_found(format!("Registered Model with name={name} not found"));
-        let found = registry::model(&request.context, &request.caller, &to_internal_name(name)).await;
+        let found = registry::model(&request.context, &request.caller, stored).await;
         let model = found
             .map_err(MlflowError::from)
             .map_err(|error| match error.is_not_found() {
@@ -132,7 +141,8 @@ impl RegisteredModel {
 
     /// The model's MLflow name.
     pub(super) fn name(&self) -> &str {
-        self.note(0, note::NAME).unwrap_or(&self.model.name)
+        self.note(0, note::NAME)
+            .unwrap_or_else(|| local_name(&self.model.name))
     }
 
     fn tags(&self, number: u64) -> BTreeMap<String, String> {

@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 
 use covey_registry::registry;
+use covey_state::access::Action;
 use covey_state::registry::ModelVersion;
 
 use super::error::MlflowError;
 use super::models::{alias_change, annotate, check_name, find_reusable, hide, respond};
-use super::names::to_internal_name;
 use super::registered::{RegisteredModel, Version, note};
 use super::reply::MlflowResult;
 use super::request::MlflowRequest;
@@ -23,15 +23,15 @@ pub(super) async fn rename(request: MlflowRequest) -> MlflowResult {
     let old = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let name = request.fields.string("new_name")?;
     check_name("new_name", name)?;
-    request
-        .files
-        .check_model_copy(&old.model.name, &to_internal_name(name))?;
+    let stored = request.stored_model(name);
+    request.authorize_model(Action::Alter, &stored)?;
+    request.files.check_model_copy(&old.model.name, &stored)?;
     for alias in old.aliases.keys() {
         registry::check_alias_unused(context, caller, &alias_change(&old, alias, None)).await?;
     }
     let versions = registry::versions(context, caller, &old.model.name).await?;
     for version in &versions {
-        check_copy(&request, &version.spec, &to_internal_name(name))?;
+        check_copy(&request, &version.spec, &stored)?;
     }
     let new = create_hidden(&request, name, &versions).await?;
     for version in &versions {
@@ -79,7 +79,7 @@ async fn create_hidden(
     name: &str,
     versions: &[ModelVersion],
 ) -> Result<RegisteredModel, MlflowError> {
-    let (context, caller, internal_name) = (&request.context, &request.caller, to_internal_name(name));
+    let (context, caller, internal_name) = (&request.context, &request.caller, request.stored_model(name));
     if find_reusable(request, name).await?.is_some() {
         let earlier = registry::versions(context, caller, &internal_name).await?;
         let same = earlier

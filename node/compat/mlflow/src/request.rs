@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use axum::RequestExt as _;
 use axum::body::Bytes;
-use axum::extract::{FromRequest, RawPathParams, Request};
+use axum::extract::{FromRequest, FromRequestParts, MatchedPath, RawPathParams, Request};
 use axum::http::Method;
-use covey_auth::FileAccess;
+use axum::http::request::Parts;
+use covey_auth::{FileAccess, Visibility};
 use covey_http::admission::Guard;
 use covey_http::body::receive_within;
 use covey_runtime::caller::Caller;
@@ -30,24 +30,64 @@ const VALUE_BYTES: u64 = 200;
 /// Values are quoted in errors up to this many characters.
 const QUOTED_MAX: usize = 100;
 
-/// A parsed request with its context.
+/// The router's state. A handler reaches the node only through an [`MlflowRequest`], so it cannot skip authorization.
+#[derive(Clone)]
+pub(super) struct NodeState(Context);
+
+/// A parsed request with its context. The object that it addresses has been authorized.
 pub(super) struct MlflowRequest {
     pub(super) context: Context,
     pub(super) caller: Caller,
     pub(super) fields: Fields,
     pub(super) files: FileAccess,
+    pub(super) visibility: Visibility,
     /// Whether the request path is under `/import`.
     pub(super) is_importing: bool,
 }
 
-impl FromRequest<Context> for MlflowRequest {
+/// A request whose only field is the artifact path in its URL. Its body is left for the handler.
+pub(super) struct FileRequest(pub(super) MlflowRequest);
+
+impl NodeState {
+    pub(super) const fn new(context: Context) -> Self {
+        Self(context)
+    }
+}
+
+impl MlflowRequest {
+    /// Adds the route's parameters to the fields, and authorizes the request.
+    async fn authorized(
+        head: &mut Parts,
+        state: &NodeState,
+        mut fields: Fields,
+    ) -> Result<Self, MlflowError> {
+        let parameters = RawPathParams::from_request_parts(head, state).await.ok();
+        for (name, value) in parameters.iter().flatten() {
+            fields.values.insert(name.to_owned(), Json::from(value));
+        }
+        let request = Self {
+            context: state.0.clone(),
+            caller: caller_of(head),
+            fields,
+            files: Guard::files(&head.extensions)?,
+            visibility: Guard::visibility(&head.extensions)?,
+            is_importing: head.extensions.get::<Importing>().is_some(),
+        };
+        let route = head.extensions.get::<MatchedPath>().cloned();
+        request
+            .authorize(route.as_ref().map_or("", MatchedPath::as_str))
+            .await?;
+        Ok(request)
+    }
+}
+
+impl FromRequest<NodeState> for MlflowRequest {
     type Rejection = MlflowError;
 
-    async fn from_request(mut request: Request, context: &Context) -> Result<Self, MlflowError> {
-        let caller = caller_of(&request);
-        let parameters = request.extract_parts::<RawPathParams>().await.ok();
-        let (head, body) = request.into_parts();
-        let mut fields = match head.uri.query().filter(|_| head.method == Method::GET) {
+    async fn from_request(request: Request, state: &NodeState) -> Result<Self, MlflowError> {
+        let (mut head, body) = request.into_parts();
+        let (context, caller) = (&state.0, caller_of(&head));
+        let fields = match head.uri.query().filter(|_| head.method == Method::GET) {
             Some(query) => Fields::from_query(query)?,
             None => {
                 let resources = (&context.memory.requests, &context.compute);
@@ -56,16 +96,17 @@ impl FromRequest<Context> for MlflowRequest {
                 Fields::from_json(&body)?
             }
         };
-        for (name, value) in parameters.iter().flatten() {
-            fields.values.insert(name.to_owned(), Json::from(value));
-        }
-        Ok(Self {
-            context: context.clone(),
-            caller,
-            fields,
-            files: Guard::files(&head.extensions)?,
-            is_importing: head.extensions.get::<Importing>().is_some(),
-        })
+        Self::authorized(&mut head, state, fields).await
+    }
+}
+
+impl FromRequestParts<NodeState> for FileRequest {
+    type Rejection = MlflowError;
+
+    async fn from_request_parts(head: &mut Parts, state: &NodeState) -> Result<Self, MlflowError> {
+        MlflowRequest::authorized(head, state, Fields::default())
+            .await
+            .map(Self)
     }
 }
 
@@ -80,8 +121,8 @@ fn parsed_size(text: &[u8]) -> u64 {
 }
 
 /// The caller identified by the admission middleware.
-pub(super) fn caller_of(request: &Request) -> Caller {
-    let caller = request.extensions().get::<Caller>();
+fn caller_of(head: &Parts) -> Caller {
+    let caller = head.extensions.get::<Caller>();
     caller.cloned().unwrap_or_else(|| Caller::internal("anonymous"))
 }
 

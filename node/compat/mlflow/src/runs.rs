@@ -1,10 +1,11 @@
 //! Creates, updates, searches, deletes and restores runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use covey_state::access::{Action, ObjectKind};
 use covey_state::tracking::{
-    Attribute, Batch, Column, Condition, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search,
-    ValuePredicate, filter,
+    Attribute, Batch, Column, Condition, Experiment, RunContent, RunKind, RunSpec, RunStatus, RunUpdate,
+    Search, ValuePredicate, filter,
 };
 use covey_tracking::PAGE_RUNS_MAX;
 
@@ -23,7 +24,8 @@ const SHORT_ID: usize = 8;
 /// Loads the requested run. Logged models do not count as runs.
 pub(super) async fn load_run(request: &MlflowRequest) -> Result<RunContent, MlflowError> {
     let id = request.fields.run_id()?;
-    let found = covey_tracking::run(&request.context, &request.caller, id).await?;
+    let mut found = covey_tracking::run(&request.context, &request.caller, id).await?;
+    request.display_run(&mut found.run).await?;
     match found.run.kind {
         RunKind::Run => Ok(found),
         RunKind::Model => Err(MlflowError::not_found(format!("Run with id={id} not found"))),
@@ -51,10 +53,11 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         (None, None) => format!("run-{}", id.chars().take(SHORT_ID).collect::<String>()),
     };
     tags.insert(NAME_TAG.to_owned(), name.clone());
+    let experiment = parse_experiment_id(fields.optional_string("experiment_id")?.unwrap_or("0"))?;
     let spec = RunSpec {
         id,
         kind: RunKind::Run,
-        experiment: parse_experiment_id(fields.optional_string("experiment_id")?.unwrap_or("0"))?,
+        experiment: request.experiment_for_write(experiment).await?,
         name,
         user: fields
             .optional_string("user_id")?
@@ -70,7 +73,8 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         files_at: None,
     };
     let spec = location::with_location(&request, spec).await?;
-    let created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
+    let mut created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
+    request.display_run(&mut created.run).await?;
     Ok(respond(&request, created))
 }
 
@@ -107,7 +111,8 @@ pub(super) async fn update(request: MlflowRequest) -> MlflowResult {
         };
         covey_tracking::log(&request.context, &request.caller, id, batch).await?;
     }
-    let run = covey_tracking::update_run(&request.context, &request.caller, id, update).await?;
+    let mut run = covey_tracking::update_run(&request.context, &request.caller, id, update).await?;
+    request.display_run(&mut run).await?;
     Ok(Reply::new(&BTreeMap::from([("run_info", Info::from(&run))])))
 }
 
@@ -125,6 +130,37 @@ pub(super) async fn restore(request: MlflowRequest) -> MlflowResult {
 pub(super) fn experiments(fields: &Fields) -> Result<Vec<u64>, MlflowError> {
     let ids = fields.strings("experiment_ids")?;
     Ok(ids.iter().filter_map(|id| id.parse().ok()).collect())
+}
+
+/// A page of runs or logged models, with the token of the next one. Experiments that the request cannot reach match nothing.
+pub(super) async fn search_page(
+    request: &MlflowRequest,
+    mut search: Search,
+    from: (usize, &str),
+) -> Result<(Vec<RunContent>, Option<String>), MlflowError> {
+    let (context, caller) = (&request.context, &request.caller);
+    let mut default_id = None;
+    if !request.is_unrestricted(Action::Read, ObjectKind::Experiment) {
+        let requested: BTreeSet<u64> = std::mem::take(&mut search.experiments).into_iter().collect();
+        let default_name = request.project_default();
+        for experiment in covey_tracking::experiments(context, caller).await? {
+            let is_default = default_name.as_ref() == Some(&experiment.name);
+            let is_requested =
+                requested.contains(&experiment.id) || is_default && requested.contains(&Experiment::DEFAULT);
+            if is_requested && request.reaches(&experiment) {
+                request.authorize_experiment(Action::Read, &experiment.name)?;
+                search.experiments.push(experiment.id);
+                default_id = default_id.or(is_default.then_some(experiment.id));
+            }
+        }
+    }
+    let mut page = covey_tracking::search(context, caller, &search, from).await?;
+    for item in &mut page.items {
+        if Some(item.run.experiment) == default_id {
+            item.run.experiment = Experiment::DEFAULT;
+        }
+    }
+    Ok((page.items, page.next))
 }
 
 /// The conditions of a filter, in which times are milliseconds.
@@ -155,12 +191,8 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     };
     let limit = fields.count("max_results", 1_000, PAGE_RUNS_MAX)?;
     let from = (limit, fields.string_or_empty("page_token")?);
-    let page = covey_tracking::search(&request.context, &request.caller, &search, from).await?;
-    Ok(Reply::page(
-        "runs",
-        page.items.iter().map(RunJson::from),
-        page.next,
-    ))
+    let (runs, next) = search_page(&request, search, from).await?;
+    Ok(Reply::page("runs", runs.iter().map(RunJson::from), next))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use covey_registry::registry;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::Artifact;
 use covey_state::tracking::filter::{self, VERSIONS};
 use serde_json::json;
@@ -70,10 +71,7 @@ async fn is_external(request: &MlflowRequest, source: &str) -> Result<bool, Mlfl
         let Some(id) = request.fields.optional_string(field)? else {
             continue;
         };
-        match covey_tracking::run(&request.context, &request.caller, id)
-            .await
-            .map_err(MlflowError::from)
-        {
+        match request.source_run(id).await.map_err(MlflowError::from) {
             Ok(found) if location::contains_source(&found.run, source) => return Ok(true),
             Err(error) if !error.is_not_found() => return Err(error),
             Ok(_) | Err(_) => {}
@@ -91,9 +89,9 @@ async fn prepare_from_source(
     if is_external(request, source).await? {
         return prepare_external(request, source).await;
     }
-    let (model, selector) = match Source::parse(source)? {
+    let (stored, name, selector) = match Source::parse(source)? {
         Source::Cluster(ArtifactPath::Run { id, path }) => {
-            let found = covey_tracking::run(&request.context, &request.caller, &id).await;
+            let found = request.source_run(&id).await;
             let found = match found.map_err(MlflowError::from) {
                 Err(error) if error.is_not_found() => return prepare_external(request, source).await,
                 found => found?,
@@ -113,13 +111,13 @@ async fn prepare_from_source(
             return Ok(prepared);
         }
         Source::External => return prepare_external(request, source).await,
-        Source::Cluster(ArtifactPath::Version { model, number, .. }) => (model, Ok(number)),
-        Source::Version(model, selector) => (model, selector),
+        Source::Cluster(ArtifactPath::Version { model, number, .. }) => {
+            (request.scope().resolve(&model).into_owned(), model, Ok(number))
+        }
+        Source::Version(model, selector) => (request.stored_model(&model), model, selector),
     };
-    let found = RegisteredModel::by_name(request, &model).await?;
-    request
-        .files
-        .check_model_copy(&found.model.name, &target.model.name)?;
+    authorize_copy(request, &stored, &target.model.name)?;
+    let found = RegisteredModel::by_stored_name(request, &stored, &name).await?;
     let number = selector.or_else(|alias| {
         let number = found
             .aliases
@@ -137,6 +135,23 @@ async fn prepare_from_source(
         status_message: version.note(note::STATUS_MESSAGE).map(str::to_owned),
         external_uri: version.note(note::EXTERNAL_URI).map(str::to_owned),
     })
+}
+
+/// Checks that the caller may copy a version between two models.
+fn authorize_copy(request: &MlflowRequest, from: &str, to: &str) -> Result<(), MlflowError> {
+    if !request
+        .visibility
+        .allows(Action::Write, &Object::named(ObjectKind::Model, from))
+    {
+        request.authorize_model(Action::Read, from)?;
+    }
+    request.files.check_model_copy(from, to)?;
+    match request.owns(ObjectKind::Model, from) {
+        true => Ok(()),
+        false => Err(MlflowError::invalid(format!(
+            "Invalid model version source: model '{from}' belongs to another project."
+        ))),
+    }
 }
 
 /// A version without files.

@@ -13,17 +13,26 @@ use covey_proto::inference::{
     RepositoryModelUnloadRequest,
 };
 use covey_runtime::caller::Caller;
+use covey_state::access::ObjectKind;
 use serde_json::{Value as Json, json};
 
 use super::settings::read_object;
 use super::{InferenceHttpError, Model};
 use crate::InferenceApi;
+use crate::models::local;
 
-/// The names of all models.
-pub(super) async fn names(State(api): State<InferenceApi>) -> Response {
-    let catalog = api.context.control.current();
-    let names: Vec<&String> = catalog.deployments.keys().collect();
-    reply(&json!({ "models": names }))
+/// The names of the models that the request may list.
+pub(super) async fn names(
+    State(api): State<InferenceApi>,
+    extensions: Extensions,
+) -> Result<Response, InferenceHttpError> {
+    let (catalog, visibility) = (api.context.control.current(), Guard::visibility(&extensions)?);
+    let stored = catalog.deployments.keys();
+    let names: Vec<_> = stored
+        .filter(|name| visibility.lists(ObjectKind::Deployment, name))
+        .map(|name| visibility.scope().display(name))
+        .collect();
+    Ok(reply(&json!({ "models": names })))
 }
 
 pub(super) async fn metadata(
@@ -33,9 +42,10 @@ pub(super) async fn metadata(
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
     let pii_policy = Guard::pii_policy(&extensions);
-    let model = api
+    let mut model = api
         .model(&caller, (&path.model, &path.version), &pii_policy)
         .await?;
+    model.name = local(&caller, &model.name);
     Ok(reply(&json::metadata(&(&model).into())))
 }
 
@@ -46,9 +56,10 @@ pub(super) async fn config(
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
     let pii_policy = Guard::pii_policy(&extensions);
-    let model = api
+    let mut model = api
         .model(&caller, (&path.model, &path.version), &pii_policy)
         .await?;
+    model.name = local(&caller, &model.name);
     Ok(reply(&json::config(&(&model).into())))
 }
 
@@ -64,7 +75,10 @@ pub(super) async fn ready(
     } else {
         StatusCode::BAD_REQUEST
     };
-    Ok(json_response(code, &json!({"name": path.model, "ready": ready})))
+    Ok(json_response(
+        code,
+        &json!({"name": local(&caller, &path.model), "ready": ready}),
+    ))
 }
 
 /// Model readiness in KServe V1, which returns 503 while a model is not ready.
@@ -80,31 +94,48 @@ pub(super) async fn is_ready(
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    Ok(json_response(code, &json!({"name": name, "ready": ready})))
+    Ok(json_response(
+        code,
+        &json!({"name": local(&caller, &name), "ready": ready}),
+    ))
 }
 
 pub(super) async fn statistics(
     State(api): State<InferenceApi>,
     path: Model,
+    extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
-    let model_stats = api.statistics((&path.model, &path.version)).await?;
+    let visibility = Guard::visibility(&extensions)?;
+    let mut model_stats = api.statistics(&visibility, (&path.model, &path.version)).await?;
+    for model in &mut model_stats {
+        model.name = visibility.scope().display(&model.name).into_owned();
+    }
     Ok(reply(&json::statistics(&ModelStatisticsResponse { model_stats })))
 }
 
-pub(super) async fn all_statistics(State(api): State<InferenceApi>) -> Result<Response, InferenceHttpError> {
-    let model_stats = api.statistics(("", "")).await?;
-    Ok(reply(&json::statistics(&ModelStatisticsResponse { model_stats })))
+pub(super) async fn all_statistics(
+    api: State<InferenceApi>,
+    extensions: Extensions,
+) -> Result<Response, InferenceHttpError> {
+    let (model, version) = (String::new(), String::new());
+    statistics(api, Model { model, version }, extensions).await
 }
 
 pub(super) async fn index(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
+    (headers, extensions): (HeaderMap, Extensions),
     body: Body,
 ) -> Result<Response, InferenceHttpError> {
     let fields = read_object(&api, &caller, &headers, body).await?;
     let ready = fields.get("ready").and_then(Json::as_bool).unwrap_or(false);
-    Ok(reply(&json::index(&api.index(&caller, ready).await?)))
+    let mut index = api
+        .index((&caller, &Guard::visibility(&extensions)?), ready)
+        .await?;
+    for model in &mut index.models {
+        model.name = local(&caller, &model.name);
+    }
+    Ok(reply(&json::index(&index)))
 }
 
 pub(super) async fn load(
@@ -127,7 +158,7 @@ pub(super) async fn load(
     let name = repository::to_load(request)?;
     api.load(&caller, &name).await?;
     // KServe's response format. Triton clients ignore it.
-    Ok(reply(&json!({"name": name, "load": true})))
+    Ok(reply(&json!({"name": local(&caller, &name), "load": true})))
 }
 
 pub(super) async fn unload(
@@ -144,5 +175,5 @@ pub(super) async fn unload(
     };
     let name = repository::to_unload(request)?;
     api.unload(&caller, &name).await?;
-    Ok(reply(&json!({"name": name, "unload": true})))
+    Ok(reply(&json!({"name": local(&caller, &name), "unload": true})))
 }

@@ -11,6 +11,7 @@ use covey_http::admission::Guard;
 use covey_http::body::{compress, receive, reply, text, with_length};
 use covey_proto::convert::inference::json;
 use covey_proto::convert::inference::request::InferRequest;
+use covey_proto::convert::inference::response::InferResponse;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use tonic::Status;
@@ -18,6 +19,7 @@ use tonic::Status;
 use super::{InferenceHttpError, Model};
 use crate::InferenceApi;
 use crate::infer::ELEMENT_BYTES;
+use crate::models::local;
 
 /// The length of the JSON object in a body that has bytes after it.
 const JSON_LENGTH: HeaderName = HeaderName::from_static("inference-header-content-length");
@@ -39,6 +41,7 @@ pub(super) async fn infer(
     let response = api
         .infer((&caller, &Guard::pii_policy(&extensions)), request)
         .await?;
+    let response = with_local_name(&caller, response);
     let shapes = response.outputs.iter().map(|output| &output.shape);
     let elements = shapes.map(|shape| shape.iter().product::<usize>()).sum();
     let write = move || {
@@ -47,6 +50,13 @@ pub(super) async fn infer(
     };
     let encoded = api.convert(elements, write).await;
     Ok(encoded.map_err(|error| Failure::internal("writing the response", error))?)
+}
+
+fn with_local_name(caller: &Caller, mut response: InferResponse) -> InferResponse {
+    if !caller.scope().is_default() {
+        response.model = local(caller, &response.model);
+    }
+    response
 }
 
 async fn parse_request(
@@ -123,10 +133,14 @@ pub(super) async fn call(
             &api.explain((&caller, &Guard::pii_policy(&extensions)), request)
                 .await?,
         )),
-        _ => Ok(reply(&json::predict_response(
-            &api.infer((&caller, &Guard::pii_policy(&extensions)), request)
-                .await?,
-        ))),
+        _ => {
+            let response = api
+                .infer((&caller, &Guard::pii_policy(&extensions)), request)
+                .await?;
+            Ok(reply(&json::predict_response(&with_local_name(
+                &caller, response,
+            ))))
+        }
     }
 }
 
