@@ -157,7 +157,8 @@ pub enum Key {
     Notes(String, u64),
     /// Control: an alert rule, with its alerts.
     AlertRule(String),
-    /// Data: the count of a caller's rows that expire on one day: [`crate::access::Method::account`], end of that day.
+    /// Data: the count of a caller's rows that expire on one day: [`crate::access::Method::account`], end of that day. Also
+    /// the count of a view's rows; see [`crate::usage::RowCount`].
     StoredRows(String, Timestamp),
     /// Control: records that a transformation (first name) was derived from a feature (second name). With the first name
     /// `OBJECT/LIST`, it keeps a part of the [lineage](crate::lineage) of a service or deployment.
@@ -210,6 +211,8 @@ pub enum Key {
     ProtectedAlias(String, String),
     /// Data: the merged provenance of a model's deleted versions, whose predictions may still be logged.
     DeletedVersions(String),
+    /// The usage of a view (control) or a model (data), by `KIND/NAME`.
+    Usage(String),
 }
 
 impl Key {
@@ -235,7 +238,7 @@ impl Key {
             | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
             | Self::PairSet(_) | Self::ScorePair(..)
             | Self::Shard | Self::SlotTable | Self::SuppressionList | Self::Suppression(_)
-            | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_)
+            | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_) | Self::Usage(_)
             | Self::Omissions(_) | Self::LastNumber(_) | Self::DeletedVersions(_) | Self::ProtectedAlias(..)
             | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
@@ -293,7 +296,7 @@ impl Key {
             | Self::Source(name)
             | Self::SourceMark(name, _)
             | Self::StoredRows(name, _)
-            | Self::Project(name) | Self::Share(name) | Self::DeletedProject(name)
+            | Self::Project(name) | Self::Share(name) | Self::DeletedProject(name) | Self::Usage(name)
             | Self::PairSet(name) | Self::ScorePair(name, _) | Self::DeletedVersions(name)
             | Self::Revision(name, _) | Self::LastNumber(name) => Some(name),
             Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::Cluster

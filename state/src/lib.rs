@@ -81,6 +81,7 @@ pub mod time_span;
 pub mod topology;
 pub mod tracking;
 pub mod transformation;
+pub mod usage;
 pub mod value;
 pub mod vector_index;
 pub mod version;

@@ -43,6 +43,7 @@ mod suppression;
 mod tile_builder;
 mod topology;
 mod tracking;
+mod usage;
 
 use serde::{Deserialize, Serialize};
 

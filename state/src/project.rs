@@ -4,6 +4,7 @@
 //! graph need no project field. The project `default` always exists, and holds the objects with unqualified names.
 
 mod name;
+mod quota;
 mod references;
 
 use std::collections::BTreeSet;
@@ -12,8 +13,10 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+use crate::usage::UsageFlush;
 
 pub use self::name::{DEFAULT_PROJECT, SEPARATOR, Scope, local_name, project_of, qualify, split};
+pub use self::quota::Quota;
 pub use self::references::Definition;
 
 /// Maximum number of projects, including deleted ones.
@@ -40,6 +43,11 @@ pub struct Project {
     /// When it was created.
     #[n(4)]
     pub created_at: Timestamp,
+    /// The limits that its callers share.
+    #[n(5)]
+    #[cbor(skip_if = "Quota::is_none")]
+    #[serde(skip)]
+    pub quota: Quota,
 }
 
 /// The other projects that may read a feature view.
@@ -56,7 +64,7 @@ pub struct Share {
     pub projects: BTreeSet<String>,
 }
 
-/// A change to projects or shares, handled by the control group. It requires cluster version 3.
+/// A change to projects, shares or usage. It requires cluster version 3. All but usage are handled by the control group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum ProjectCommand {
     /// Creates or changes a project. Its creation time is set by the decision.
@@ -68,4 +76,7 @@ pub enum ProjectCommand {
     /// Sets the projects that a view is shared with.
     #[n(2)]
     Share(#[n(0)] String, #[n(1)] BTreeSet<String>),
+    /// Adds to the usage of views or models, in the group that stores them.
+    #[n(3)]
+    RecordUsage(#[n(0)] UsageFlush),
 }

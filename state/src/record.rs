@@ -41,6 +41,7 @@ use crate::suppression::{Suppression, SuppressionList};
 use crate::tile::Tile;
 use crate::topology::{Cluster, Node, Placement};
 use crate::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
+use crate::usage::Usage;
 
 /// A rejected row, with the reason.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -287,6 +288,9 @@ pub enum Record {
     /// See [`crate::Key::DeletedVersions`].
     #[n(173)]
     Provenance(#[n(0)] Box<Provenance>),
+    /// See [`crate::Key::Usage`].
+    #[n(174)]
+    Usage(#[n(0)] Usage),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -374,6 +378,7 @@ kinds! {
     PairSet(PairSet);
     ScorePair(ScorePair);
     Suppression(Suppression);
+    Usage(Usage);
     Omissions(BTreeMap<usize, u64>);
 }
 

@@ -23,7 +23,7 @@ impl Record {
             | Self::Cluster(_) | Self::Node(_) | Self::Placement(_) | Self::Entity(_)
             | Self::View(_) | Self::Service(_) | Self::Deployment(_) | Self::Monitor(_)
             | Self::Pipeline(_) | Self::Namespace(_) | Self::Shard(_) | Self::SlotTable(_)
-            | Self::Project(_) | Self::Share(_)
+            | Self::Project(_) | Self::Share(_) | Self::Usage(_)
             | Self::DeadLetter(_) | Self::LetterCounts(_) | Self::Receipt(_) | Self::Model(_)
             | Self::AliasMove(_) | Self::DriftWindow(_) | Self::DriftReport(_) | Self::Alert(_)
             | Self::Prediction(_) | Self::Outcome(_) | Self::PipelineRun(_) | Self::Row(_)

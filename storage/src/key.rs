@@ -113,6 +113,7 @@ mod tag {
     pub(super) const DELETED_PROJECT: u8 = 136;
     pub(super) const PROTECTED_ALIAS: u8 = 137;
     pub(super) const DELETED_VERSIONS: u8 = 138;
+    pub(super) const USAGE: u8 = 139;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -236,6 +237,7 @@ mod tests {
             Key::DeletedProject(text("ads")),
             Key::ProtectedAlias(text("fraud"), text("champion")),
             Key::DeletedVersions(text("fraud")),
+            Key::Usage(text("model/fraud")),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -1,8 +1,9 @@
 //! Projects and shares.
 
 use covey_state::Timestamp;
+use covey_state::access::Limits;
 use covey_state::namespace::DEFAULT_NAMESPACE;
-use covey_state::project::{Project, ProjectCommand, Share};
+use covey_state::project::{Project, ProjectCommand, Quota, Share};
 
 use super::non_empty;
 use crate::v1;
@@ -16,6 +17,7 @@ impl From<v1::Project> for Project {
             namespace: non_empty(project.namespace).unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned()),
             locations: project.locations,
             created_at: Timestamp::default(),
+            quota: project.quota.map(Quota::from).unwrap_or_default(),
         }
     }
 }
@@ -28,6 +30,34 @@ impl From<Project> for v1::Project {
             namespace: project.namespace,
             locations: project.locations,
             created_at_micros: project.created_at.micros(),
+            quota: (!project.quota.is_none()).then(|| project.quota.into()),
+        }
+    }
+}
+
+impl From<v1::Quota> for Quota {
+    fn from(quota: v1::Quota) -> Self {
+        let some = |limit: u64| (limit > 0).then_some(limit);
+        Self {
+            limits: Limits {
+                requests_per_second: some(quota.requests_per_second),
+                bytes_per_second: some(quota.bytes_per_second),
+                in_flight: some(quota.in_flight),
+                stored_rows: some(quota.stored_rows),
+            },
+            running_jobs: some(quota.running_jobs),
+        }
+    }
+}
+
+impl From<Quota> for v1::Quota {
+    fn from(Quota { limits, running_jobs }: Quota) -> Self {
+        Self {
+            requests_per_second: limits.requests_per_second.unwrap_or(0),
+            bytes_per_second: limits.bytes_per_second.unwrap_or(0),
+            in_flight: limits.in_flight.unwrap_or(0),
+            stored_rows: limits.stored_rows.unwrap_or(0),
+            running_jobs: running_jobs.unwrap_or(0),
         }
     }
 }

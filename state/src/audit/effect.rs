@@ -15,7 +15,6 @@ use crate::lifecycle::{Deletion, LifecycleCommand};
 use crate::load::LoadCommand;
 use crate::output_files::OutputId;
 use crate::project::ProjectCommand;
-use crate::project::ProjectCommand;
 use crate::registry::{ProtectionCommand, ProtectionStep};
 use crate::rollout::RolloutChange;
 use crate::source::SourceCommand;
@@ -73,8 +72,7 @@ impl Command {
             Self::Alert(command) => alert(command),
             Self::Backup(command) => Some(backup(command)),
             Self::Lifecycle(command) => lifecycle(command),
-            Self::Project(command) => Some(project(command)),
-            Self::Project(command) => Some(project(command)),
+            Self::Project(command) => project(command),
             Self::Protect(command) => Some(protection(command)),
             Self::Track(command) => Some(tracking(command)),
             other => features(other)
@@ -97,8 +95,9 @@ fn version_or_all(version: Option<u64>) -> String {
     version.map_or_else(String::new, |number| format!("version {number}"))
 }
 
-fn project(command: &ProjectCommand) -> Effect {
-    match command {
+fn project(command: &ProjectCommand) -> Option<Effect> {
+    Some(match command {
+        ProjectCommand::RecordUsage(_) => return None,
         ProjectCommand::Put(project) => alter("apply project").on(ObjectKind::Project, &project.name),
         ProjectCommand::Delete(name) => alter("delete project").on(ObjectKind::Project, name),
         ProjectCommand::Share(view, projects) => {
@@ -106,7 +105,7 @@ fn project(command: &ProjectCommand) -> Effect {
             let detail = format!("with [{}]", names.join(", "));
             alter("share view").on(ObjectKind::View, view).detail(detail)
         }
-    }
+    })
 }
 
 fn features(command: &Command) -> Option<Effect> {
@@ -232,19 +231,6 @@ fn cluster(command: &Command) -> Option<Effect> {
         Command::Split(_) => alter("split group"),
         _ => return None,
     })
-}
-
-fn project(command: &ProjectCommand) -> Effect {
-    match command {
-        ProjectCommand::Put(project) => alter("apply project").on(ObjectKind::Project, &project.name),
-        ProjectCommand::Delete(name) => alter("delete project").on(ObjectKind::Project, name),
-        ProjectCommand::Share(view, projects) => {
-            let names: Vec<&str> = projects.iter().map(String::as_str).collect();
-            alter("share view")
-                .on(ObjectKind::View, view)
-                .detail(names.join(", "))
-        }
-    }
 }
 
 fn in_project(project: Option<&str>) -> String {

@@ -11,7 +11,7 @@ use crate::load::Loads;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::wrong_state;
-use crate::plan::{dataset, namespace};
+use crate::plan::{dataset, namespace, usage};
 use crate::record::Record;
 use crate::registry::{Model, ModelVersion};
 use crate::rejection::Rejection;
@@ -62,6 +62,7 @@ fn delete_view(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
     if draft.view().get(&share)?.is_some() {
         draft.delete(share);
     }
+    usage::delete(draft, Kind::View, name)?;
     draft.delete(key);
     draft.put(Key::DeletedView(view.id), view);
     Ok(())
@@ -114,6 +115,7 @@ fn delete_model(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
         .filter_map(|(_, it)| ModelVersion::try_from(it).ok())
         .collect();
     super::lineage::keep_versions(draft, name, &versions)?;
+    usage::delete(draft, Kind::Model, name)?;
     for from in [
         Key::Model(owned()),
         Key::ModelVersion(owned(), 0),

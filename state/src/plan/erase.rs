@@ -61,7 +61,10 @@ fn receipts(draft: &mut Draft<'_>, receipts: &BTreeSet<(Timestamp, u128)>) -> Re
 
 /// Uses range deletes, because an entity may have any number of rows. Only the current row is counted.
 fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize, PlanError> {
-    draft.require::<u64>(&Key::SchemaHead(view), "view", &view.to_string())?;
+    let version = draft.require::<u64>(&Key::SchemaHead(view), "view", &view.to_string())?;
+    if let Some(head) = super::catalog::newest_schema(draft, view, Some(version))? {
+        super::stored_rows::release(draft, (entity, &head), Timestamp::MAX)?;
+    }
     let current = Key::Latest(entity.clone(), view);
     let existed = draft.view().get(&current)?.is_some();
     draft.delete(current);

@@ -31,6 +31,7 @@ pub(super) fn rows(
     let Some(head) = newest_schema(draft, view, Some(version))? else {
         return Ok(0);
     };
+    super::stored_rows::release(draft, (entity, &head), until)?;
     let sealer = Sealer::new(&head, draft.now);
     let (newest, mut kept, mut erased) = (RowVersion::newest_at(until), Vec::new(), 0);
     // The first of these entries may be a block that also has later rows.

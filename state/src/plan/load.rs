@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 
 use crate::catalog::{InstalledView, Phase};
 use crate::entity::EntityKey;
-use crate::id::{GroupId, ViewId};
+use crate::id::{GroupId, Timestamp, ViewId};
 use crate::key::Key;
 use crate::load::{CLEAR_BATCH_MAX, LoadCommand, Loads, RETIRED_MAX, RetiredState};
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, wrong_state};
-use crate::plan::{erase, topology};
+use crate::plan::{erase, stored_rows, topology};
 
 /// Ranges of up to this many keys use point deletes, because range tombstones slow reads until they are compacted.
 const POINT_DELETES_MAX: usize = 32;
@@ -125,6 +125,7 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
                     draft.delete(key);
                 }
             }
+            stored_rows::delete_view_counts(draft, id, Timestamp::MAX)?;
             draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
         }
         Some(RetiredState::Cleared) => {}

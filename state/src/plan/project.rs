@@ -16,7 +16,7 @@ use crate::lifecycle::LifecycleCommand;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{abbreviate, check_limit, check_name, check_text, ensure, invalid};
-use crate::plan::{access, namespace, topology};
+use crate::plan::{access, namespace, topology, usage};
 use crate::project::{
     DEFAULT_PROJECT, LOCATIONS_MAX, PROJECTS_MAX, Project, ProjectCommand, SEPARATOR, Share, project_of,
     qualify,
@@ -42,8 +42,11 @@ const DEFINITIONS: [(&str, KeyOf); 7] = [
 
 /// Handles a project command.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &ProjectCommand) -> PlanResult {
-    topology::cluster(draft)?;
+    if !matches!(command, ProjectCommand::RecordUsage(_)) {
+        topology::cluster(draft)?;
+    }
     match command {
+        ProjectCommand::RecordUsage(flush) => return usage::record(draft, flush),
         ProjectCommand::Put(project) => put(draft, project)?,
         ProjectCommand::Delete(name) => delete(draft, name)?,
         ProjectCommand::Share(view, projects) => share(draft, view, projects)?,
@@ -57,6 +60,7 @@ pub(super) fn target_key(command: &ProjectCommand) -> Key {
         ProjectCommand::Put(project) => Key::Project(project.name.clone()),
         ProjectCommand::Delete(name) => Key::Project(name.clone()),
         ProjectCommand::Share(view, _) => Key::Share(view.clone()),
+        ProjectCommand::RecordUsage(_) => Key::Usage(String::new()),
     }
 }
 
@@ -117,6 +121,11 @@ fn put(draft: &mut Draft<'_>, project: &Project) -> Result<(), PlanError> {
         let is_valid = !location.is_empty() && !location.chars().any(char::is_control);
         ensure(is_valid, &field, || {
             format!("`{}` is not a path or URL", abbreviate(location).escape_debug())
+        })?;
+    }
+    for (limit, max) in project.quota.named() {
+        ensure(max != Some(0), &format!("quota.{limit}"), || {
+            "0 would let nothing in; leave it out for no limit".to_owned()
         })?;
     }
     let key = Key::Project(name.clone());

@@ -32,7 +32,7 @@ use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, ensure, invalid};
 use crate::plan::load;
 use crate::plan::sealing::Sealer;
-use crate::plan::split;
+use crate::plan::{split, stored_rows};
 use crate::producer::ProducerId;
 use crate::rejection::Rejection;
 use crate::request::RequestId;
@@ -215,6 +215,9 @@ fn put_history(
         }
         return Ok(());
     }
+    let added = batch.rows.iter().map(|valid| (valid.row.event_time, 1));
+    let removed = events.removed.values().flatten().map(|row| (row.event_time, -1));
+    stored_rows::count_in_view(draft, head, added.chain(removed))?;
     let entities = batch.entities.iter().zip(newest).enumerate();
     let mut changes: Vec<EntityChanges<'_>> = entities
         .map(|(index, (entity, newest))| EntityChanges {

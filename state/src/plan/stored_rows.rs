@@ -1,19 +1,24 @@
-//! Counts each caller's retained rows, so that nodes can enforce storage quotas.
+//! Counts the retained rows of each caller and of each project's views, so that nodes can enforce storage quotas.
 //!
 //! Invariant: rows and their count are in one decision, so a retried push counts once. Nothing is rejected here, because a group
 //! sees only its share of a caller's rows.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use crate::catalog::InstalledView;
 use crate::command::Command;
+use crate::entity::EntityKey;
 use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
+use crate::load::RetiredState;
 use crate::output::CommandOutput;
 use crate::plan::draft::Draft;
 use crate::request::Request;
+use crate::row::Columns;
 use crate::state_reader::Fault;
+use crate::usage::{counts_rows, row_count_key};
 use crate::window::DAY;
 
 /// Counts the rows stored by an authenticated push. Rejected rows count while they are dead letters.
@@ -57,6 +62,69 @@ pub(super) fn count(draft: &mut Draft<'_>, request: &Request, output: &CommandOu
         }
         draft.put(key, existing.unwrap_or(0).saturating_add(rows));
     }
+    Ok(())
+}
+
+/// Counts the rows that a view's history gains (1) or loses (-1), by event time. `head` is its newest schema. A decision calls this
+/// at most once.
+pub(super) fn count_in_view(
+    draft: &mut Draft<'_>,
+    head: &InstalledView,
+    rows: impl Iterator<Item = (Timestamp, i64)>,
+) -> Result<(), Fault> {
+    if !counts_rows(head) {
+        return Ok(());
+    }
+    // Replicas delete expired rows at different times.
+    let oldest = head.stored_since(draft.now);
+    let mut by_day: BTreeMap<Timestamp, i64> = BTreeMap::new();
+    for (at, change) in rows.filter(|(at, _)| *at >= oldest) {
+        *by_day.entry(at.floor_to(DAY)).or_default() += change;
+    }
+    let total: i64 = by_day.values().sum();
+    by_day.insert(Timestamp::MAX, total);
+    by_day.retain(|_, change| *change != 0);
+    let keys: Vec<Key> = by_day.keys().map(|day| row_count_key(head.id, *day)).collect();
+    let stored = draft.get_many::<u64>(&keys)?;
+    if oldest > Timestamp::MIN && stored.contains(&None) {
+        delete_view_counts(draft, head.id, oldest.plus_micros(-1))?;
+    }
+    for ((key, rows), change) in keys.into_iter().zip(stored).zip(by_day.into_values()) {
+        draft.put(key, rows.unwrap_or(0).wrapping_add_signed(change));
+    }
+    Ok(())
+}
+
+/// Subtracts an entity's rows up to an event time, which are being erased.
+pub(super) fn release(
+    draft: &mut Draft<'_>,
+    (entity, head): (&EntityKey, &InstalledView),
+    until: Timestamp,
+) -> Result<(), Fault> {
+    if !counts_rows(head) || RetiredState::of(draft.view(), head.id)?.is_some() {
+        return Ok(());
+    }
+    let mut erased = Vec::new();
+    draft
+        .view()
+        .history((entity, head.id), until, Columns::Only(&[]), &mut |row| {
+            erased.push(row.event_time);
+            ControlFlow::Continue(())
+        })?;
+    count_in_view(draft, head, erased.into_iter().map(|at| (at, -1)))
+}
+
+/// Deletes a view's counts up to the day `last`.
+pub(super) fn delete_view_counts(draft: &mut Draft<'_>, view: ViewId, last: Timestamp) -> Result<(), Fault> {
+    let (mut keys, last) = (Vec::new(), row_count_key(view, last));
+    draft.scan(&row_count_key(view, Timestamp::MIN), &mut |key, _| {
+        if key > last {
+            return ControlFlow::Break(());
+        }
+        keys.push(key);
+        ControlFlow::Continue(())
+    })?;
+    keys.into_iter().for_each(|key| draft.delete(key));
     Ok(())
 }
 

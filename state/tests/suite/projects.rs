@@ -11,7 +11,7 @@ use covey_state::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::monitor::Monitor;
 use covey_state::namespace::Policy;
 use covey_state::pipeline::Pipeline;
-use covey_state::project::{Project, ProjectCommand, qualify};
+use covey_state::project::{Project, ProjectCommand, Quota, qualify};
 use covey_state::tracking::{ExperimentChange, TrackingCommand};
 use covey_state::{ClusterVersion, Command, GroupId, Key, NodeId, Timestamp};
 
@@ -26,6 +26,7 @@ fn project_in(name: &str, namespace: &str) -> Command {
         namespace: namespace.to_owned(),
         locations: Vec::new(),
         created_at: Timestamp::MIN,
+        quota: Quota::default(),
     })))
 }
 

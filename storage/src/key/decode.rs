@@ -84,7 +84,9 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::STORED_ROWS => Key::StoredRows(reader.text()?, timestamp(reader)?),
         tag::DERIVED => Key::Derived(reader.text()?, reader.text()?),
         tag::RETIRED => Key::Retired(view(reader)?),
-        tag @ (tag::REVISION..=tag::OMISSIONS | tag::DELETED_VERSIONS) => lifecycle(tag, reader)?,
+        tag @ (tag::REVISION..=tag::OMISSIONS | tag::DELETED_VERSIONS | tag::USAGE) => {
+            lifecycle(tag, reader)?
+        }
         tag @ (tag::PAIR_SET | tag::SCORE_PAIR) => score_pairs(tag, reader)?,
         tag @ (tag::SOURCE | tag::SOURCE_MARK | tag::LETTER_COUNTS | tag::RECEIPT) => ingestion(tag, reader)?,
         tag @ (tag::COLUMNAR | tag::SHARD..=tag::SUPPRESSION) => layout(tag, reader)?,
@@ -146,7 +148,7 @@ fn ingestion(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
     })
 }
 
-/// The keys of revisions, schema changes and deletions.
+/// The keys of revisions, schema changes, deletions and usage.
 fn lifecycle(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
     Ok(match tag {
         tag::REVISION => Key::Revision(reader.text()?, reader.u64()?),
@@ -155,6 +157,7 @@ fn lifecycle(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::OMISSIONS => Key::Omissions(view(reader)?),
         tag::LAST_NUMBER => Key::LastNumber(reader.text()?),
         tag::DELETED_VERSIONS => Key::DeletedVersions(reader.text()?),
+        tag::USAGE => Key::Usage(reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }

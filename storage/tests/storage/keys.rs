@@ -119,6 +119,7 @@ fn control_key() -> impl Strategy<Value = Key> {
         text().prop_map(Key::Project),
         text().prop_map(Key::Share),
         text().prop_map(Key::DeletedProject),
+        text().prop_map(Key::Usage),
         Just(Key::AccessSettings),
         number().prop_map(Key::Audit),
         Just(Key::AuditBook),

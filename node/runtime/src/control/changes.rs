@@ -141,7 +141,7 @@ const fn is_outside_copy(key: &Key) -> bool {
             | Key::Schema(..) | Key::SchemaHead(_) | Key::Retired(_) | Key::LastNumber(_) | Key::Plain(_)
             | Key::Audit(_) | Key::AuditBook | Key::AuditCount(..) | Key::AlertRule(_) | Key::Source(_)
             | Key::Experiment(_) | Key::ExperimentName(_) | Key::NextExperiment | Key::ProtectedAlias(..)
-            | Key::SuppressionList | Key::Suppression(_)
+            | Key::SuppressionList | Key::Suppression(_) | Key::Usage(_)
     )
 }
 
