@@ -15,7 +15,7 @@ import covey
 def _isolated_settings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Isolates the tests from the user's endpoint and tokens."""
     with pytest.MonkeyPatch.context() as patch:
-        for name in ("ENDPOINT", "CONTEXT", "TOKEN", "CA", "CERT", "KEY", "USER", "TIMEOUT"):
+        for name in ("ENDPOINT", "CONTEXT", "PROJECT", "TOKEN", "CA", "CERT", "KEY", "USER", "TIMEOUT"):
             patch.delenv(f"COVEY_{name}", raising=False)
         patch.setenv("COVEY_CONTEXTS", str(tmp_path_factory.mktemp("settings") / "contexts.json"))
         yield

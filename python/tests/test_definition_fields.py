@@ -8,7 +8,7 @@ from covey.wire import definitions_pb2
 
 KINDS = (
     "PutNamespaceRequest Entity FeatureView FeatureService Source DatasetSpec JobSpec Pipeline "
-    "DeploymentSpec Monitor AlertRule Role RoleBinding"
+    "DeploymentSpec Monitor AlertRule Role RoleBinding Project Share"
 )
 # Messages that hold data instead of settings.
 DATA = {"Value", "Artifact"}
@@ -35,6 +35,8 @@ CHECKED = {
 EFFECTIVE = {
     "PutNamespaceRequest": "name home survive groups regions",
     "Regions": "names",
+    "Project": "name description namespace locations created_at_micros",
+    "Share": "view projects",
     "Entity": "name description join_keys namespace owner tags",
     "JoinKey": "name data_type",
     "FeatureView": (

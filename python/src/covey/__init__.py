@@ -53,6 +53,7 @@ from .definitions import (
     Output,
     Pipeline,
     Predict,
+    Project,
     Quality,
     Retrieval,
     Role,
@@ -62,6 +63,7 @@ from .definitions import (
     Schedule,
     Search,
     Selection,
+    Share,
     Source,
     Spine,
     Step,
@@ -139,6 +141,7 @@ def connect(
     endpoint: str | list[str] | None = None,
     *,
     context: str | None = None,
+    project: str | None = None,
     token: str | None = None,
     ca: _PathLike | None = None,
     cert: _PathLike | None = None,
@@ -154,6 +157,8 @@ def connect(
     Args:
         endpoint: A node as `host:port`, or several for failover.
         context: The name of a context saved by `covey login`.
+        project: The project to work in, or `*` to list the objects of all projects. Defaults to the project
+            that your roles are limited to, or else `default`.
         token: The API token to authenticate with.
         ca: The cluster's CA certificate. Enables TLS.
         cert: The client certificate for mTLS, used with `key`.
@@ -162,7 +167,15 @@ def connect(
         timeout: The request timeout, in seconds or as a string such as `90s`. Defaults to 30 seconds.
     """
     access = _access(
-        endpoint, context=context, token=token, ca=ca, cert=cert, key=key, user=user, timeout=timeout
+        endpoint,
+        context=context,
+        project=project,
+        token=token,
+        ca=ca,
+        cert=cert,
+        key=key,
+        user=user,
+        timeout=timeout,
     )
     client = Client(access)
     client._connection.run(_check_connection(access))  # noqa: SLF001 (package-internal)
@@ -173,6 +186,7 @@ async def connect_async(
     endpoint: str | list[str] | None = None,
     *,
     context: str | None = None,
+    project: str | None = None,
     token: str | None = None,
     ca: _PathLike | None = None,
     cert: _PathLike | None = None,
@@ -182,7 +196,15 @@ async def connect_async(
 ) -> AsyncClient:
     """Connects to a cluster as `connect` does, for asyncio."""
     access = _access(
-        endpoint, context=context, token=token, ca=ca, cert=cert, key=key, user=user, timeout=timeout
+        endpoint,
+        context=context,
+        project=project,
+        token=token,
+        ca=ca,
+        cert=cert,
+        key=key,
+        user=user,
+        timeout=timeout,
     )
     client = AsyncClient(access)
     await client._connection.run(_check_connection(access))  # noqa: SLF001 (package-internal)
@@ -237,6 +259,7 @@ __all__ = [
     "PermissionDeniedError",
     "Pipeline",
     "Predict",
+    "Project",
     "Quality",
     "Retrieval",
     "Role",
@@ -246,6 +269,7 @@ __all__ = [
     "Schedule",
     "Search",
     "Selection",
+    "Share",
     "Source",
     "Spine",
     "StaleReadWarning",

@@ -22,7 +22,9 @@ from .session import Session
 
 DEFAULT_ENDPOINT = "http://127.0.0.1:7400"
 DEFAULT_PORT = 7400
+ALL_PROJECTS = "*"
 _GROUP_OTHER_BITS = 0o077
+_PROJECT = re.compile(r"[a-z][a-z0-9_-]*|\*")
 _SCHEME = re.compile(r"^[a-z]+://")
 
 
@@ -38,6 +40,8 @@ class Access:
     timeout: float = 30.0
     # The single sign-on session, which applies if there is no token.
     session: Session | None = field(default=None, repr=False, compare=False)
+    # Without one, the node uses the only project that the caller has roles in, or else `default`.
+    project: str | None = None
 
     def bearer(self) -> str | None:
         """The token for the next request."""
@@ -48,6 +52,7 @@ def access(
     endpoint: str | list[str] | None = None,
     *,
     context: str | None = None,
+    project: str | None = None,
     token: str | None = None,
     ca: str | os.PathLike[str] | None = None,
     cert: str | os.PathLike[str] | None = None,
@@ -83,6 +88,7 @@ def access(
         user=user or _env("COVEY_USER") or _os_user(),
         timeout=duration_seconds("timeout", timeout or _env("COVEY_TIMEOUT") or 30.0),
         session=session,
+        project=_check_project(project or _env("COVEY_PROJECT")),
     )
 
 
@@ -123,6 +129,12 @@ def _address(endpoint: str) -> str:
 
 def _env(name: str) -> str | None:
     return os.environ.get(name) or None
+
+
+def _check_project(project: str | None) -> str | None:
+    if project is not None and not _PROJECT.fullmatch(str(project)):
+        raise InvalidError(f"project {project!r} is not a name", "see `covey project list`")
+    return project
 
 
 def _os_user() -> str:

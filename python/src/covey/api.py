@@ -8,27 +8,34 @@ from .wire import cluster_pb2 as cluster
 from .wire import definitions_pb2 as definitions
 from .wire import features_pb2 as features
 from .wire import monitoring_pb2 as monitoring
+from .wire import projects_pb2 as projects
 from .wire import registry_pb2 as registry
 from .wire import serving_pb2 as serving
 from .wire import sources_pb2 as sources
 from .wire import training_pb2 as training
 
-WHO_AM_I = method("Access/WhoAmI", access.Identity)
-APPLY_ROLE = method("Access/ApplyRole", access.Role)
-APPLY_ROLE_BINDING = method("Access/ApplyRoleBinding", access.RoleBinding)
-LIST_ROLES = method("Access/ListRoles", access.ListRolesReply)
-LIST_ROLE_BINDINGS = method("Access/ListRoleBindings", access.ListRoleBindingsReply)
-REMOVE_ROLE = method("Access/RemoveRole", access.RemoveRoleReply)
-REMOVE_ROLE_BINDING = method("Access/RemoveRoleBinding", access.RemoveRoleBindingReply)
+WHO_AM_I = method("Access/WhoAmI", access.Identity, is_cluster_wide=True)
+APPLY_ROLE = method("Access/ApplyRole", access.Role, is_cluster_wide=True)
+APPLY_ROLE_BINDING = method("Access/ApplyRoleBinding", access.RoleBinding, is_cluster_wide=True)
+LIST_ROLES = method("Access/ListRoles", access.ListRolesReply, is_cluster_wide=True)
+LIST_ROLE_BINDINGS = method("Access/ListRoleBindings", access.ListRoleBindingsReply, is_cluster_wide=True)
+REMOVE_ROLE = method("Access/RemoveRole", access.RemoveRoleReply, is_cluster_wide=True)
+REMOVE_ROLE_BINDING = method("Access/RemoveRoleBinding", access.RemoveRoleBindingReply, is_cluster_wide=True)
 
-LIST_NAMESPACES = method("Cluster/ListNamespaces", cluster.ListNamespacesReply)
-PUT_NAMESPACE = method("Cluster/PutNamespace", cluster.PutNamespaceReply)
-SPLIT_NAMESPACE = method("Cluster/SplitNamespace", cluster.SplitNamespaceReply)
+LIST_NAMESPACES = method("Cluster/ListNamespaces", cluster.ListNamespacesReply, is_cluster_wide=True)
+PUT_NAMESPACE = method("Cluster/PutNamespace", cluster.PutNamespaceReply, is_cluster_wide=True)
+SPLIT_NAMESPACE = method("Cluster/SplitNamespace", cluster.SplitNamespaceReply, is_cluster_wide=True)
+
+APPLY_PROJECT = method("Projects/ApplyProject", projects.Project, is_cluster_wide=True)
+LIST_PROJECTS = method("Projects/ListProjects", projects.ListProjectsReply, is_cluster_wide=True)
+DELETE_PROJECT = method("Projects/DeleteProject", projects.DeleteProjectReply, is_cluster_wide=True)
+SHARE_VIEW = method("Projects/ShareView", projects.Share)
+LIST_SHARES = method("Projects/ListShares", projects.ListSharesReply)
 
 PLAN_DEFINITIONS = method("Definitions/PlanDefinitions", definitions.PlanDefinitionsReply)
 CHECK_SETTINGS = method("Definitions/CheckSettings", definitions.SettingsReport)
 GET_LINEAGE = method("Definitions/GetLineage", definitions.GetLineageReply)
-DELETE_NAMESPACE = method("Definitions/DeleteNamespace", definitions.DeleteReply)
+DELETE_NAMESPACE = method("Definitions/DeleteNamespace", definitions.DeleteReply, is_cluster_wide=True)
 DELETE_ENTITY = method("Definitions/DeleteEntity", definitions.DeleteReply)
 DELETE_VIEW = method("Definitions/DeleteView", definitions.DeleteReply)
 DELETE_DATASET = method("Definitions/DeleteDataset", definitions.DeleteReply)

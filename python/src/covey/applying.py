@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from . import aliases, api, artifacts, datasets, effects, models, training
+from . import aliases, api, artifacts, datasets, effects, models, projects, training
 from .declared import invalidate_schemas
 from .definitions import (
     Dataset,
@@ -22,8 +22,10 @@ from .definitions import (
     Monitor,
     Namespace,
     Pipeline,
+    Project,
     Role,
     RoleBinding,
+    Share,
     Source,
     Training,
 )
@@ -33,7 +35,7 @@ from .progress import ProgressCallback, progress_callback
 from .sources import apply_source
 from .wire import access_pb2 as access
 from .wire import cluster_pb2 as cluster
-from .wire import definitions_pb2
+from .wire import definitions_pb2, projects_pb2
 from .wire import features_pb2 as features
 from .wire import monitoring_pb2 as monitoring
 from .wire import registry_pb2 as registry
@@ -41,8 +43,10 @@ from .wire import serving_pb2 as serving
 
 _ORDER: tuple[type, ...] = (
     Namespace,
+    Project,
     Entity,
     FeatureView,
+    Share,
     FeatureService,
     Source,
     Model,
@@ -84,13 +88,34 @@ def apply(
     """
     ordered = sort_definitions(definitions)
     on_progress = progress_callback(progress)
+    yield from projects.reject_qualified_names(ordered)
     yield from invalidate_schemas()
     results = yield from _apply_namespaces(
         [definition for definition in ordered if isinstance(definition, Namespace)]
     )
-    results += yield from (_apply_atomically if atomic else _apply_catalog)(ordered)
+    results += yield from _apply_each(ordered, [Project], on_progress)
+    if atomic:
+        results += yield from _apply_atomically(ordered)
+        results += yield from _apply_each(ordered, [Share], on_progress)
+    else:
+        results += yield from _apply_catalog(ordered, on_progress)
+    results += yield from _apply_each(ordered, _ORDER[_ORDER.index(FeatureService) + 1 :], on_progress)
+    objects = [
+        definitions_pb2.AppliedObject(kind=each.kind, name=each.name, version=each.version)
+        for each in results
+        if each.kind not in ("Entity", "FeatureView", "FeatureService")
+    ]
+    yield from _check_settings(objects)
+    return results
+
+
+def _apply_each(
+    ordered: list[Definition], kinds: Sequence[type], on_progress: ProgressCallback
+) -> Plan[list[Applied]]:
+    """Applies the definitions of some kinds, one at a time."""
+    results = []
     for definition in ordered:
-        if isinstance(definition, (Namespace, Entity, FeatureView, FeatureService)):
+        if type(definition) not in kinds:
             continue
         name = definition.id if isinstance(definition, Training) else definition.name
         try:
@@ -99,12 +124,6 @@ def apply(
             reason = f"{type(definition).__name__} `{name}`: {error.reason}"
             raise type(error)(reason, error.next_step, error.code) from None
         results.append(Applied(type(definition).__name__, name, version))
-    objects = [
-        definitions_pb2.AppliedObject(kind=each.kind, name=each.name, version=each.version)
-        for each in results
-        if each.kind not in ("Entity", "FeatureView", "FeatureService")
-    ]
-    yield from _check_settings(objects)
     return results
 
 
@@ -143,6 +162,8 @@ def sort_definitions(definitions: Sequence[Definition]) -> list[Definition]:
 def _apply_one(definition: Definition, on_progress: ProgressCallback) -> Plan[int]:
     """Applies a non-catalog object and returns its version."""
     match definition:
+        case Project() | Share() | Role() | RoleBinding():
+            yield from _apply_access(definition)
         case Source():
             yield from apply_source(definition)
         case Model():
@@ -163,13 +184,24 @@ def _apply_one(definition: Definition, on_progress: ProgressCallback) -> Plan[in
             yield from effects.call(
                 api.APPLY_MONITOR, monitoring.ApplyMonitorRequest(monitor=definition.wire())
             )
+    return 0
+
+
+def _apply_access(definition: Project | Share | Role | RoleBinding) -> Plan[None]:
+    """Applies a definition that determines who may use which objects."""
+    match definition:
+        case Project():
+            yield from effects.call(
+                api.APPLY_PROJECT, projects_pb2.ApplyProjectRequest(project=definition.wire())
+            )
+        case Share():
+            yield from effects.call(api.SHARE_VIEW, projects_pb2.ShareViewRequest(share=definition.wire()))
         case Role():
             yield from effects.call(api.APPLY_ROLE, access.ApplyRoleRequest(role=definition.wire()))
         case RoleBinding():
             yield from effects.call(
                 api.APPLY_ROLE_BINDING, access.ApplyRoleBindingRequest(binding=definition.wire())
             )
-    return 0
 
 
 def _apply_namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
@@ -231,10 +263,12 @@ def _apply_atomically(ordered: list[Definition]) -> Plan[list[Applied]]:
     return [Applied(type(each).__name__, each.name, applied.version) for each, applied in pairs]
 
 
-def _apply_catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
-    """Applies entities, views and services, and waits until the views are active in every group."""
-    results = []
+def _apply_catalog(ordered: list[Definition], on_progress: ProgressCallback) -> Plan[list[Applied]]:
+    """Applies entities, views, shares and services, and waits until the views are active in every group."""
+    results: list[Applied] = []
     for kind, field in ((Entity, "entities"), (FeatureView, "views"), (FeatureService, "services")):
+        if kind is FeatureService:
+            results += yield from _apply_each(ordered, [Share], on_progress)
         desired: list[Any] = [each for each in ordered if isinstance(each, kind)]
         for start in range(0, len(desired), _OBJECTS_MAX):
             batch = [each.wire() for each in desired[start : start + _OBJECTS_MAX]]

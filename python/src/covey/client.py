@@ -33,6 +33,7 @@ from . import (
     objects,
     outputs,
     pipelines,
+    projects,
     quality,
     recommending,
     reports,
@@ -279,7 +280,7 @@ def check_connection(access_: Access) -> Plan[None]:
         yield from effects.call(api.WHO_AM_I, access.WhoAmIRequest(), is_first=True)
     except UnsupportedError:
         # The node runs an older release that has no authentication.
-        return
+        pass
     except DeadlineError:
         raise
     except UnavailableError as error:
@@ -289,3 +290,4 @@ def check_connection(access_: Access) -> Plan[None]:
         raise UnavailableError(
             f"cannot reach {', '.join(access_.endpoints)}: {error.reason}", next_step
         ) from None
+    yield from projects.require_support()

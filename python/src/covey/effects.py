@@ -32,11 +32,13 @@ class Method(Generic[R]):
 
     path: str
     decode: Callable[[bytes], R]
+    # Whether it is sent without the client's project, which then need not exist.
+    is_cluster_wide: bool = False
 
 
-def method(name: str, reply: type[M]) -> Method[M]:
+def method(name: str, reply: type[M], *, is_cluster_wide: bool = False) -> Method[M]:
     """Defines an RPC with the given response type."""
-    return Method(f"/covey.v1.{name}", reply.FromString)
+    return Method(f"/covey.v1.{name}", reply.FromString, is_cluster_wide)
 
 
 @dataclass(frozen=True)

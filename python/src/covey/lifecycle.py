@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
-from . import api, datasets, effects
+from . import api, datasets, effects, projects
 from .applying import sort_definitions, warn_about_settings
 from .arguments import check_version
 from .declared import invalidate_schemas
@@ -18,8 +18,10 @@ from .wire import serving_pb2 as serving
 # The request field for each kind that the server can plan, in the order of its response.
 _PLANNED = {
     "Namespace": "namespaces",
+    "Project": "projects",
     "Entity": "entities",
     "FeatureView": "views",
+    "Share": "shares",
     "FeatureService": "services",
     "Pipeline": "pipelines",
     "Deployment": "deployments",
@@ -27,6 +29,7 @@ _PLANNED = {
     "Role": "roles",
     "RoleBinding": "bindings",
 }
+_NOT_VALIDATED = "not validated, because its project does not exist yet"
 
 
 @dataclass(frozen=True)
@@ -61,11 +64,16 @@ def plan(*definitions: Definition, atomic: bool = False) -> Plan[list[Change]]:
         atomic: Whether to plan an atomic apply.
     """
     ordered: list[Any] = sort_definitions(definitions)
+    yield from projects.reject_qualified_names(ordered)
+    is_new_project = yield from projects.is_pending(ordered)
     request = wire.CheckDefinitionsRequest(atomic=atomic)
     for definition in ordered:
+        if is_new_project and not isinstance(definition, projects.CLUSTER_KINDS):
+            continue
         if name := _PLANNED.get(type(definition).__name__):
             getattr(request, name).append(definition.wire())
-    reply = yield from effects.call(api.PLAN_DEFINITIONS, request)
+    method = replace(api.PLAN_DEFINITIONS, is_cluster_wide=is_new_project)
+    reply = yield from effects.call(method, request)
     # The server does not see the datasets that these definitions would build.
     defined = {each.name for each in ordered if isinstance(each, Dataset)}
     awaited = {(it.name, "dataset") for it in ordered if isinstance(it, Pipeline) and it.dataset in defined}
@@ -75,12 +83,14 @@ def plan(*definitions: Definition, atomic: bool = False) -> Plan[list[Change]]:
     planned, changes = iter(reply.changes), []
     for definition in ordered:
         kind = type(definition).__name__
-        if kind in _PLANNED:
-            changes.append(_change(kind, definition.name, next(planned)))
+        label = definition.id if isinstance(definition, Training) else definition.name
+        if is_new_project and not isinstance(definition, projects.CLUSTER_KINDS):
+            changes.append(Change(kind, label, "create", warnings=[_NOT_VALIDATED]))
+        elif kind in _PLANNED:
+            changes.append(_change(kind, label, next(planned)))
         elif isinstance(definition, Dataset):
             changes.append(Change(kind, definition.name, (yield from _dataset_action(definition, stale))))
         else:
-            label = definition.id if isinstance(definition, Training) else definition.name
             changes.append(Change(kind, label, "not compared"))
     return changes
 

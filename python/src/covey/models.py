@@ -15,6 +15,7 @@ from .effects import Plan
 from .errors import Error, InvalidError, PermissionDeniedError, StateError, warn
 from .importing import native, original
 from .importing.inputs import to_arrow
+from .projects import local_name
 from .runtime import stored
 from .runtime.options import WorkerOptions
 from .tables import Rows, to_parquet
@@ -158,7 +159,7 @@ def _feature_types(service: str) -> Plan[dict[str, pa.DataType]]:
         return types
     for view in (each.view for found in catalog.services if found.name == service for each in found.views):
         columns = yield from declared.view_columns(view, ())
-        types |= {f"{view}__{column}": kind for column, kind in columns.items()}
+        types |= {f"{local_name(view)}__{column}": kind for column, kind in columns.items()}
     return {name: kind for name, kind in types.items() if kind in (pa.string(), pa.int64(), pa.bool_())}
 
 

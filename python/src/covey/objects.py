@@ -23,13 +23,16 @@ from .wire import access_pb2 as access
 from .wire import definitions_pb2 as definitions
 from .wire import features_pb2 as features
 from .wire import monitoring_pb2 as monitoring
+from .wire import projects_pb2 as projects
 from .wire import serving_pb2 as serving
 from .wire import sources_pb2 as sources
 
 Kind: TypeAlias = Literal[
     "namespace",
+    "project",
     "entity",
     "view",
+    "share",
     "service",
     "source",
     "dataset",
@@ -53,8 +56,10 @@ class _Listing:
 
 _LISTINGS = {
     "namespace": _Listing(api.LIST_NAMESPACES, "namespaces", "name groups home survive"),
+    "project": _Listing(api.LIST_PROJECTS, "projects", "name namespace locations created_at description"),
     "entity": _Listing(api.GET_CATALOG, "entities", "name join_keys namespace owner tags description"),
     "view": _Listing(api.GET_CATALOG, "views", "name entity columns schema_version owner tags description"),
+    "share": _Listing(api.LIST_SHARES, "shares", "view projects"),
     "service": _Listing(api.GET_CATALOG, "services", "name views request owner tags description"),
     "source": _Listing(api.LIST_SOURCES, "sources", "name view from state rows refused read_at trouble"),
     "dataset": _Listing(
@@ -66,10 +71,12 @@ _LISTINGS = {
     "deployment": _Listing(api.LIST_DEPLOYMENTS, "deployments", "name model alias serving ready errors"),
     "monitor": _Listing(api.LIST_MONITORS, "monitors", "name deployment window watch pipeline"),
     "role": _Listing(api.LIST_ROLES, "roles", "name built_in description"),
-    "role_binding": _Listing(api.LIST_ROLE_BINDINGS, "bindings", "name role subjects"),
+    "role_binding": _Listing(api.LIST_ROLE_BINDINGS, "bindings", "name role subjects project"),
 }
 _DELETIONS: dict[str, tuple[Method[Any], Callable[..., Message]]] = {
     "namespace": (api.DELETE_NAMESPACE, definitions.DeleteRequest),
+    "project": (api.DELETE_PROJECT, projects.DeleteProjectRequest),
+    "share": (api.SHARE_VIEW, lambda name: projects.ShareViewRequest(share=projects.Share(view=name))),
     "entity": (api.DELETE_ENTITY, definitions.DeleteRequest),
     "view": (api.DELETE_VIEW, definitions.DeleteRequest),
     "service": (api.REMOVE_SERVICE, features.RemoveServiceRequest),
@@ -116,7 +123,7 @@ def get(kind: Kind, name: str, version: int | None = None, *, alias: str | None 
 
     Args:
         kind: The kind of object, such as `view`, `model`, `deployment` or `job`.
-        name: The object's name, or a job's ID.
+        name: The object's name, a job's ID, or a share's view.
         version: The version of a dataset or model. Defaults to the newest.
         alias: A model alias to resolve instead of a version number.
     """
@@ -132,7 +139,7 @@ def get(kind: Kind, name: str, version: int | None = None, *, alias: str | None 
     if kind == "deployment":
         return _deployment((yield from find_deployment(name)))
     for record in (yield from _records(kind)):
-        if record["name"] == name:
+        if _name(kind, record) == name:
             return record
     raise _not_found(kind, name)
 
@@ -157,7 +164,7 @@ def delete(kind: Kind, name: str, version: int | None = None) -> Plan[None]:
     # Listings come from the node's copy of the catalog, which lags briefly. The deletion stands regardless.
     deadline = time.monotonic() + _LAG_SECONDS_MAX
     with contextlib.suppress(Error):
-        while kind not in _VERSIONED and name in [each["name"] for each in (yield from _records(kind))]:
+        while kind not in _VERSIONED and name in [_name(kind, each) for each in (yield from _records(kind))]:
             yield from pause(deadline, f"{kind} `{name}` is still listed")
 
 
@@ -167,6 +174,10 @@ def _check(kind: str, version: int | None) -> None:
         raise InvalidError(f"kind `{kind}` is not supported", f"pass one of {', '.join(_LISTINGS)}")
     if version is not None and kind not in _VERSIONED:
         raise InvalidError(f"version {version} is given, but kind `{kind}` has no versions", "omit it")
+
+
+def _name(kind: str, record: Record) -> str:
+    return str(record["view" if kind == "share" else "name"])
 
 
 def _not_found(kind: str, name: str) -> NotFoundError:

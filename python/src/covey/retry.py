@@ -12,6 +12,7 @@ import time
 import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any, cast
 
 import grpc
@@ -33,6 +34,8 @@ class Attempts:
     """The attempts of one request."""
 
     def __init__(self, access: Access, first: int, call: Call[Any]) -> None:
+        if access.project and call.method.is_cluster_wide:
+            access = replace(access, project=None)
         self.metadata = metadata(access) + (_ALLOW_STALE if call.allows_stale else ())
         self.node = first
         self._nodes = len(access.endpoints)
@@ -105,8 +108,10 @@ def convert_errors() -> Iterator[None]:
 
 
 def metadata(access: Access) -> Metadata:
-    """Builds request metadata: the request ID and the caller's identity."""
-    headers = (("covey-request-id", uuid.uuid4().hex), ("covey-user", access.user))
+    """Builds request metadata: the request ID, the project and the caller's identity."""
+    headers: Metadata = (("covey-request-id", uuid.uuid4().hex), ("covey-user", access.user))
+    if access.project:
+        headers += (("covey-project", access.project),)
     token = access.bearer()
     return (*headers, ("authorization", f"Bearer {token}")) if token else headers
 

@@ -36,14 +36,27 @@ export const token = {
   },
 };
 
+/** Selects every project that the user may see. Names then have their project as a prefix. */
+export const ALL_PROJECTS = '*';
+
+/** The project in the page's URL; empty if none. Choosing another one loads a new page, so no cache outlives it. */
+export const chosenProject = () => new URLSearchParams(location.search).get('project') ?? '';
+
+/** The project that requests name; empty for the user's default. */
+export const project = { name: '' };
+
 /**
- * Sends a request with the user's token, and returns a successful response.
+ * Sends a request with the user's token and project, and returns a successful response.
  * @param {string} path
  * @param {RequestInit & {headers?: Record<string, string>}} [request]
  */
 export async function send(path, request = {}) {
   const bearer = token.get() || (await sessionToken());
-  const headers = { ...request.headers, ...(bearer && { authorization: `Bearer ${bearer}` }) };
+  const headers = {
+    ...request.headers,
+    ...(bearer && { authorization: `Bearer ${bearer}` }),
+    ...(project.name && { 'covey-project': encodeURIComponent(project.name) }),
+  };
   const response = await fetch(path, { ...request, headers }).catch(() => {
     throw new ApiError('unavailable', 'The node is not responding.');
   });

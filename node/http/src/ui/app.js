@@ -1,8 +1,9 @@
 // Web UI entry point: routing, polling and sign-in.
 
-import { ApiError, call, stale, token, tryCall } from './api.js';
+import { ALL_PROJECTS, ApiError, call, chosenProject, list, project, stale, token, tryCall } from './api.js';
 import { audit } from './audit.js';
 import { cluster } from './cluster.js';
+import { choice } from './controls.js';
 import { datasets } from './datasets.js';
 import { deployments } from './deployments.js';
 import { h, show } from './dom.js';
@@ -43,8 +44,8 @@ const content = /** @type {HTMLElement} */ (document.getElementById('content'));
 let shown = '';
 /** @type {number | undefined} */
 let next;
-/** @type {{name: string, who: any}} */
-let session = { name: '', who: null };
+/** @type {{name: string, who: any, projects: string[]}} */
+let session = { name: '', who: null, projects: [] };
 
 /** A URL without its query. @param {string} address */
 const pathOf = (address) => address.split('?')[0];
@@ -153,13 +154,29 @@ function changeUser(text) {
 /** Identifies the user and renders the whole UI. @param {string} [failure] Why single sign-on failed. */
 async function initialize(failure) {
   shown = '';
+  // The user may not be a member of the chosen project.
+  project.name = '';
   const who = await call('Access/WhoAmI').catch((error) => error);
   const isAuthenticated = who.code !== 'unauthenticated';
-  const status = isAuthenticated && (await tryCall('Cluster/GetStatus').catch(() => null));
-  session = { name: status?.name ?? '', who: who instanceof ApiError ? null : who };
+  const [status, listed] = await Promise.all(
+    ['Cluster/GetStatus', 'Projects/ListProjects'].map((method) => (isAuthenticated ? tryCall(method).catch(() => null) : null)),
+  );
+  const projects = list(listed?.projects).map(({ name }) => name);
+  project.name = chosenProject() || (projects.length > 1 ? ALL_PROJECTS : (who.project ?? ''));
+  session = { name: status?.name ?? '', who: who instanceof ApiError ? null : who, projects };
   menu();
   if (isAuthenticated) await refresh();
   else content.replaceChildren(await loginForm(who.message, failure));
+}
+
+/** The project selector, if the user has a choice. That includes leaving a project that a link has named. */
+function projectChoice() {
+  const { projects } = session;
+  if (!project.name || projects.every((name) => name === project.name)) return null;
+  // The objects in the route belong to the previous project.
+  const open = (/** @type {string} */ name) => location.assign(`?${new URLSearchParams({ project: name })}${at(route().path[0])}`);
+  const options = projects.map((name) => /** @type {[string, string]} */ ([name, name]));
+  return choice('Project', projects.length > 1 ? [[ALL_PROJECTS, 'all'], ...options] : options, project.name, open);
 }
 
 /** Renders the navigation and highlights the current section. */
@@ -170,6 +187,7 @@ function menu() {
     h('a', { href: at(first), 'aria-current': first === current ? 'page' : null, 'aria-keyshortcuts': key }, name);
   show(side, [
     h('a.name', { href: '#/' }, h('img', { src: 'page/icon.svg', alt: '', width: 26, height: 26 }), h('span', name || 'Covey')),
+    projectChoice(),
     h(
       'nav',
       { 'aria-label': 'Sections' },
@@ -177,7 +195,7 @@ function menu() {
     ),
     h(
       'footer',
-      who && h('p', who.name, ' ', who.role && badge(who.role)),
+      who && h('p', who.name, ' ', who.role && badge(who.role), who.project && ` in ${who.project}`),
       (token.get() || hasSession()) && h('button', { onclick: () => changeUser('') }, 'Sign out'),
       h('button', { onclick: cycleTheme }, `Theme: ${document.documentElement.dataset.theme ?? 'system'}`),
       h('p', h('a', { href: 'openapi.json' }, 'API')),

@@ -1,7 +1,8 @@
 // The files of a run: browsing and downloading.
 
-import { ApiError, call, list, send, settled, token } from './api.js';
+import { ApiError, call, list, project, send, settled, token } from './api.js';
 import { h, show } from './dom.js';
+import { hasSession } from './login.js';
 import { card, errorNote, quiet, table } from './parts.js';
 import { here } from './route.js';
 import { bytes } from './words.js';
@@ -47,11 +48,11 @@ export async function artifacts({ id, experiment }, directory) {
 }
 
 /**
- * Downloads a file with the user's token, which a plain link does not send. Without a token, the browser streams the file.
+ * Downloads a file with the user's token and project, which a plain link does not send. Without them, the browser streams the file.
  * @param {Event} event
  */
 async function download(event) {
-  if (!token.get()) return;
+  if (!token.get() && !hasSession() && !project.name) return;
   event.preventDefault();
   const link = /** @type {HTMLAnchorElement} */ (event.currentTarget);
   const [url, name] = [link.getAttribute('href') ?? '', link.download];

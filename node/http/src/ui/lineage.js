@@ -92,7 +92,7 @@ const split = (id) => id.split(/\/(.*)/, 2);
 const rank = (id) => RANKS.findIndex((kinds) => kinds.includes(split(id)[0]));
 
 /** The view of a column, or else the object itself. @param {string} id */
-const withoutColumn = (id) => id.replace(/^column\/([^.]*)\..*/, 'view/$1');
+const withoutColumn = (id) => id.replace(/^column\/(.*)\.[^.]*$/, 'view/$1');
 
 /** The object that a column or version belongs to. @param {string} id */
 const summarized = (id) => withoutColumn(id).replace(/^((?:service|dataset|model)\/.*)@\d+$/, '$1');

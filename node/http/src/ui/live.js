@@ -1,7 +1,7 @@
 // Live metrics. API counters are cumulative, so rates are differences between consecutive samples. The recent rates are kept in
 // the tab's session storage, so that charts continue across pages and reloads.
 
-import { list, tryCall } from './api.js';
+import { chosenProject, list, tryCall } from './api.js';
 import { number } from './words.js';
 
 /** @typedef {{at: number, rate: number, failed: number, p50: number, p99: number}} TrafficPoint */
@@ -17,19 +17,21 @@ const HISTORY_KEY = 'covey-activity';
 /** The flow of all client requests. Other flows are named after their deployment. */
 export const CLIENTS = '';
 
-/** The last sample, and the intervals up to it. @type {{at: number, nodes: any[], intervals: Interval[]}} */
+/** The last sample, and the intervals up to it. @type {{at: number, nodes: any[], intervals: Interval[], project?: string}} */
 let history = JSON.parse(sessionStorage.getItem(HISTORY_KEY) ?? 'null') ?? { at: 0, nodes: [], intervals: [] };
 
 /** Samples and returns every node's activity counters; `null` without permission. */
 export async function sample() {
   const reply = await tryCall('Cluster/GetActivity');
   if (!reply) return null;
+  // Two projects may have deployments of the same name.
+  if ((history.project ?? '') !== chosenProject()) clearSamples();
   const [at, nodes] = [Date.now() / 1e3, list(reply.nodes)];
   const seconds = at - history.at;
   if (seconds >= 0 && seconds < INTERVAL_SECONDS_MIN) return nodes;
   const intervals = history.intervals.filter((interval) => interval.at > at - HISTORY_SECONDS && interval.at < at);
   if (seconds > 0 && seconds < HISTORY_SECONDS) intervals.push({ at, flows: flows(history.nodes, nodes, seconds) });
-  history = { at, nodes, intervals };
+  history = { at, nodes, intervals, project: chosenProject() };
   try {
     sessionStorage.setItem(HISTORY_KEY, JSON.stringify(history));
   } catch {

@@ -50,7 +50,7 @@ export const listIssuers = () =>
 export async function startLogin(issuer) {
   const redirectUri = location.origin + location.pathname;
   const { url, state, nonce, verifier } = await post('StartLogin', { issuer, redirectUri });
-  save(PENDING_KEY, { state, route: location.hash, request: { issuer, redirectUri, nonce, verifier } });
+  save(PENDING_KEY, { state, route: location.search + location.hash, request: { issuer, redirectUri, nonce, verifier } });
   location.assign(url);
 }
 

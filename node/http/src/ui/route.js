@@ -58,7 +58,7 @@ export function pageOf(object) {
     ['source', at('sources', name)],
     ['entity', at('features')],
     ['view', at('features', name)],
-    ['column', at('features', name.split('.')[0])],
+    ['column', at('features', name.replace(/\.[^.]*$/, ''))],
     ['service', at('features')],
     ['revision', at('features')],
     ['dataset', at('datasets', ...versioned)],

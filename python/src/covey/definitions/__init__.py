@@ -21,6 +21,7 @@ from .catalog import (
 from .data import Dataset, Gate, Grid, NegativeSampling, Pipeline, Predict, Schedule, Search, Spine, Training
 from .labels import LabelPolicy, Quality
 from .monitor import DriftReference, Monitor
+from .projects import Project, Share
 from .retrieval import Nearest, Retrieval
 from .rights import Grant, Limits, Role, RoleBinding
 from .serving import (
@@ -40,8 +41,10 @@ from .vector_index import VectorIndex
 
 Definition: TypeAlias = (
     Namespace
+    | Project
     | Entity
     | FeatureView
+    | Share
     | FeatureService
     | Source
     | Model
@@ -82,6 +85,7 @@ __all__ = [
     "Output",
     "Pipeline",
     "Predict",
+    "Project",
     "Quality",
     "Retrieval",
     "Role",
@@ -91,6 +95,7 @@ __all__ = [
     "Schedule",
     "Search",
     "Selection",
+    "Share",
     "Source",
     "Spine",
     "Step",

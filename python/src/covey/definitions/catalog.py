@@ -70,7 +70,8 @@ class Entity(Normalized):
     name: str
     join_keys: Mapping[str, DataType]
     description: str = ""
-    namespace: str = "default"
+    # Defaults to the namespace of its project.
+    namespace: str | None = None
     # The responsible owner and search tags. Views and services have the same fields.
     owner: str = ""
     tags: Sequence[str] = ()
@@ -85,7 +86,7 @@ class Entity(Normalized):
             name=self.name,
             description=self.description,
             join_keys=keys,
-            namespace=self.namespace,
+            namespace=self.namespace or "",
             owner=self.owner,
             tags=self.tags,
         )

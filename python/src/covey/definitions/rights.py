@@ -51,12 +51,15 @@ class Role(Normalized):
 
 @dataclass(frozen=True, kw_only=True)
 class RoleBinding(Normalized):
-    """Grants a role to subjects, written as `user:NAME` or `group:NAME`."""
+    """Grants a role to subjects, written as `user:NAME` or `group:NAME`, optionally in one project."""
 
     name: str
     role: str
     subjects: Sequence[str]
+    project: str | None = None
 
     def wire(self) -> access.RoleBinding:
         """Converts this definition to its protobuf message."""
-        return access.RoleBinding(name=self.name, role=self.role, subjects=self.subjects)
+        return access.RoleBinding(
+            name=self.name, role=self.role, subjects=self.subjects, project=self.project or ""
+        )

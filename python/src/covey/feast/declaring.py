@@ -79,7 +79,7 @@ def _extend(view: features.FeatureView, project: str, table: Any) -> bool:
     is_own = view.description == origin(project)
     if view.description.startswith(_ORIGIN) and not is_own:
         reason = f"view `{view.name}` is {view.description}, and this is `{project}`"
-        raise InvalidError(reason, "rename one of the views: Covey does not isolate Feast projects")
+        raise InvalidError(reason, "rename one of the views, or set another `project` under `online_store`")
     declared = {column.name: column for column in view.columns}
     missing = []
     for column in (column.wire() for column in _columns(table)):

@@ -15,6 +15,7 @@ from ..access import access
 from ..client import Client
 from ..columns import TIMESTAMP
 from ..declared import CREATED_TIME, EVENT_TIME
+from ..projects import require_support
 from . import declaring, values
 from .asking import HttpClient
 from .declaring import covey_name
@@ -37,6 +38,8 @@ class CoveyOnlineStoreConfig(FeastConfigBaseModel):  # type: ignore[misc] # Feas
     # A node as `host:port`, or several for failover.
     endpoint: str | list[str] | None = None
     context: str | None = None
+    # The Covey project, which need not have the name of the Feast project.
+    project: str | None = None
     token: str | None = None
     ca: str | None = None
     cert: str | None = None
@@ -56,7 +59,9 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
         if self._client is None or self._http_client is None:
             provided = config.online_store.model_dump(exclude={"type"})
             settings = access(provided.pop("endpoint"), **provided)
-            self._client, self._http_client = Client(settings), HttpClient(settings)
+            client = Client(settings)
+            client._connection.run(require_support())  # noqa: SLF001 (internal)
+            self._client, self._http_client = client, HttpClient(settings)
         return self._client, self._http_client
 
     def online_write_batch(

@@ -1,0 +1,46 @@
+"""Projects, and the views that they share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from ..arguments import Normalized
+from ..wire import projects_pb2
+
+
+@dataclass(frozen=True, kw_only=True)
+class Project(Normalized):
+    """The owner of a team's objects.
+
+    `namespace` stores them and cannot be changed. `locations` are the path and URL prefixes that its members
+    may use in sources and exports.
+    """
+
+    name: str
+    description: str = ""
+    namespace: str = "default"
+    locations: Sequence[str] = ()
+
+    def wire(self) -> projects_pb2.Project:
+        """Converts this definition to its protobuf message."""
+        return projects_pb2.Project(
+            name=self.name, description=self.description, namespace=self.namespace, locations=self.locations
+        )
+
+
+@dataclass(frozen=True, kw_only=True)
+class Share(Normalized):
+    """Lets other projects read a view. `projects` replaces the previous list; `[]` ends the share."""
+
+    view: str
+    projects: Sequence[str]
+
+    @property
+    def name(self) -> str:
+        """The view, which identifies the share."""
+        return self.view
+
+    def wire(self) -> projects_pb2.Share:
+        """Converts this definition to its protobuf message."""
+        return projects_pb2.Share(view=self.view, projects=self.projects)
