@@ -86,6 +86,31 @@ def test_the_feast_remote_store_reads_and_writes(feast_results: Any) -> None:
     assert feast_results["unknown"]["class"] == "FeatureViewNotFoundException"
 
 
+@pytest.mark.long
+def test_the_store_keeps_its_views_in_its_project(feast_python: str, tmp_path: Path) -> None:
+    script = """
+import pathlib, sys
+import feast_sdk
+settings = {"type": "covey.feast.CoveyOnlineStore", "endpoint": sys.argv[1], "project": "risk"}
+directory = pathlib.Path(sys.argv[2])
+store = feast_sdk.store(directory, settings)
+store.apply(feast_sdk.definitions(directory))
+store.write_to_online_store("driver_stats", df=feast_sdk.rows())
+print(feast_sdk.read(store, ["driver_stats:trips"], [1001])["trips"])
+"""
+    with covey.start(tmp_path / "node", timeout=60) as owner:
+        assert owner.node
+        owner.apply(covey.Project(name="risk"))
+        result = run([feast_python, "-c", script, owner.node.endpoint, str(tmp_path)], HERE)
+        assert result.stdout.splitlines()[-1] == "[3]"
+        with covey.connect(owner.node.endpoint, project="risk") as member:
+            service = covey.FeatureService(name="trips", views=[covey.Selection("driver_stats", ["trips"])])
+            member.apply(service)
+            assert member.features("trips", {"driver_id": [1001]})["driver_stats__trips"].to_pylist() == [3]
+        with pytest.raises(covey.Error, match="driver_stats"):
+            owner.apply(service)
+
+
 def test_the_store_returns_rows_with_local_times_ahead_of_utc(feast_results: Any) -> None:
     assert feast_results["local_time"]["trips"] == [14]
 
