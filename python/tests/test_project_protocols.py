@@ -14,7 +14,7 @@ import pytest
 from pyarrow import flight
 from test_changes import wait_until
 from test_project_scope import MARKER, Caller, Teams, grant
-from test_project_scope import teams as teams  # noqa: PLC0414 (a fixture)
+from test_project_scope import teams as teams
 
 import covey
 
@@ -63,7 +63,8 @@ def test_mlflow_names_belong_to_the_project(teams: Teams, login: Login, tmp_path
         assert experiment.name == name
         (run,) = client.search_runs([experiment.experiment_id])
         assert (
-            Path(client.download_artifacts(run.info.run_id, "model/note.txt", tmp_path)).read_text() == text
+            Path(client.download_artifacts(run.info.run_id, "model/note.txt", str(tmp_path))).read_text()
+            == text
         )
         assert [each.description for each in client.search_registered_models() if each.name == name] == [text]
         assert client.get_model_version_by_alias(name, "best").run_id == run.info.run_id
@@ -187,7 +188,8 @@ def test_a_role_that_is_limited_by_name_uses_only_its_objects(teams: Teams, logi
     assert limited.send(f"{MLFLOW}/runs/get?run_id={create_run(teams.risk)}")[0] == 404
 
     def audited() -> set[str]:
-        return {each["object"] for each in teams.root.call("Audit/ListAudit", by="mine").get("records", [])}
+        lines = teams.root.run("audit", "export", "--by", "mine").splitlines()
+        return {json.loads(line)["object"] for line in lines}
 
     wait_until(lambda: {"experiment/risk.mine", "model/risk.mine", "experiment/risk.theirs"} <= audited())
     assert not audited() & {"experiment/*", "model/*"}
