@@ -327,7 +327,8 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetCostsRequest>,
     ) -> Result<Response<v1::GetCostsReply>, Status> {
-        let costs = cost::cluster_costs(&self.context, &Caller::of(&request)).await?;
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
+        let costs = cost::cluster_costs(&self.context, &caller, &visibility).await?;
         Ok(Response::new(costs))
     }
 

@@ -3,6 +3,7 @@
 mod contents;
 
 use covey_auth::Visibility;
+use covey_cluster::Consistency;
 use covey_http::admission::Guard;
 use covey_proto::convert::required;
 use covey_proto::v1;
@@ -11,6 +12,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync::commit;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::stored_rows::project_rows;
 use covey_state::Command;
 use covey_state::access::{Action, Object, ObjectKind, Rules};
 use covey_state::graph::Kind;
@@ -45,6 +47,9 @@ impl ProjectsApi {
         }) {
             visibility.require(Action::Alter, Object::all(ObjectKind::Cluster))?;
         }
+        if existing.map(|it| it.quota).unwrap_or_default() != project.quota {
+            visibility.require(Action::Alter, Object::all(ObjectKind::Cluster))?;
+        }
         if existing.is_none() {
             contents::check_name_is_free(&self.context, caller, &name).await?;
         }
@@ -59,6 +64,25 @@ impl ProjectsApi {
             .project(&name)
             .cloned();
         stored.ok_or_else(|| Failure::not_found("project", &name))
+    }
+
+    /// The usage of a project; `None` if it has no record or the caller may not know of it.
+    async fn usage(
+        &self,
+        caller: &Caller,
+        visibility: &Visibility,
+        name: &str,
+    ) -> Result<Option<v1::QuotaUsage>, Failure> {
+        if visibility.rules().project(name).is_none() || !visibility.knows(ObjectKind::Project, name) {
+            return Ok(None);
+        }
+        let groups = &self.context.groups;
+        let catalog = groups.sync_catalog(caller).await?;
+        let fresh = (self.context.clock.now(), Consistency::Linearizable);
+        Ok(Some(v1::QuotaUsage {
+            stored_rows: project_rows(groups, (&*catalog, name), caller, fresh).await?,
+            running_jobs: groups.running_jobs(caller, name).await?,
+        }))
     }
 
     /// Checks the dependents in all groups before it takes a view from a project.
@@ -104,7 +128,9 @@ impl Projects for ProjectsApi {
         }];
         projects.extend(visibility.rules().projects().cloned().map(v1::Project::from));
         projects.retain(|project| visibility.knows(ObjectKind::Project, &project.name));
-        Ok(Response::new(v1::ListProjectsReply { projects }))
+        let (caller, name) = (Caller::of(&request), request.into_inner().usage_of);
+        let usage = self.usage(&caller, &visibility, &name).await?;
+        Ok(Response::new(v1::ListProjectsReply { projects, usage }))
     }
 
     async fn delete_project(

@@ -12,6 +12,7 @@ use covey_runtime::error::Failure;
 use covey_state::access::{
     AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, ObjectKind, Principal, Rules, Verdict,
 };
+use covey_state::project::Scope;
 use covey_state::{Command, Digest, GroupId, RequestId, stream};
 use covey_tls::{Holder, Subject};
 
@@ -29,6 +30,7 @@ struct Inner {
     rate_limiter: RateLimiter,
     /// Counts the open read streams of each caller.
     stream_limiter: RateLimiter,
+    project_limiter: RateLimiter,
     owner_cache: OwnerCache,
     /// The cluster's last known authentication setting.
     was_auth_enabled: bool,
@@ -95,6 +97,7 @@ impl Authorizer {
             audit_buffer,
             rate_limiter: RateLimiter::default(),
             stream_limiter: RateLimiter::default(),
+            project_limiter: RateLimiter::default(),
             owner_cache: OwnerCache::default(),
             was_auth_enabled,
         }))
@@ -266,6 +269,10 @@ impl Authorizer {
             .transpose()?;
         let (rules, permissions) = (&control.access.rules, expand_streams(&control, permissions));
         for (action, object) in permissions.iter() {
+            // The reason for a decision costs allocations, and only a denial needs it.
+            if rules.allows(&requester.principal, *action, object) {
+                continue;
+            }
             let mut verdict = rules.decide(&requester.principal, *action, object);
             if let Verdict::Denied { sufficient_roles, .. } = &mut verdict {
                 sufficient_roles.retain(|role| allows_all(rules, role, &permissions));
@@ -308,6 +315,38 @@ impl Authorizer {
         self.0
             .rate_limiter
             .acquire(requester, self.limits(requester), free)
+    }
+
+    /// Admits a request within the quota of its project. A member of one project cannot avoid that by selecting `default`.
+    pub fn charge_project(
+        &self,
+        permit: RatePermit,
+        requester: &Requester,
+        scope: &Scope,
+    ) -> Result<RatePermit, Failure> {
+        if scope.is_default() && !requester.is_authenticated() {
+            return Ok(permit);
+        }
+        let control = self.control_state();
+        let rules = &control.access.rules;
+        let name = match scope.is_default() {
+            true => rules.only_project(&requester.principal),
+            false => Some(scope.project()),
+        };
+        let Some(project) = name.and_then(|name| rules.project(name)) else {
+            return Ok(permit);
+        };
+        let limits = Limits {
+            stored_rows: None,
+            ..project.quota.limits
+        };
+        match limits.is_none() {
+            true => Ok(permit),
+            false => self
+                .0
+                .project_limiter
+                .acquire_for_project(permit, &project.name, limits),
+        }
     }
 
     /// Admits a read stream if its sender is within its fair share of the `free` stream slots. Role limits apply to the requests

@@ -27,14 +27,18 @@ pub(super) fn parse_credentials(headers: &HeaderMap) -> Result<Option<Credential
         .and_then(|text| text.split_once(' '))
         .unwrap_or_default();
     let value = value.trim();
-    let token = match scheme.to_ascii_lowercase().as_str() {
-        "bearer" => value.to_owned(),
-        "basic" => password(value).ok_or_else(|| malformed_header("`Basic` needs `user:token` in base64"))?,
-        _ => return Err(malformed_header("expected `Bearer TOKEN` or `Basic`")),
+    let decoded;
+    let token = if scheme.eq_ignore_ascii_case("bearer") {
+        value
+    } else if scheme.eq_ignore_ascii_case("basic") {
+        decoded = password(value).ok_or_else(|| malformed_header("`Basic` needs `user:token` in base64"))?;
+        decoded.as_str()
+    } else {
+        return Err(malformed_header("expected `Bearer TOKEN` or `Basic`"));
     };
     // A JWT has three dot-separated parts. API tokens contain no dots.
     if token.bytes().filter(|byte| *byte == b'.').count() == 2 {
-        return Ok(Some(Credentials::Jwt(token)));
+        return Ok(Some(Credentials::Jwt(token.to_owned())));
     }
     let secret = token.parse().map_err(malformed_header)?;
     Ok(Some(Credentials::Secret(secret)))

@@ -2,7 +2,8 @@
 //! others.
 //!
 //! A caller may hold a multiple of the free slots. A lone caller thus gets nearly the whole node, several get equal shares, and
-//! there is always capacity for a new one. Roles can set lower limits. Limits are per node.
+//! there is always capacity for a new one. Roles can set lower limits, and the callers of a project share its quota. Limits are
+//! per node.
 //! Invariant: a permit is released on drop, whatever the outcome of its request.
 
 use std::collections::HashMap;
@@ -27,6 +28,8 @@ const BYTE_BURST_SECONDS: f64 = 2.0;
 
 /// The rate limit key: the principal, or the source address if unauthenticated.
 type CallerKey = (Method, String);
+/// Describes who has reached which limit, from the name, the limit and its value.
+type Describe = fn(&str, &str, u64) -> String;
 
 /// A node's per-caller rate limiter. Clones share state.
 #[derive(Debug, Clone, Default)]
@@ -53,6 +56,8 @@ pub struct RatePermit {
     limiter: RateLimiter,
     key: CallerKey,
     bytes_per_second: Option<u64>,
+    /// The permit of the request's project, if that has a quota.
+    project: Option<Box<Self>>,
 }
 
 /// Charges a request's bytes to its caller.
@@ -61,6 +66,8 @@ pub struct ByteMeter {
     limiter: RateLimiter,
     key: CallerKey,
     bytes_per_second: u64,
+    /// A second meter that is charged the same bytes.
+    project: Option<Box<Self>>,
 }
 
 impl TokenBucket {
@@ -98,8 +105,33 @@ impl RateLimiter {
             true => (requester.principal.method, requester.principal.name.clone()),
             false => (Method::Claimed, requester.source.clone()),
         };
+        let describe: Describe = |name, limit, max| format!("`{name}`, whose limit `{limit}` is {max},");
+        self.admit((key, describe), limits, (free, now))
+    }
+
+    /// Also admits the request of `permit` within its project's quota. A limiter serves either callers or projects.
+    pub fn acquire_for_project(
+        &self,
+        mut permit: RatePermit,
+        project: &str,
+        limits: Limits,
+    ) -> Result<RatePermit, Failure> {
+        let key = (Method::Claimed, project.to_owned());
+        let describe: Describe =
+            |name, limit, max| format!("project `{name}`, which uses all of its quota `{limit}` of {max},");
+        let shared = self.admit((key, describe), limits, (usize::MAX, Instant::now()))?;
+        permit.project = Some(Box::new(shared));
+        Ok(permit)
+    }
+
+    fn admit(
+        &self,
+        (key, describe): (CallerKey, Describe),
+        limits: Limits,
+        (free, now): (usize, Instant),
+    ) -> Result<RatePermit, Failure> {
         let reject = |limit: &'static str, max: u64, retry_after: Duration| Failure::Busy {
-            what: format!("`{}`, whose limit `{limit}` is {max},", key.1),
+            what: describe(&key.1, limit, max),
             retry_after,
         };
         let mut accounts = self.accounts();
@@ -134,6 +166,7 @@ impl RateLimiter {
             limiter: self.clone(),
             key,
             bytes_per_second: limits.bytes_per_second,
+            project: None,
         })
     }
 
@@ -143,12 +176,17 @@ impl RateLimiter {
 }
 
 impl RatePermit {
-    /// The byte meter for this request, or `None` if the caller has no byte limit.
+    /// The byte meter for this request, or `None` if neither the caller nor the project has a byte limit.
     pub fn meter(&self) -> Option<ByteMeter> {
+        let project = self.project.as_ref().and_then(|permit| permit.meter());
+        let Some(bytes_per_second) = self.bytes_per_second else {
+            return project;
+        };
         Some(ByteMeter {
             limiter: self.limiter.clone(),
             key: self.key.clone(),
-            bytes_per_second: self.bytes_per_second?,
+            bytes_per_second,
+            project: project.map(Box::new),
         })
     }
 }
@@ -172,7 +210,9 @@ impl Drop for RatePermit {
 impl ByteMeter {
     /// Charges bytes received or sent. Returns how long a stream must pause.
     pub fn count(&self, bytes: usize) -> Duration {
+        let shared = self.project.as_ref().map(|meter| meter.count(bytes));
         self.count_at(bytes, Instant::now())
+            .max(shared.unwrap_or_default())
     }
 
     #[allow(
@@ -250,6 +290,31 @@ mod tests {
         );
         take(250).unwrap();
         take(250).unwrap_err();
+    }
+
+    #[test]
+    fn callers_of_a_project_share_its_quota() {
+        let (callers, projects) = (RateLimiter::default(), RateLimiter::default());
+        let quota = Limits {
+            in_flight: Some(1),
+            bytes_per_second: Some(1),
+            ..Limits::default()
+        };
+        let take = |name: &str, project: &str| {
+            let permit = callers.acquire(&sender(name), Limits::default(), 100)?;
+            projects.acquire_for_project(permit, project, quota)
+        };
+        let first = take("ada", "risk").unwrap();
+        let error = error_message(take("bob", "risk"));
+        assert!(
+            error.starts_with("project `risk`, which uses all of its quota `in_flight` of 1,"),
+            "{error}"
+        );
+        first.meter().unwrap().count(1_000_000);
+        drop(first);
+        assert!(error_message(take("bob", "risk")).contains("`bytes_per_second` of 1,"));
+        take("bob", "ads").unwrap();
+        assert!(callers.accounts().is_empty());
     }
 
     #[test]

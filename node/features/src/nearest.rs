@@ -128,7 +128,7 @@ async fn search_all(
         ctx.metrics
             .usage
             .reads
-            .get_or_create(&view.definition.name)
+            .open(&view.definition.name, view.id.get().into())
             .record_request();
     } else {
         parts.extend(Box::pin(search_groups(ctx, caller, query, remaining)).await?);

@@ -32,6 +32,7 @@ pub(crate) use columns::{NamedColumns, cell_errors};
 pub(crate) use commands::ViewRows;
 pub use completion::run_to_completion;
 pub(crate) use fanout::skipped_rows;
+pub(crate) use limit::admit as admit_within_quotas;
 pub(crate) use mapping::CREATED_TIME;
 pub use mapping::EVENT_TIME;
 pub use routing::entity_key;
@@ -203,7 +204,7 @@ pub(crate) fn reserve(ctx: &Context, caller: &Caller, rows: &TableRows) -> Resul
     caller.reserve(&ctx.memory.requests, PUSHING, memory_bytes(rows))
 }
 
-/// Checks a push against each of its views and the caller's quota, and writes nothing.
+/// Checks a push against each of its views and the quotas, and writes nothing.
 pub async fn prepare(ctx: &Context, caller: &Caller, push: &Push) -> Result<Prepared, Failure> {
     caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes(ctx))?;
     prepare_reserved(ctx, caller, push).await

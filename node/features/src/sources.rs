@@ -255,6 +255,11 @@ const fn is_conflict(failure: &Failure) -> bool {
     matches!(failure, Failure::Rejected(Rejection::Conflict { .. }))
 }
 
+/// Whether the project's quota rejected a batch. The input is not at fault, and is read again at the next poll.
+fn is_over_quota(failure: &Failure) -> bool {
+    matches!(failure, Failure::Rejected(Rejection::WrongState { kind, .. }) if kind == "project")
+}
+
 /// The underlying error of a push that may have partially succeeded.
 fn root_cause(failure: &Failure) -> &Failure {
     match failure {

@@ -173,7 +173,7 @@ pub(crate) async fn search(
     ctx.metrics
         .usage
         .reads
-        .get_or_create(&index.spec.name)
+        .open(&index.spec.name, query.nearest.view.get().into())
         .record_time(started.elapsed());
     // A replica that was deleted in the meantime has left the index too.
     let is_valid = points.iter().all(|point| host.is_read_valid(point))

@@ -1,13 +1,16 @@
 //! Cost attribution for models, views and training sets. Collects usage and storage from every node, and file sizes from the
 //! groups.
 //!
-//! Usage is not persisted: each node counts from its startup.
+//! Each node counts usage from its startup, and adds it to the stored totals periodically and for each report.
 
 mod bill;
+mod flush;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_auth::Visibility;
+use covey_cluster::Consistency;
 use covey_features::dataset;
 use covey_membership::activity;
 use covey_proto::node::v1 as node_v1;
@@ -16,14 +19,19 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_kind;
+use covey_state::access::ObjectKind;
 use covey_state::registry::Artifact;
 use covey_state::topology::NodeState;
-use covey_state::{Digest, NodeId};
+use covey_state::usage::Usage;
+use covey_state::{Digest, GroupId, Key, NodeId, Record};
 use covey_storage::StateUsage;
 use futures::future::{join, join_all};
 use tokio::time::{Instant, timeout_at};
 
-use self::bill::{Bill, Files};
+use self::bill::{Bill, Files, is_reported};
+
+pub use self::flush::{flush_before_stop, run_flusher};
 
 /// The timeout for a node's report, and the part of it for measuring storage.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,18 +39,59 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The approximate number of keys sampled per table to estimate its size.
 const SAMPLE_KEYS: usize = 500_000;
 
-/// The costs in the whole cluster.
-pub async fn cluster_costs(context: &Context, caller: &Caller) -> Result<v1::GetCostsReply, Failure> {
-    let catalog = context.control.current();
+/// The costs of the objects that a request may see, on all nodes.
+pub async fn cluster_costs(
+    context: &Context,
+    caller: &Caller,
+    visibility: &Visibility,
+) -> Result<v1::GetCostsReply, Failure> {
+    let (catalog, caller) = (context.control.current(), &caller.clone().for_listing());
     let nodes = catalog.nodes.values();
     let nodes = nodes.filter(|node| node.state != NodeState::Removed);
     let queries = nodes.map(|node| query_node(context, caller, node.id));
-    let (reports, files) = join(join_all(queries), files(context, caller)).await;
-    Ok(Bill::new(&catalog, &reports).reply(&files?))
+    let (reports, files) = join(join_all(queries), files(context, caller, visibility)).await;
+    let (files, now) = (files?, context.clock.now());
+    let stored = stored_usage(context, caller).await?;
+    let bill = Bill {
+        catalog: &catalog,
+        nodes: &reports,
+        stored: &stored,
+        now,
+        visibility,
+    };
+    Ok(bill.reply(&files))
+}
+
+/// The stored usage of all views, and of the models in the groups that the request lists.
+async fn stored_usage(context: &Context, caller: &Caller) -> Result<BTreeMap<Key, Usage>, Failure> {
+    let (groups, from, fresh) = (
+        &context.groups,
+        Key::Usage(String::new()),
+        Consistency::Linearizable,
+    );
+    // Nodes of earlier releases cannot decode the key.
+    if context.control.current().version() < covey_state::ClusterVersion::V3 {
+        return Ok(BTreeMap::new());
+    }
+    let homes = groups.listed_groups(caller);
+    let mut records = groups
+        .scan_groups(caller, &homes, (&from, same_kind), fresh)
+        .await?;
+    records.extend(
+        groups
+            .scan_all(caller, GroupId::CONTROL, from, same_kind, fresh)
+            .await?,
+    );
+    let usage = records.into_iter().filter_map(|(key, record)| match record {
+        Record::Usage(usage) => Some((key, usage)),
+        _ => None,
+    });
+    Ok(usage.collect())
 }
 
 /// This node's usage and storage.
 pub async fn local_costs(context: &Context) -> node_v1::NodeCosts {
+    let is_flushed = flush::flush(context).await;
     let sizes = measure_storage(context).await;
     let weighing = match &sizes {
         None => v1::Weighing::Unspecified,
@@ -67,6 +116,7 @@ pub async fn local_costs(context: &Context) -> node_v1::NodeCosts {
         view_bytes: views.map(|(view, bytes)| (view.get(), *bytes)).collect(),
         deployment_bytes: sizes.deployments,
         other_bytes: sizes.other,
+        is_flushed,
     }
 }
 
@@ -97,8 +147,8 @@ async fn measure_storage(context: &Context) -> Option<StateUsage> {
         .ok()?
 }
 
-/// The files of every model and training set.
-async fn files(context: &Context, caller: &Caller) -> Result<Vec<Files>, Failure> {
+/// The files of the reported models and training sets.
+async fn files(context: &Context, caller: &Caller, visibility: &Visibility) -> Result<Vec<Files>, Failure> {
     let stored = |name: &str, files: Vec<&Artifact>| {
         let distinct: BTreeMap<Digest, u64> = files.iter().map(|file| (file.digest, file.bytes)).collect();
         let copies = context.groups.members(context.groups.group_of_name(name)).len();
@@ -106,6 +156,9 @@ async fn files(context: &Context, caller: &Caller) -> Result<Vec<Files>, Failure
     };
     let mut found = Vec::new();
     for (model, _) in registry::models(context, caller).await? {
+        if !is_reported(visibility, ObjectKind::Model, &model.name) {
+            continue;
+        }
         let versions = registry::versions(context, caller, &model.name).await?;
         let files = versions.iter().flat_map(|version| &version.spec.artifacts);
         found.push(Files {
@@ -116,6 +169,7 @@ async fn files(context: &Context, caller: &Caller) -> Result<Vec<Files>, Failure
         });
     }
     let mut sets = dataset::list(context, caller, "").await?;
+    sets.retain(|set| is_reported(visibility, ObjectKind::Dataset, &set.spec.name));
     sets.sort_by_key(|set| (set.spec.name.clone(), set.version));
     for versions in sets.chunk_by(|one, other| one.spec.name == other.spec.name) {
         let newest = &versions.last().expect("a chunk is not empty").spec;

@@ -7,6 +7,7 @@ mod confirmations;
 mod empty_scans;
 mod fallback;
 mod homes;
+mod job_quota;
 mod led_groups;
 mod monitor;
 mod nearest;

@@ -1,7 +1,8 @@
-//! Enforces each role's `stored_rows` quota.
+//! Enforces the `stored_rows` quotas of roles and projects.
 //!
-//! Each group counts the rows that it stores per sender. A node sums these counts once a second and adds the rows that it has
-//! admitted since. The quota is therefore exact for sequential pushes to one node; concurrent pushes, or pushes to other nodes
+//! Each group counts the rows that it stores per sender and per view. A node sums these counts once a second and adds the rows
+//! that it has admitted since.
+//! The quota is therefore exact for sequential pushes to one node; concurrent pushes, or pushes to other nodes
 //! within that second, can exceed it. Invariant: a push over the quota is rejected as a whole, before it reaches any group.
 
 use std::collections::HashMap;
@@ -10,6 +11,8 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_files::format_timestamp;
+use covey_state::project::{Project, qualify};
+use covey_state::usage::RowCount;
 use covey_state::{GroupId, Key, Record, Rejection, Timestamp};
 use futures::stream::{self, StreamExt as _};
 use tokio::time::Instant;
@@ -29,7 +32,7 @@ const CACHED_SENDERS_MAX: usize = 10_000;
 /// A sender's cached total. Pushes serialize on this lock, so that only one refreshes it.
 type Account = Arc<tokio::sync::Mutex<Option<RowTotal>>>;
 
-/// The cached row counts of senders with a quota.
+/// The cached row counts of senders and projects with a quota.
 #[derive(Debug, Default)]
 pub struct StoredRows(Mutex<HashMap<String, Account>>);
 
@@ -39,6 +42,8 @@ struct RowTotal {
     /// When the first rows expire; [`Timestamp::MAX`] if none do.
     first_expiry: Timestamp,
     read_at: Instant,
+    /// Whether it includes admitted rows, which may turn out to be duplicates.
+    is_estimate: bool,
 }
 
 impl StoredRows {
@@ -69,6 +74,54 @@ impl StoredRows {
         Ok(())
     }
 
+    /// Charges `rows` to a project, or rejects them if they exceed its quota at `now`.
+    pub async fn admit_to_project(
+        &self,
+        groups: &GroupClient,
+        (catalog, project): (&ControlState, &Project),
+        caller: &Caller,
+        (rows, now): (u64, Timestamp),
+    ) -> Result<(), Failure> {
+        let Some(limit) = project.quota.limits.stored_rows.filter(|_| rows > 0) else {
+            return Ok(());
+        };
+        let name = project.name.as_str();
+        let account = self.account(&format!("project:{name}"));
+        let mut cached = account.lock().await;
+        let fits = move |sum: &RowTotal| sum.rows.saturating_add(rows) <= limit;
+        let read = match cached.filter(|sum| sum.read_at.elapsed() < CACHE_TTL) {
+            Some(sum) if fits(&sum) || !sum.is_estimate => None,
+            // A source that reads a file again would otherwise be stopped by the rows that it has stored already.
+            Some(_) => Some(Consistency::Linearizable),
+            None => Some(Consistency::Local),
+        };
+        if let Some(consistency) = read {
+            *cached = Some(RowTotal {
+                rows: project_rows(groups, (catalog, name), caller, (now, consistency)).await?,
+                first_expiry: Timestamp::MAX,
+                read_at: Instant::now(),
+                is_estimate: false,
+            });
+        }
+        let sum = cached
+            .as_mut()
+            .expect("the total was cached or has just been read");
+        if !fits(sum) {
+            return Err(Failure::Rejected(Rejection::WrongState {
+                kind: "project".to_owned(),
+                name: name.to_owned(),
+                state: format!(
+                    "at {} rows, and its quota `stored_rows` of {limit} has no room for {rows} more",
+                    sum.rows
+                ),
+                hint: "delete rows or views, shorten a retention, or ask an admin for a higher quota"
+                    .to_owned(),
+            }));
+        }
+        (sum.rows, sum.is_estimate) = (sum.rows + rows, true);
+        Ok(())
+    }
+
     fn account(&self, name: &str) -> Account {
         let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if accounts.len() >= CACHED_SENDERS_MAX {
@@ -76,6 +129,32 @@ impl StoredRows {
         }
         Arc::clone(accounts.entry(name.to_owned()).or_default())
     }
+}
+
+/// The number of rows that the views of a project retain at `now`. The default project's rows are not counted.
+pub async fn project_rows(
+    groups: &GroupClient,
+    (catalog, project): (&ControlState, &str),
+    caller: &Caller,
+    (now, consistency): (Timestamp, Consistency),
+) -> Result<u64, Failure> {
+    let (prefix, mut rows) = (qualify(project, ""), 0_u64);
+    for (name, view) in catalog.views.range(prefix.clone()..) {
+        if !name.starts_with(&prefix) {
+            break;
+        }
+        let mut holders = catalog.slots.groups(view.span);
+        holders.retain(|group| catalog.placements.get(group).is_some_and(|it| it.is_created()));
+        let counts: Vec<RowCount> = RowCount::of(view, now).collect();
+        for count in counts {
+            let from = count.first_key();
+            let records = groups
+                .scan_groups(caller, &holders, (&from, same_named), consistency)
+                .await?;
+            rows = rows.saturating_add(count.sum(&records));
+        }
+    }
+    Ok(rows)
 }
 
 impl RowTotal {
@@ -107,6 +186,7 @@ impl RowTotal {
             rows,
             first_expiry,
             read_at: Instant::now(),
+            is_estimate: false,
         })
     }
 

@@ -65,7 +65,7 @@ impl LoadedVersion {
             number: version.number,
         };
         Self {
-            account: metrics.usage.models.get_or_create(&id.model),
+            account: metrics.usage.models.open(&id.model, id.number),
             id,
             version,
             model,

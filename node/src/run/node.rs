@@ -162,7 +162,8 @@ impl RunningNode {
         self.health.stop().await;
         self.ports.api.cancel();
         self.context.jobs.stop();
-        covey_drift::flush_before_stop(&self.context).await;
+        let drift = covey_drift::flush_before_stop(&self.context);
+        futures::future::join(drift, covey_ops::cost::flush_before_stop(&self.context)).await;
         self.membership.members().hand_over(TRANSFER_TIMEOUT).await;
         self.root.stop().await;
         self.quorum.save().await;

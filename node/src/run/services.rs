@@ -114,6 +114,8 @@ fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
     });
     let ctx = context.clone();
     root.run("surplus artifacts", move || covey_ops::surplus::run(ctx.clone()));
+    let ctx = context.clone();
+    root.run("usage", move || covey_ops::cost::run_flusher(ctx.clone()));
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("schema installer", move || {
         covey_features::installer::run(ctx.clone(), stop.clone())

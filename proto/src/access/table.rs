@@ -152,15 +152,8 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/GetUpgrade", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/FinalizeUpgrade", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/GetActivity", &[all(Describe, Cluster)]),
-    // The response names all of these, and the owners of views and services.
-    row("covey.v1.Cluster/GetCosts", &[
-        all(Describe, Cluster),
-        everywhere(Describe, View),
-        everywhere(Describe, Service),
-        everywhere(Describe, Dataset),
-        everywhere(Describe, Model),
-        everywhere(Describe, Deployment),
-    ]),
+    // The service omits the objects that the caller may not describe.
+    row("covey.v1.Cluster/GetCosts", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/Examine", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/GetEvidence", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/BackupGroup", COPY_GROUP),

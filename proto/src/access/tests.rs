@@ -187,11 +187,7 @@ fn unnamed_object_is_confined_to_the_project_only_where_the_effect_is() {
         first("covey.v1.Features/EraseEntities", ObjectKind::View),
         "view/risk.*"
     );
-    for name in [
-        "covey.v1.Cluster/BackupGroup",
-        "covey.v1.Cluster/GetCosts",
-        "covey.v1.Features/Push",
-    ] {
+    for name in ["covey.v1.Cluster/BackupGroup", "covey.v1.Features/Push"] {
         assert_eq!(first(name, ObjectKind::View), "view/*", "{name}");
     }
     let infer = call("v1/models/{call}").unwrap();

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::metrics::Metrics;
+use covey_runtime::metrics::{Account, Metrics};
+use covey_state::ViewId;
+use covey_state::catalog::InstalledView;
 
 use super::{Query, Reply};
 
@@ -28,16 +30,16 @@ impl UsageRecorder {
 
     /// Counts one request for each view that these queries read, however many groups they go to.
     pub(super) fn record_requests<'a>(&'a self, queries: impl Iterator<Item = &'a Query>) {
-        let mut counted: Vec<&str> = Vec::new();
-        let mut count = |view: &'a str| {
-            if !counted.contains(&view) {
-                counted.push(view);
-                self.metrics.usage.reads.get_or_create(view).record_request();
+        let mut counted: Vec<ViewId> = Vec::new();
+        let mut count = |view: &InstalledView| {
+            if !counted.contains(&view.id) {
+                counted.push(view.id);
+                self.account(view).record_request();
             }
         };
         for query in queries {
             if let Query::Vectors(reads) = query {
-                reads.iter().for_each(|read| count(&read.view.definition.name));
+                reads.iter().for_each(|read| count(&read.view));
             } else if let Some(view) = self.scanned_view(query) {
                 count(view);
             }
@@ -46,16 +48,15 @@ impl UsageRecorder {
 
     /// Records a reply. Its time is split among the views in proportion to their rows.
     pub(super) fn record_reply(&self, query: &Query, reply: &Reply, elapsed: Duration) {
-        let accounts = &self.metrics.usage.reads;
         if let (Query::Vectors(reads), Reply::Vectors(results)) = (query, reply) {
             let rows: usize = reads.iter().map(|read| read.rows.len()).sum();
             for (read, values) in reads.iter().zip(results) {
-                let account = accounts.get_or_create(&read.view.definition.name);
+                let account = self.account(&read.view);
                 account.record_time(elapsed.mul_f64(read.rows.len() as f64 / rows.max(1) as f64));
                 account.record_values(values.columns.iter().flatten());
             }
         } else if let Some(view) = self.scanned_view(query) {
-            let account = accounts.get_or_create(view);
+            let account = self.account(view);
             account.record_time(elapsed);
             if let Reply::Bulk(reply) = reply {
                 account.record_bytes(reply.bytes());
@@ -66,8 +67,15 @@ impl UsageRecorder {
         }
     }
 
+    fn account(&self, view: &InstalledView) -> Arc<Account> {
+        self.metrics
+            .usage
+            .reads
+            .open(&view.definition.name, view.id.get().into())
+    }
+
     /// The view that a user query scans.
-    fn scanned_view(&self, query: &Query) -> Option<&str> {
+    fn scanned_view(&self, query: &Query) -> Option<&InstalledView> {
         let id = match query {
             Query::Spine(page) | Query::History(page, _) | Query::Newest(page) => page.view,
             Query::Nearest(nearest) => nearest.view,
@@ -84,7 +92,6 @@ impl UsageRecorder {
                 return None;
             }
         };
-        let view = self.catalog.views.values().find(|view| view.id == id)?;
-        Some(&view.definition.name)
+        self.catalog.views.values().find(|view| view.id == id)
     }
 }

@@ -1,49 +1,105 @@
-//! Enforces the caller's `stored_rows` quota on pushes.
+//! Enforces the `stored_rows` quotas of the caller and of the view's project on writes.
 //!
-//! Invariant: an admitted push can be retried with the same id, even if it exhausted the quota.
+//! Invariant: an admitted push can be retried with the same id, even if it exhausted a quota.
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::expiry::RESPONSE_BUCKET_MICROS;
+use covey_state::project::Project;
 use covey_state::request::RETENTION_MICROS;
 use covey_state::{Key, RequestId, Timestamp};
 
 use super::routing::Part;
 use super::{PushId, ViewWrite};
 
-/// Rejects rows that exceed the caller's quota. On a retry, rows that their groups already applied do not count.
-pub(super) async fn admit(
+/// The rows that a push is charged for.
+#[derive(Clone, Copy, Default)]
+struct Charge {
+    /// The caller is charged for all rows.
+    sent: u64,
+    /// The project is not charged for deletions, so that it can always free space.
+    added: u64,
+}
+
+impl Charge {
+    fn add(&mut self, write: &ViewWrite, part: &Part) {
+        let deleted = &write.metadata.deleted;
+        self.sent += part.origins.len() as u64;
+        self.added += part.origins.iter().filter(|row| !deleted.contains(*row)).count() as u64;
+    }
+}
+
+/// Rejects rows that exceed a quota. On a retry, rows that their groups already applied do not count.
+pub(crate) async fn admit(
     ctx: &Context,
     caller: &Caller,
     id: &PushId,
     writes: &[ViewWrite],
 ) -> Result<(), Failure> {
-    let (catalog, now) = (ctx.control.current(), ctx.clock.now());
-    let admit = |rows: usize| {
-        ctx.stored_rows
-            .admit(&ctx.groups, &catalog, caller, (rows as u64, now))
-    };
-    let parts: Vec<&Part> = writes.iter().flat_map(|write| &write.parts).collect();
-    let rows: usize = parts.iter().map(|part| part.origins.len()).sum();
-    match admit(rows).await {
+    let catalog = ctx.control.current();
+    if caller.stored_rows_max().is_some() {
+        Box::pin(admit_within(ctx, caller, (&*catalog, None), (id, writes))).await?;
+    }
+    // All views of a stream are in one project.
+    let project = writes
+        .first()
+        .and_then(|write| catalog.qualifier(&write.view.definition.name));
+    if project.is_some_and(|project| project.quota.limits.stored_rows.is_some()) {
+        Box::pin(admit_within(ctx, caller, (&*catalog, project), (id, writes))).await?;
+    }
+    Ok(())
+}
+
+/// Applies the quota of `project`, or else that of the caller.
+async fn admit_within(
+    ctx: &Context,
+    caller: &Caller,
+    quota: (&ControlState, Option<&Project>),
+    (id, writes): (&PushId, &[ViewWrite]),
+) -> Result<(), Failure> {
+    let (mut all, now) = (Charge::default(), ctx.clock.now());
+    for write in writes {
+        write.parts.iter().for_each(|part| all.add(write, part));
+    }
+    match charge(ctx, caller, quota, (all, now)).await {
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }
-    let (routed, mut new_rows) = (ctx.groups.fresh_catalog(caller).await?, 0);
-    for part in parts {
-        let keys = response_keys(id.part(part.number), now);
-        let family = routed.slots.family(part.group);
-        let responses = ctx
-            .groups
-            .get_in_groups(caller, &family, &keys, Consistency::Linearizable)
-            .await?;
-        if responses.iter().flatten().all(Option::is_none) {
-            new_rows += part.origins.len();
+    let (routed, mut new) = (ctx.groups.fresh_catalog(caller).await?, Charge::default());
+    for write in writes {
+        for part in &write.parts {
+            let keys = response_keys(id.part(part.number), now);
+            let family = routed.slots.family(part.group);
+            let responses = ctx
+                .groups
+                .get_in_groups(caller, &family, &keys, Consistency::Linearizable)
+                .await?;
+            if responses.iter().flatten().all(Option::is_none) {
+                new.add(write, part);
+            }
         }
     }
-    admit(new_rows).await
+    charge(ctx, caller, quota, (new, now)).await
+}
+
+async fn charge(
+    ctx: &Context,
+    caller: &Caller,
+    (catalog, project): (&ControlState, Option<&Project>),
+    (rows, now): (Charge, Timestamp),
+) -> Result<(), Failure> {
+    let (accounts, groups) = (&ctx.stored_rows, &ctx.groups);
+    match project {
+        Some(project) => {
+            accounts
+                .admit_to_project(groups, (catalog, project), caller, (rows.added, now))
+                .await
+        }
+        None => accounts.admit(groups, catalog, caller, (rows.sent, now)).await,
+    }
 }
 
 /// The keys under which a group may have stored its response to a request at `now`. Its clock may be slightly ahead.

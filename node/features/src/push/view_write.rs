@@ -109,7 +109,11 @@ impl ViewWrite {
     /// Charges the view for the request and for its columns of `rows`.
     pub(crate) fn record_usage(&self, ctx: &Context, rows: &TableRows) {
         let (keys, view) = (&self.view.join_keys, &self.view.definition);
-        let account = ctx.metrics.usage.pushes.get_or_create(&view.name);
+        let account = ctx
+            .metrics
+            .usage
+            .pushes
+            .open(&view.name, self.view.id.get().into());
         account.record_request();
         let own = self.skipped.map(|_| view.event_field_names(keys));
         let is_own = |name: &str| own.as_ref().is_none_or(|own| own.contains(&name));

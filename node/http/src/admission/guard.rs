@@ -148,6 +148,11 @@ impl Guard {
         self.translates
     }
 
+    /// The project of the request.
+    pub(super) const fn scope(&self) -> &Scope {
+        self.caller.scope()
+    }
+
     fn confinement(&self) -> Option<&Scope> {
         self.is_confined.then(|| self.caller.scope())
     }

@@ -86,7 +86,7 @@ impl AdmissionControl {
         })
     }
 
-    /// Applies the caller's rate limits. Operator calls are subject only to role limits.
+    /// Applies the caller's rate limits and its project's quota. Operator calls are subject only to role limits.
     pub(super) fn apply_rate_limit(
         &self,
         mut slot: RequestSlot,
@@ -96,9 +96,14 @@ impl AdmissionControl {
         if let Some(guard) = guard {
             let permit = slot.permit.as_ref();
             let free = permit.map_or(usize::MAX, |permit| permit.semaphore().available_permits());
-            slot.rate_permit = Some(match call.is_read_stream() {
-                true => self.authorizer.acquire_stream_permit(guard.requester(), free)?,
-                false => self.authorizer.acquire_permit(guard.requester(), free)?,
+            let (authorizer, requester) = (&self.authorizer, guard.requester());
+            slot.rate_permit = Some(match (call.is_read_stream(), call.is_limited) {
+                (true, _) => authorizer.acquire_stream_permit(requester, free)?,
+                (false, false) => authorizer.acquire_permit(requester, free)?,
+                (false, true) => {
+                    let own = authorizer.acquire_permit(requester, free)?;
+                    authorizer.charge_project(own, requester, guard.scope())?
+                }
             });
         }
         Ok(slot)

@@ -1,15 +1,21 @@
-//! Aggregates the nodes' cost reports by object and by team. Pure.
+//! Aggregates the nodes' cost reports and the stored usage by object, team and project. Pure.
 //!
-//! Invariant: every measured byte is attributed to one object or to the remainder.
+//! Invariants: every measured byte is attributed to one object or to the remainder; no figure includes an object that the caller
+//! may not see.
 
 use std::collections::BTreeMap;
 
+use covey_auth::Visibility;
 use covey_proto::node::v1::NodeCosts;
 use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::{Idle, Node};
 use covey_runtime::control::ControlState;
-use covey_state::NodeId;
+use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::InstalledView;
+use covey_state::graph::Kind;
+use covey_state::project::project_of;
+use covey_state::usage::Usage;
+use covey_state::{Key, NodeId, Timestamp};
 
 /// The kinds of objects that own files.
 pub(super) const MODEL: &str = "model";
@@ -27,30 +33,33 @@ pub(super) struct Files {
     pub(super) bytes: u64,
 }
 
-/// The catalog and each node's report, which is `None` if the node did not respond.
+/// The inputs of a report.
 pub(super) struct Bill<'a> {
-    catalog: &'a ControlState,
-    nodes: &'a [(NodeId, Option<NodeCosts>)],
+    pub(super) catalog: &'a ControlState,
+    /// Each node's report, which is `None` if the node did not respond.
+    pub(super) nodes: &'a [(NodeId, Option<NodeCosts>)],
+    /// The stored usage, read after those reports.
+    pub(super) stored: &'a BTreeMap<Key, Usage>,
+    /// The time of those reports.
+    pub(super) now: Timestamp,
+    pub(super) visibility: &'a Visibility,
 }
 
-impl<'a> Bill<'a> {
-    pub(super) const fn new(catalog: &'a ControlState, nodes: &'a [(NodeId, Option<NodeCosts>)]) -> Self {
-        Self { catalog, nodes }
-    }
+/// Whether a report includes an object. The receivers of a shared view may describe it, but its costs are its owner's.
+pub(super) fn is_reported(visibility: &Visibility, kind: ObjectKind, name: &str) -> bool {
+    visibility.lists(kind, name) && visibility.knows(ObjectKind::Project, project_of(name))
+}
 
-    /// All costs, with these models and training sets.
+impl Bill<'_> {
+    /// All visible costs, with these models and training sets.
     pub(super) fn reply(&self, files: &[Files]) -> v1::GetCostsReply {
         let mut objects: Vec<v1::Cost> = files.iter().map(|files| self.files_cost(files)).collect();
-        objects.extend(self.catalog.views.values().map(|view| self.view_cost(view)));
-        let mut teams = BTreeMap::new();
-        for object in &objects {
-            let team = &object.team;
-            let sum = teams
-                .entry(team.clone())
-                .or_insert_with(|| zero_cost("team", team, team));
-            add(&mut sum.counted, object.counted.unwrap_or_default(), 1.0);
-            add(&mut sum.monthly, object.monthly.unwrap_or_default(), 1.0);
-            sum.stored_bytes += object.stored_bytes;
+        let views = self.catalog.views.values();
+        let views =
+            views.filter(|view| is_reported(self.visibility, ObjectKind::View, &view.definition.name));
+        objects.extend(views.map(|view| self.view_cost(view)));
+        for object in &mut objects {
+            object.project = project_of(&object.name).to_owned();
         }
         let is_complete = self.nodes.iter().all(|(_, report)| report.is_some());
         let node = |(node, report): &(NodeId, Option<NodeCosts>)| Node {
@@ -60,8 +69,9 @@ impl<'a> Bill<'a> {
             weighing: report.as_ref().map_or(0, |report| report.weighing),
         };
         v1::GetCostsReply {
-            teams: teams.into_values().collect(),
-            rest: Some(self.unattributed()),
+            teams: totals(&objects, |it| zero_cost("team", &it.team, &it.team)),
+            projects: totals(&objects, |it| zero_cost("project", &it.project, "")),
+            rest: self.includes_rest().then(|| self.unattributed()),
             idle: if is_complete {
                 self.idle(&objects)
             } else {
@@ -72,6 +82,45 @@ impl<'a> Bill<'a> {
         }
     }
 
+    /// The remainder includes the work of all projects.
+    fn includes_rest(&self) -> bool {
+        use ObjectKind::{Dataset, Deployment, Model, Service, View};
+        let describes_all = |kind| self.visibility.allows(Action::Describe, &Object::all(kind));
+        self.visibility.scope().is_default()
+            && self.visibility.sees_cluster()
+            && [View, Service, Dataset, Model, Deployment]
+                .into_iter()
+                .all(describes_all)
+    }
+
+    /// Completes the cost of an object from its stored usage.
+    fn add_stored(&self, cost: &mut v1::Cost, kind: Kind) {
+        let usage = self.stored.get(&Key::usage(kind, &cost.name));
+        let counters = usage.map(|it| it.counters).unwrap_or_default();
+        let stored = v1::Spent {
+            processor_seconds: counters.micros as f64 / 1e6,
+            requests: counters.requests,
+            moved_bytes: counters.bytes,
+        };
+        let live = cost.counted.unwrap_or_default();
+        let total = match self.reports().all(|node| node.is_flushed) {
+            true => stored,
+            false => fieldwise(stored, live, (f64::max, u64::max)),
+        };
+        // The nodes' own counters may include a deleted object of this name.
+        cost.counted = Some(fieldwise(total, live, (f64::min, u64::min)));
+        cost.total = Some(total);
+        if total == stored {
+            let micros = usage.map_or(0, |it| self.now.micros().saturating_sub(it.since.micros()));
+            cost.monthly = None;
+            add(
+                &mut cost.monthly,
+                stored,
+                MONTH_SECONDS / (micros as f64 / 1e6).max(1.0),
+            );
+        }
+    }
+
     fn reports(&self) -> impl Iterator<Item = &NodeCosts> {
         self.nodes.iter().filter_map(|(_, report)| report.as_ref())
     }
@@ -79,6 +128,7 @@ impl<'a> Bill<'a> {
     /// A deployment's stored data is attributed to its model.
     fn files_cost(&self, files: &Files) -> v1::Cost {
         let service = files.service.as_ref();
+        let service = service.filter(|name| self.visibility.describes(ObjectKind::Service, name));
         let service = service.and_then(|name| self.catalog.services.get(name));
         let team = service.map_or("", |service| service.annotations.owner.as_str());
         let mut cost = zero_cost(files.kind, &files.name, team);
@@ -92,6 +142,9 @@ impl<'a> Bill<'a> {
                 }
             }
         }
+        if files.kind == MODEL {
+            self.add_stored(&mut cost, Kind::Model);
+        }
         cost
     }
 
@@ -103,6 +156,7 @@ impl<'a> Bill<'a> {
             count(&mut cost, node, node.pushes.get(name));
             cost.stored_bytes += node.view_bytes.get(&view.id.get()).unwrap_or(&0);
         }
+        self.add_stored(&mut cost, Kind::View);
         cost
     }
 
@@ -129,6 +183,7 @@ impl<'a> Bill<'a> {
                 }
             }
         }
+        rest.total = rest.counted;
         rest
     }
 
@@ -140,7 +195,10 @@ impl<'a> Bill<'a> {
         };
         for (name, record) in &self.catalog.deployments {
             let has_requests = self.reports().any(|node| node.asked_deployments.contains(name));
-            if !has_requests && !record.placement.is_empty() {
+            if !has_requests
+                && !record.placement.is_empty()
+                && is_reported(self.visibility, ObjectKind::Deployment, name)
+            {
                 note("deployment", name, "it has replicas but has served no requests");
             }
         }
@@ -149,9 +207,13 @@ impl<'a> Bill<'a> {
                 note(MODEL, &model.name, "it has made no predictions");
             }
         }
-        for name in self.catalog.views.keys() {
-            let is_read = self.reports().any(|node| node.reads.contains_key(name));
-            let is_written = self.reports().any(|node| node.pushes.contains_key(name));
+        for view in objects.iter().filter(|object| object.kind == "view") {
+            let (name, is_used) = (
+                &view.name,
+                view.counted.unwrap_or_default() != v1::Spent::default(),
+            );
+            let is_read = is_used && self.reports().any(|node| node.reads.contains_key(name));
+            let is_written = is_used && self.reports().any(|node| node.pushes.contains_key(name));
             match (is_read, is_written) {
                 (true, _) => {}
                 (false, true) => note("view", name, "it is written and not read"),
@@ -170,6 +232,34 @@ fn zero_cost(kind: &str, name: &str, team: &str) -> v1::Cost {
         counted: Some(v1::Spent::default()),
         monthly: Some(v1::Spent::default()),
         stored_bytes: 0,
+        total: Some(v1::Spent::default()),
+        project: String::new(),
+    }
+}
+
+/// Adds up the objects by the name of the empty line that `line_of` returns for each.
+fn totals(objects: &[v1::Cost], line_of: impl Fn(&v1::Cost) -> v1::Cost) -> Vec<v1::Cost> {
+    let mut lines = BTreeMap::new();
+    for object in objects {
+        let line = line_of(object);
+        let sum = lines.entry(line.name.clone()).or_insert(line);
+        add(&mut sum.counted, object.counted.unwrap_or_default(), 1.0);
+        add(&mut sum.monthly, object.monthly.unwrap_or_default(), 1.0);
+        add(&mut sum.total, object.total.unwrap_or_default(), 1.0);
+        sum.stored_bytes += object.stored_bytes;
+    }
+    lines.into_values().collect()
+}
+
+fn fieldwise(
+    one: v1::Spent,
+    other: v1::Spent,
+    (of_seconds, of_counts): (impl Fn(f64, f64) -> f64, impl Fn(u64, u64) -> u64),
+) -> v1::Spent {
+    v1::Spent {
+        processor_seconds: of_seconds(one.processor_seconds, other.processor_seconds),
+        requests: of_counts(one.requests, other.requests),
+        moved_bytes: of_counts(one.moved_bytes, other.moved_bytes),
     }
 }
 

@@ -177,8 +177,8 @@ impl GroupClient {
         read_blocking(check, view).await
     }
 
-    /// Checks that a command creates the object `name` in the group of that name, from inputs that its project may use, and within
-    /// their regions.
+    /// Checks that a command creates the object `name` in the group of that name, from inputs that its project may use, within
+    /// their regions, and within its quota.
     pub(super) async fn check_creation(
         &self,
         caller: &Caller,
@@ -194,6 +194,9 @@ impl GroupClient {
         if name.contains(SEPARATOR) && self.group_of_name(name) != group {
             // The caller chose the group before this node knew the project. A retry finds the right one.
             return Err(Failure::unavailable(format!("the project of `{name}`")));
+        }
+        if let (Command::SubmitJob { .. }, Some(project)) = (command, catalog.qualifier(name)) {
+            self.admit_job(caller, project, name).await?;
         }
         if catalog.restricted().next().is_none() {
             return Ok(());

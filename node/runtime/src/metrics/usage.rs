@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use covey_proto::v1;
-use covey_state::Value;
+use covey_state::usage::{Counters, UsageFlush};
 use covey_state::value::Content;
+use covey_state::{GroupId, RequestId, Value};
 
 /// The maximum number of accounts of one kind; further names are not counted.
 const ACCOUNTS_MAX: usize = 100_000;
@@ -26,6 +27,8 @@ pub struct UsageAccounts {
     pub reads: Accounts,
     /// Pushes, by view.
     pub pushes: Accounts,
+    /// The usage that was taken from the accounts, and that its group has not confirmed yet.
+    pub unconfirmed: tokio::sync::Mutex<Vec<(GroupId, RequestId, UsageFlush)>>,
 }
 
 /// Accounts by name.
@@ -38,6 +41,18 @@ pub struct Account {
     nanos: AtomicU64,
     requests: AtomicU64,
     bytes: AtomicU64,
+    /// The view id or model version that is being used. It distinguishes an object from a deleted one of the same name.
+    generation: AtomicU64,
+    ledger: Mutex<Ledger>,
+}
+
+/// Attributes an account's counters to generations.
+#[derive(Debug, Default)]
+struct Ledger {
+    /// The part of the counters that has been attributed.
+    settled: Counters,
+    /// The part of that which has not been taken, by generation.
+    untaken: BTreeMap<u64, Counters>,
 }
 
 impl UsageAccounts {
@@ -47,13 +62,38 @@ impl UsageAccounts {
             models: Accounts::default(),
             reads: Accounts::default(),
             pushes: Accounts::default(),
+            unconfirmed: tokio::sync::Mutex::default(),
         }
     }
 }
 
 impl Accounts {
-    /// The account of an object, created empty on first use.
-    pub fn get_or_create(&self, name: &str) -> Arc<Account> {
+    /// The account of an object, created empty on first use. `generation` is the view id or model version to be charged.
+    pub fn open(&self, name: &str, generation: u64) -> Arc<Account> {
+        let account = self.get_or_create(name);
+        if account.generation.load(Ordering::Relaxed) != generation {
+            let _ledger = account.settle();
+            account.generation.store(generation, Ordering::Relaxed);
+        }
+        account
+    }
+
+    /// Takes the usage of the wanted objects that has not been taken before, each with its name and generation.
+    pub fn take(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, u64, Counters)> {
+        let mut taken = Vec::new();
+        let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        for (name, account) in accounts.iter().filter(|(name, _)| is_wanted(name)) {
+            let untaken = std::mem::take(&mut account.settle().untaken);
+            taken.extend(
+                untaken
+                    .into_iter()
+                    .map(|(generation, counters)| (name.clone(), generation, counters)),
+            );
+        }
+        taken
+    }
+
+    fn get_or_create(&self, name: &str) -> Arc<Account> {
         let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(account) = accounts.get(name) {
             return Arc::clone(account);
@@ -115,5 +155,42 @@ impl Account {
             Content::Bytes(bytes) => bytes.len() as u64,
         };
         self.record_bytes(values.map(bytes).sum());
+    }
+
+    /// Attributes the latest usage to the current generation.
+    fn settle(&self) -> MutexGuard<'_, Ledger> {
+        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = Counters {
+            micros: self.time_micros(),
+            requests: self.requests.load(Ordering::Relaxed),
+            bytes: self.bytes.load(Ordering::Relaxed),
+        };
+        let latest = current.minus(std::mem::replace(&mut ledger.settled, current));
+        if latest != Counters::default() {
+            let generation = self.generation.load(Ordering::Relaxed);
+            let sum = ledger.untaken.entry(generation).or_default();
+            *sum = sum.plus(latest);
+        }
+        ledger
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_is_taken_once_under_the_generation_that_caused_it() {
+        let accounts = Accounts::default();
+        accounts.open("cards", 1).record_bytes(5);
+        accounts.open("cards", 2).record_bytes(7);
+        assert!(accounts.take(|_| false).is_empty());
+        let taken = accounts.take(|_| true).into_iter();
+        let bytes: Vec<_> = taken
+            .map(|(_, generation, counters)| (generation, counters.bytes))
+            .collect();
+        assert_eq!(bytes, [(1, 5), (2, 7)]);
+        assert!(accounts.take(|_| true).is_empty());
+        assert_eq!(accounts.totals()["cards"].moved_bytes, 12);
     }
 }

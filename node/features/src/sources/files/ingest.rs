@@ -17,7 +17,7 @@ use super::gathered::GatheredRows;
 use super::rows::{FileRows, reason_to_skip};
 use crate::push::PushId;
 use crate::sources::session::{Delivery, IngestSession, Origin};
-use crate::sources::{IngestError, READER, is_conflict};
+use crate::sources::{IngestError, READER, is_conflict, is_over_quota};
 
 /// The maximum number of checkpoints that are read or written at a time.
 pub(super) const CHUNK_MARKS: usize = 1_000;
@@ -194,7 +194,9 @@ impl<'a> FileMarks<'a> {
                 return self.store(vec![(file.path.clone(), Some(mark))], counts).await;
             }
             Ok(Outcome::Skipped(reason)) => IssueReason::Skipped(reason),
-            Err(IngestError::Cluster(failure)) if failure.is_transient() || is_conflict(&failure) => {
+            Err(IngestError::Cluster(failure))
+                if failure.is_transient() || is_conflict(&failure) || is_over_quota(&failure) =>
+            {
                 return Err(failure);
             }
             Err(IngestError::External(error)) => IssueReason::Failed(error),

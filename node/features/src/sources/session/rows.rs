@@ -118,6 +118,7 @@ impl IngestSession {
             Delivery::Once(id) => id,
             Delivery::Missing(_) => PushId::Unique(Uuid::new_v4().as_u128()),
         };
+        push::admit_within_quotas(&self.context, &caller, &id, &writes).await?;
         let (summaries, failure) = push::commit_each(&self.context, &caller, &id, writes).await;
         if let Some(failure) = failure {
             return Err(failure);
