@@ -203,6 +203,13 @@ impl VersionSpec {
         let is_pinned = self.service_revision.is_some() || self.inputs_digest.is_some();
         is_pinned || self.verification.is_some() || self.lineage.training.is_some()
     }
+
+    /// The files with input values from uploaded examples: the verification rows, and the drift reference of an import.
+    pub fn example_files(&self) -> Vec<Digest> {
+        let rows = self.verification.as_ref().map(|it| it.file);
+        let profile = self.profile.filter(|_| self.lineage.dataset.is_none());
+        rows.into_iter().chain(profile).collect()
+    }
 }
 
 /// The result of comparing an imported model with the outputs of its original.

@@ -148,10 +148,9 @@ impl Training for TrainingApi {
             covey_training::submit(&self.context, &caller, &id, spec).await?
         };
         let warnings = self.warnings(&caller, &job.spec).await;
-        Ok(Response::new(v1::Job {
-            warnings,
-            ..job.into()
-        }))
+        // A repeated submission returns the existing job with its results.
+        let visible = self.masked_job(&caller, job, &pii_policy).await?;
+        Ok(Response::new(v1::Job { warnings, ..visible }))
     }
 
     async fn get_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {

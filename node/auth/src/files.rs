@@ -18,7 +18,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::registry::Artifact;
+use covey_state::registry::{Artifact, ModelVersion};
 use covey_state::{Key, RequestId};
 use futures::stream::{BoxStream, StreamExt as _};
 
@@ -131,6 +131,11 @@ impl FileAccess {
         let needed = [(Action::Read, Object::named(ObjectKind::Model, from))];
         self.authorizer
             .authorize(&self.requester, self.caller.request_id, &needed)
+    }
+
+    /// Whether a version's example files have PII that the caller may not read.
+    pub fn hides_examples(&self, version: &ModelVersion) -> bool {
+        !self.pii_policy.hidden_in_examples(version).is_empty()
     }
 
     /// Whether the caller may register Python code as a version of this model.

@@ -153,10 +153,10 @@ impl PiiPolicy {
         })
     }
 
-    /// The hidden inputs whose example values are in a version's verification rows.
-    pub fn hidden_in_verification(&self, version: &ModelVersion) -> Vec<String> {
+    /// The hidden inputs whose example values are in a version's verification rows or imported drift reference.
+    pub fn hidden_in_examples(&self, version: &ModelVersion) -> Vec<String> {
         let spec = &version.spec;
-        if spec.verification.is_none() || !self.can_hide() {
+        if spec.example_files().is_empty() || !self.can_hide() {
             return Vec::new();
         }
         let mut provenance = Provenance::of_version(&version.model, spec);

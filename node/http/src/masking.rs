@@ -131,9 +131,12 @@ pub fn dataset(manifest: DatasetManifest, personal: Vec<String>) -> v1::DatasetM
 /// Masks a model version. The files of a model trained here contain input categories and bounds, so they are restricted like
 /// training sets.
 pub fn version(mut version: ModelVersion, hidden: HiddenInModel, pii_policy: &PiiPolicy) -> v1::ModelVersion {
-    if !pii_policy.hidden_in_verification(&version).is_empty() {
-        let rows = version.spec.verification.as_ref().map(|it| it.file);
-        version.spec.artifacts.retain(|file| Some(file.digest) != rows);
+    if !pii_policy.hidden_in_examples(&version).is_empty() {
+        let examples = version.spec.example_files();
+        version
+            .spec
+            .artifacts
+            .retain(|file| !examples.contains(&file.digest));
     }
     if hidden.label.is_some() {
         version.spec.classes.clear();

@@ -51,6 +51,14 @@ impl Transfer {
         if spec.verification.take_if(is_withheld).is_some() {
             print_notice("the verification rows hold PII that you may not read, so they are not copied");
         }
+        let has_profile = spec
+            .artifacts
+            .iter()
+            .any(|file| file.sha256 == spec.profile_sha256);
+        if !has_profile && !spec.profile_sha256.is_empty() {
+            spec.profile_sha256.clear();
+            print_notice("the drift reference holds PII that you may not read, so it is not copied");
+        }
         let existing = all_versions(&to, model).await.map_err(in_destination)?;
         let existing = existing.into_iter().find(|version| is_copy(version, &spec));
         let is_new = existing.is_none();

@@ -60,13 +60,8 @@ impl FileAccess {
             .hidden_in_model(&self.context, &self.caller, version)
             .await?;
         let mut hidden = hidden.into_columns();
-        if version
-            .spec
-            .verification
-            .as_ref()
-            .is_some_and(|it| it.file == file.digest)
-        {
-            hidden.extend(self.pii_policy.hidden_in_verification(version));
+        if version.spec.example_files().contains(&file.digest) {
+            hidden.extend(self.pii_policy.hidden_in_examples(version));
         }
         Ok(unless_hidden(model, &hidden))
     }

@@ -95,6 +95,7 @@ pub(super) async fn upload(FileRequest(request): FileRequest, body: Body) -> Mlf
 pub(super) async fn version_files(
     context: &Context,
     caller: &Caller,
+    access: &FileAccess,
     (model, number): (&str, u64),
 ) -> Result<BTreeMap<String, File>, MlflowError> {
     let version = registry::version(context, caller, model, number).await?;
@@ -110,13 +111,16 @@ pub(super) async fn version_files(
             );
         }
     }
-    // Clients download every file, but the verification rows may hold PII that the caller cannot read.
-    let hidden = version.spec.verification.as_ref().map(|it| it.file);
+    // Clients download every file, but the example files may hold PII that the caller cannot read.
+    let hidden = match access.hides_examples(&version) {
+        true => version.spec.example_files(),
+        false => version.spec.verification.iter().map(|it| it.file).collect(),
+    };
     for file in version
         .spec
         .artifacts
         .into_iter()
-        .filter(|it| Some(it.digest) != hidden)
+        .filter(|it| !hidden.contains(&it.digest))
     {
         files.insert(url_decode(&file.name)?, File::Stored(file));
     }
@@ -127,6 +131,7 @@ pub(super) async fn version_files(
 pub(super) async fn file(
     context: &Context,
     caller: &Caller,
+    access: &FileAccess,
     artifact_path: &ArtifactPath,
 ) -> Result<File, MlflowError> {
     match artifact_path {
@@ -134,7 +139,7 @@ pub(super) async fn file(
             covey_tracking::file(context, caller, id, path).await?.content,
         )),
         ArtifactPath::Version { model, number, path } => {
-            let mut files = version_files(context, caller, (model, *number)).await?;
+            let mut files = version_files(context, caller, access, (model, *number)).await?;
             let missing = || MlflowError::not_found(format!("No such artifact: '{path}'"));
             files.remove(path).ok_or_else(missing)
         }
@@ -148,7 +153,7 @@ async fn send_file(
     access: &FileAccess,
     artifact_path: ArtifactPath,
 ) -> Result<Response, MlflowError> {
-    let file = file(context, caller, &artifact_path).await?;
+    let file = file(context, caller, access, &artifact_path).await?;
     let owner = match artifact_path {
         ArtifactPath::Run { id, path } => Key::RunFile(id, path),
         ArtifactPath::Version { model, number, .. } => Key::ModelVersion(model, number),
@@ -264,7 +269,7 @@ pub(super) async fn entries(
     Ok(match directory {
         ArtifactPath::Run { id, path } => covey_tracking::files(context, caller, &id, &path).await?,
         ArtifactPath::Version { model, number, path } => {
-            let files = version_files(context, caller, (&model, number)).await?;
+            let files = version_files(context, caller, &request.files, (&model, number)).await?;
             children(
                 files.iter().map(|(path, file)| (path.as_str(), file.bytes())),
                 &path,

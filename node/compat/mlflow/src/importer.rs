@@ -79,7 +79,7 @@ pub(super) async fn status(request: MlflowRequest) -> MlflowResult {
     let (ArtifactPath::Run { path, .. } | ArtifactPath::Version { path, .. }) = &artifact_path;
     let is_dir = path.is_empty() || !files::entries(&request, artifact_path.clone()).await?.is_empty();
     if !is_dir {
-        files::file(&request.context, &request.caller, &artifact_path).await?;
+        files::file(&request.context, &request.caller, &request.files, &artifact_path).await?;
     }
     Ok(Reply::new(&json!({"is_dir": is_dir})))
 }
