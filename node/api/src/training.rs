@@ -9,6 +9,7 @@ use covey_http::admission::Guard;
 use covey_http::masking::{self, HiddenInJob};
 use covey_proto::v1;
 use covey_proto::v1::training_server::Training;
+use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -251,8 +252,11 @@ impl Training for TrainingApi {
             files.audit_denied_dataset(&request.dataset);
             return Err(hidden_dataset_error(&request.dataset).into());
         }
-        let evaluation = covey_training::evaluate_dataset(&self.context, &caller, &request, &manifest);
-        Ok(Response::new(evaluation.await?))
+        let context = &self.context;
+        let evaluation = covey_training::evaluate_dataset(context, &caller, &request, &manifest).await?;
+        let model = registry::version(context, &caller, &evaluation.model, evaluation.version).await?;
+        let hidden = pii_policy.hidden_in_model(context, &caller, &model).await?;
+        Ok(Response::new(masking::evaluation(evaluation, &hidden)))
     }
 }
 

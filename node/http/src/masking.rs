@@ -172,6 +172,14 @@ pub fn report(
     report
 }
 
+/// An evaluation of a version. Its per-class metrics name the version's classes, whatever the labels of the dataset are.
+pub fn evaluation(mut evaluation: v1::Evaluation, hidden: &HiddenInModel) -> v1::Evaluation {
+    if hidden.label.is_some() {
+        remove_class_metrics(&mut evaluation.metrics);
+    }
+    evaluation
+}
+
 /// The metadata of a deployment. The classes of a hidden label are numbered instead of named.
 pub async fn served_model(
     context: &Context,
