@@ -213,7 +213,7 @@ async fn require_project_support(client: &Client) -> Result<(), CliError> {
         return Ok(());
     };
     let mut projects = client.in_project(ALL_PROJECTS).projects();
-    match projects.list_projects(v1::ListProjectsRequest {}).await {
+    match projects.list_projects(v1::ListProjectsRequest::default()).await {
         Err(status) if status.code() == tonic::Code::Unimplemented => Err(CliError::rejected(
             format!("project `{project}` cannot be used, because the node does not support projects"),
             "upgrade the cluster, or omit --project and COVEY_PROJECT",

@@ -35,7 +35,8 @@ CHECKED = {
 EFFECTIVE = {
     "PutNamespaceRequest": "name home survive groups regions",
     "Regions": "names",
-    "Project": "name description namespace locations created_at_micros",
+    "Project": "name description namespace locations created_at_micros quota",
+    "Quota": "requests_per_second bytes_per_second in_flight stored_rows running_jobs",
     "Share": "view projects",
     "Entity": "name description join_keys namespace owner tags",
     "JoinKey": "name data_type",

@@ -1,4 +1,4 @@
-//! `covey cost`: resource usage by model, view, training set and team, and idle resources.
+//! `covey cost`: resource usage by model, view, training set, team and project, and idle resources.
 
 mod prices;
 
@@ -8,6 +8,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, metric_json, number, print_json, print_line, print_notice};
 use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::Node;
+use covey_state::project::DEFAULT_PROJECT;
 use indicatif::HumanBytes;
 use serde_json::{Value as Json, json};
 
@@ -18,8 +19,10 @@ use crate::access::Access;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     covey cost\n  \
+    covey cost --project risk\n  \
     covey cost --prices prices.yaml\n\n\
-    Usage is measured since each node's last start. Storage figures are current.")]
+    Reports the selected project, or else all projects that you may describe. Usage is counted since each\n\
+    object was created. Storage figures are current.")]
 pub struct Cost {
     /// YAML price list for estimating the monthly cost, with the keys `cpu_hour`, `stored_gib_month`,
     /// `moved_gib` and `million_requests`
@@ -38,6 +41,13 @@ impl Cost {
         let total: Option<f64> = prices.map(|prices| teams.iter().map(|team| prices.per_month(team)).sum());
         let objects = listing(&objects, &["kind", "name", "team"], prices, output);
         let teams = listing(&teams, &["kind", "name"], prices, output);
+        // A cluster without projects needs no table for them.
+        let has_projects = reply.projects.iter().any(|it| it.name != DEFAULT_PROJECT);
+        let projects = match has_projects || output == Output::Json {
+            true => with_rest(&reply.projects),
+            false => Vec::new(),
+        };
+        let projects = listing(&projects, &["kind", "name"], prices, output);
         let mut idle = Listing::new(&["idle", "why"]);
         for each in &reply.idle {
             idle.row([each.object.as_str().into(), each.why.as_str().into()]);
@@ -47,12 +57,13 @@ impl Cost {
             print_json(&json!({
                 "objects": objects.json(),
                 "teams": teams.json(),
+                "projects": projects.json(),
                 "per_month": total,
                 "idle": idle.json(),
                 "nodes": nodes.json(),
             }));
         } else {
-            let listings = [objects, teams, idle, nodes].into_iter();
+            let listings = [objects, teams, projects, idle, nodes].into_iter();
             let tables: Vec<String> = listings
                 .filter(|each| !each.is_empty())
                 .map(|each| each.table())
@@ -88,7 +99,7 @@ fn listing(costs: &[v1::Cost], key_columns: &[&str], prices: Option<Prices>, out
     };
     let mut listing = Listing::new(&titles);
     for cost in costs {
-        let usage = cost.counted.unwrap_or_default();
+        let usage = cost.total.or(cost.counted).unwrap_or_default();
         let names = [&cost.kind, &cost.name, &cost.team].map(|name| Json::from(name.as_str()));
         let values = [
             metric_json(usage.processor_seconds, output),
@@ -129,7 +140,7 @@ fn missing_data_notice(node: &Node) -> Option<String> {
     let name = &node.node;
     if !node.answered {
         return Some(format!(
-            "node {name} is unreachable or runs an earlier release: its usage is missing, and nothing is reported as idle"
+            "node {name} is unreachable or runs an earlier release: its storage and latest usage are missing, and nothing is reported as idle"
         ));
     }
     (node.weighing() == v1::Weighing::Unspecified)

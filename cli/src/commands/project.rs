@@ -5,6 +5,7 @@ use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, ti
 use covey_client::Client;
 use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
+use covey_state::project::Quota;
 
 use crate::access::Access;
 
@@ -16,7 +17,7 @@ pub enum Project {
         after_help = "Examples:\n  covey project list\n\nCreate projects with `kind: Project` and `covey apply`."
     )]
     List,
-    /// Show a project, and the views that it shares and receives
+    /// Show a project, its quota and usage, and the views that it shares and receives
     #[command(after_help = "Examples:\n  covey project show risk")]
     Show {
         /// Name of the project
@@ -59,7 +60,7 @@ impl Project {
 /// The projects that the caller may know of. The client's own project need not exist.
 pub(crate) async fn list(client: &Client) -> Result<Vec<v1::Project>, CliError> {
     let mut projects = client.in_project(ALL_PROJECTS).projects();
-    let reply = projects.list_projects(v1::ListProjectsRequest {}).await?;
+    let reply = projects.list_projects(v1::ListProjectsRequest::default()).await?;
     Ok(reply.into_inner().projects)
 }
 
@@ -91,7 +92,12 @@ pub(crate) async fn unshare(client: &Client, view: &str) -> Result<(), tonic::St
 }
 
 async fn show(client: &Client, name: &str, output: Output) -> Result<(), CliError> {
-    let found = list(client).await?.into_iter().find(|it| it.name == name);
+    let (mut projects, usage_of) = (client.in_project(ALL_PROJECTS).projects(), name.to_owned());
+    let reply = projects
+        .list_projects(v1::ListProjectsRequest { usage_of })
+        .await?
+        .into_inner();
+    let found = reply.projects.into_iter().find(|it| it.name == name);
     let project = found.ok_or_else(|| {
         let message = format!("project `{name}` does not exist, or you may not describe it");
         CliError::rejected(message, "see `covey project list`")
@@ -100,6 +106,7 @@ async fn show(client: &Client, name: &str, output: Output) -> Result<(), CliErro
     for share in shares(&client.in_project(name)).await? {
         listing.row([share.view.into(), share.projects.into()]);
     }
+    let quota = quota_listing(project.quota.unwrap_or_default(), reply.usage);
     let card = Card::default()
         .with("project", project.name)
         .with("description", project.description)
@@ -107,13 +114,33 @@ async fn show(client: &Client, name: &str, output: Output) -> Result<(), CliErro
         .with("locations", project.locations)
         .with("created", timestamp_json(project.created_at_micros));
     match output {
-        Output::Table if listing.is_empty() => card.print(output),
         Output::Table => {
             card.print(output);
-            print_line("");
-            listing.print(output);
+            for table in [quota, listing].into_iter().filter(|it| !it.is_empty()) {
+                print_line("");
+                table.print(output);
+            }
         }
-        Output::Json => card.with("shares", listing.json()).print(output),
+        Output::Json => card
+            .with("quota", quota.json())
+            .with("shares", listing.json())
+            .print(output),
     }
     Ok(())
+}
+
+/// The limits that are set or whose usage is known. Request rates are counted per node, and not reported.
+fn quota_listing(quota: v1::Quota, usage: Option<v1::QuotaUsage>) -> Listing {
+    let mut listing = Listing::new(&["quota", "used", "limit"]);
+    for (name, limit) in Quota::from(quota).named() {
+        let used = match name {
+            "stored_rows" => usage.map(|it| it.stored_rows),
+            "running_jobs" => usage.map(|it| it.running_jobs),
+            _ => None,
+        };
+        if used.is_some() || limit.is_some() {
+            listing.row([name.into(), used.into(), limit.into()]);
+        }
+    }
+    listing
 }

@@ -20,6 +20,7 @@ impl ClientCommand {
             | Self::Project(_)
             | Self::Login(_) => true,
             Self::Top(_) | Self::Doctor(_) => access.explicit_project().is_none(),
+            Self::Cost(_) => access.selected_project().is_none(),
             Self::Auth(it) => !matches!(it, auth::Auth::CanI { .. }),
             _ => false,
         };

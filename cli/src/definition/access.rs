@@ -89,7 +89,8 @@ impl TryFrom<RoleDefinition> for v1::Role {
     }
 }
 
-fn limit(max: Option<NonZeroU64>) -> u64 {
+/// A limit in the API, where 0 means none.
+pub(super) fn limit(max: Option<NonZeroU64>) -> u64 {
     max.map_or(0, NonZeroU64::get)
 }
 

@@ -1,12 +1,14 @@
 //! YAML definitions of projects and shares. They are normalized, so that a definition compares equal to the stored object.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 
 use covey_proto::v1;
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use super::access::limit;
 use super::source::empty_is_default;
 
 /// `kind: Project`.
@@ -21,6 +23,19 @@ pub(super) struct ProjectDefinition {
     namespace: Option<String>,
     #[serde(default, deserialize_with = "empty_is_default")]
     locations: Vec<String>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    quota: QuotaDefinition,
+}
+
+/// An omitted field means no limit.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct QuotaDefinition {
+    requests_per_second: Option<NonZeroU64>,
+    bytes_per_second: Option<NonZeroU64>,
+    in_flight: Option<NonZeroU64>,
+    stored_rows: Option<NonZeroU64>,
+    running_jobs: Option<NonZeroU64>,
 }
 
 /// `kind: Share`.
@@ -36,11 +51,19 @@ pub(super) struct ShareDefinition {
 impl From<ProjectDefinition> for v1::Project {
     fn from(project: ProjectDefinition) -> Self {
         let namespace = project.namespace.filter(|name| !name.is_empty());
+        let quota = v1::Quota {
+            requests_per_second: limit(project.quota.requests_per_second),
+            bytes_per_second: limit(project.quota.bytes_per_second),
+            in_flight: limit(project.quota.in_flight),
+            stored_rows: limit(project.quota.stored_rows),
+            running_jobs: limit(project.quota.running_jobs),
+        };
         Self {
             name: project.name,
             description: project.description,
             namespace: namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned()),
             locations: project.locations,
+            quota: Some(quota).filter(|it| *it != v1::Quota::default()),
             ..Self::default()
         }
     }
@@ -70,6 +93,7 @@ mod tests {
             panic!("{objects:?}")
         };
         assert_eq!(project.namespace, "default");
+        assert_eq!(project.quota, None);
         assert_eq!(share.projects, ["ads", "web"]);
     }
 }

@@ -20,7 +20,7 @@ use super::{BenchOptions, HistoryOptions, run};
                   covey bench age --binary covey-0.1.0"
 )]
 pub struct Bench {
-    /// Benchmark to run: predict, serving, scaling, features, history, use-cases, trees, training, training-job, tracking, monitoring, consensus, failover, idle, growth, overload, memory, age, distance, restart, groups or entities
+    /// Benchmark to run: predict, serving, projects, scaling, features, history, use-cases, trees, training, training-job, tracking, monitoring, consensus, failover, idle, growth, overload, memory, age, distance, restart, groups or entities
     #[arg(required_unless_present = "all")]
     name: Option<String>,
     /// Run all benchmarks in sequence

@@ -68,9 +68,10 @@ pub struct BenchOptions {
 }
 
 /// The names of the benchmarks.
-const NAMES: [&str; 22] = [
+const NAMES: [&str; 23] = [
     "predict",
     "serving",
+    "projects",
     "scaling",
     "features",
     "history",
@@ -140,6 +141,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
     Ok(match name {
         "predict" => with_owned_names(predict::measure().await?),
         "serving" => serving::measure().await?,
+        "projects" => with_owned_names(serving::projects::measure().await?),
         "scaling" => scaling::measure().await?,
         "features" => features::measure().await?,
         "history" => history::measure(options.binary.clone(), &options.history).await?,

@@ -10,6 +10,7 @@ pub(super) mod http;
 mod interference;
 mod load;
 mod node;
+pub(super) mod projects;
 mod rows;
 pub(super) mod target;
 

@@ -21,7 +21,7 @@ from .catalog import (
 from .data import Dataset, Gate, Grid, NegativeSampling, Pipeline, Predict, Schedule, Search, Spine, Training
 from .labels import LabelPolicy, Quality
 from .monitor import DriftReference, Monitor
-from .projects import Project, Share
+from .projects import Project, Quota, Share
 from .retrieval import Nearest, Retrieval
 from .rights import Grant, Limits, Role, RoleBinding
 from .serving import (
@@ -87,6 +87,7 @@ __all__ = [
     "Predict",
     "Project",
     "Quality",
+    "Quota",
     "Retrieval",
     "Role",
     "RoleBinding",

@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 
 from ..arguments import Normalized
 from ..wire import projects_pb2
+from .rights import Limits
+
+
+@dataclass(frozen=True, kw_only=True)
+class Quota(Limits):
+    """Limits that a project's callers share. `stored_rows` and `running_jobs` are cluster-wide."""
+
+    running_jobs: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,11 +29,17 @@ class Project(Normalized):
     description: str = ""
     namespace: str = "default"
     locations: Sequence[str] = ()
+    quota: Quota | None = None
 
     def wire(self) -> projects_pb2.Project:
         """Converts this definition to its protobuf message."""
+        limits = asdict(self.quota) if self.quota else {}
         return projects_pb2.Project(
-            name=self.name, description=self.description, namespace=self.namespace, locations=self.locations
+            name=self.name,
+            description=self.description,
+            namespace=self.namespace,
+            locations=self.locations,
+            quota=projects_pb2.Quota(**limits) if any(limits.values()) else None,
         )
 
 

@@ -61,11 +61,7 @@ impl Node {
 
     /// Imports the model at this path under a new name, with the features of this service, and deploys it.
     async fn serve(&self, name: &str, service: Option<&str>, model: &Path) -> Result<()> {
-        let mut inputs: Vec<String> = (0..rows::FEATURES)
-            .map(|position| format!("measures__{}", rows::feature(position)))
-            .collect();
-        inputs.push("distance".to_owned());
-        let inputs = inputs.join(",");
+        let inputs = model_inputs();
         let mut import = vec!["model", "import", name, "--inputs", &inputs];
         import.extend(service.iter().flat_map(|service| ["--service", *service]));
         import.push("--file");
@@ -107,12 +103,21 @@ impl Node {
     }
 }
 
+/// The value of `--inputs` for the model.
+pub(super) fn model_inputs() -> String {
+    let mut inputs: Vec<String> = (0..rows::FEATURES)
+        .map(|position| format!("measures__{}", rows::feature(position)))
+        .collect();
+    inputs.push("distance".to_owned());
+    inputs.join(",")
+}
+
 fn split_args(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
 /// A view with the features of a place, and the service that reads them.
-fn definition() -> String {
+pub(super) fn definition() -> String {
     let columns: String = (0..rows::FEATURES)
         .map(|position| format!("  - {{name: {}, type: float64}}\n", rows::feature(position)))
         .collect();
