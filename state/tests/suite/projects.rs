@@ -1,6 +1,7 @@
 //! Projects: qualified names, references, shares and deletion. `roles` covers authorization.
 
 mod roles;
+mod usage;
 
 use covey_state::access::{AccessCommand, ObjectKind, RoleBinding, Rules, TokenSpec};
 use covey_state::catalog::{Entity, FeatureService, FeatureView, Removable, ViewSelection};

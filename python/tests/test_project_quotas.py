@@ -1,0 +1,169 @@
+"""A project's quota and cost report cover all its callers, and survive a restart."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+import pytest
+from test_changes import CARDS, deploy_first_version, wait_until
+from test_project_scope import Caller
+
+import covey
+from covey.node import Node
+from covey.node import run as run_node
+
+CARD = covey.Entity(name="card", join_keys={"id": "int64"})
+
+
+@dataclass
+class Cluster:
+    """A node that requires authentication. Its port may change in a restart."""
+
+    directory: Path
+    node: Node
+    tokens: dict[str, str]
+
+    def caller(self, name: str) -> Caller:
+        return Caller(self.node.endpoint, self.tokens[name])
+
+    def add_project(self, name: str, quota: covey.Quota | None = None) -> Caller:
+        self.set_quota(name, quota)
+        self.tokens[name] = self.caller("root").create_token(name, "engineer", name).token
+        return self.caller(name)
+
+    def set_quota(self, name: str, quota: covey.Quota | None) -> None:
+        with self.caller("root").connect() as root:
+            root.apply(covey.Project(name=name, locations=[str(self.directory / "lake")], quota=quota))
+
+    def quota(self, name: str) -> dict[str, tuple[int | None, int | None]]:
+        shown = json.loads(self.caller(name).run("project", "show", name, "--output", "json"))
+        return {row["quota"]: (row["used"], row["limit"]) for row in shown["quota"]}
+
+    def restart(self) -> None:
+        self.node.stop()
+        self.node = start_node(self.directory)
+        self.wait_until_ready()
+
+    def wait_until_ready(self) -> None:
+        wait_until(lambda: self.caller("root").send("covey.v1.Registry/ListModels", {})[0] == 200)
+
+
+def start_node(directory: Path) -> Node:
+    options = ["--allow-source", str(directory / "lake")]
+    return run_node(directory / "node", port=None, stays=False, options=options)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    directory = tmp_path_factory.mktemp("quotas")
+    (directory / "lake").mkdir()
+    running = Cluster(directory, start_node(directory), {})
+    try:
+        # Credentials are ignored until authentication is enabled.
+        running.tokens["root"] = f"covey_{bytes(32).hex()}"
+        running.wait_until_ready()
+        running.tokens["root"] = running.caller("root").create_token("root", "admin").token
+        running.caller("root").run("auth", "enable")
+        yield running
+    finally:
+        running.node.stop()
+
+
+def push(team: covey.Client, ids: range) -> None:
+    team.push("cards", pd.DataFrame({"id": ids, "cap": 1.0, "age": 3}), event_time="2025-01-01")
+
+
+def is_accepted(team: covey.Client, ids: range) -> bool:
+    try:
+        push(team, ids)
+    except covey.StateError:
+        return False
+    return True
+
+
+def costs(caller: Caller, *options: str) -> dict[str, Any]:
+    """The lines of the report, by kind and name."""
+    report = json.loads(caller.run("cost", "--output", "json", *options))
+    return {f"{line['kind']}/{line['name']}": line for line in report["objects"] + report["projects"]}
+
+
+def test_stored_rows_are_limited_until_erased_or_deleted_also_after_a_restart(cluster: Cluster) -> None:
+    with cluster.add_project("small", covey.Quota(stored_rows=30)).connect() as team:
+        team.apply(CARD, CARDS)
+        push(team, range(20))
+    cluster.restart()
+    assert cluster.quota("small")["stored_rows"] == (20, 30)
+    with cluster.caller("small").connect() as team:
+        with pytest.raises(covey.StateError, match=r"project `small` is at 20 rows.*`stored_rows` of 30"):
+            push(team, range(20, 31))
+        push(team, range(20, 30))
+        with covey.connect(cluster.node.endpoint, token=cluster.tokens["root"], project="small") as root:
+            assert not is_accepted(root, range(30, 31))
+            root.erase({"id": [1, 2]})
+        assert cluster.quota("small")["stored_rows"] == (28, 30)
+        wait_until(lambda: is_accepted(team, range(30, 32)))
+        team.delete("view", "cards")
+        team.apply(CARDS)
+    assert cluster.quota("small")["stored_rows"] == (0, 30)
+    assert costs(cluster.caller("small"))["view/small.cards"]["requests"] == 0
+
+
+def test_a_source_waits_for_a_higher_quota_which_no_member_can_set(cluster: Cluster) -> None:
+    member, lake = cluster.add_project("fed", covey.Quota(stored_rows=2)), cluster.directory / "lake"
+    rows = "".join(f"{number},100,3,2025-01-01T00:00:00Z\n" for number in range(3))
+    (lake / "rows.csv").write_text(f"id,cap,age,event_time\n{rows}")
+    with member.connect() as team:
+        team.apply(CARD, CARDS, covey.Source(name="lake", view="cards", address=str(lake), every="1s"))
+    wait_until(lambda: "quota `stored_rows` of 2" in json.dumps(member.call("Sources/ListSources")))
+    assert cluster.quota("fed")["stored_rows"] == (0, 2)
+    admin = cluster.caller("root").create_token("fed-admin", "admin", "fed")
+    admin.fails(403, "Projects/ApplyProject", project={"name": "fed", "locations": [str(lake)]})
+    cluster.set_quota("fed", covey.Quota(stored_rows=3))
+    wait_until(lambda: cluster.quota("fed")["stored_rows"] == (3, 3))
+
+
+def test_callers_share_the_request_rate_in_every_scope(cluster: Cluster) -> None:
+    first, root = cluster.add_project("slow"), cluster.caller("root")
+    second = replace(root.create_token("slow-2", "viewer", "slow"), project="*")
+    cluster.set_quota("slow", covey.Quota(requests_per_second=1))
+
+    def is_rejected_after_first() -> bool:
+        first.send("covey.v1.Features/GetCatalog", {})
+        status, text = second.send("covey.v1.Features/GetCatalog", {})
+        return status != 200 and "project `slow`, which uses all of its quota `requests_per_second`" in text
+
+    # Each caller alone would be admitted, because neither has made a request yet.
+    assert is_rejected_after_first()
+    for _ in range(3):
+        root.call("Features/GetCatalog")
+    cluster.set_quota("slow", None)
+    assert not is_rejected_after_first()
+
+
+def test_costs_are_reported_by_project_and_survive_a_restart(cluster: Cluster) -> None:
+    with cluster.add_project("marker").connect() as team:
+        team.apply(CARD, CARDS)
+        push(team, range(5))
+    with cluster.add_project("risk", covey.Quota(running_jobs=1)).connect() as team:
+        deploy_first_version(team)
+        for number in range(3):
+            team.predict("risk", {"id": [number], "amount": [5.0]})
+    cluster.caller("marker").call("Projects/ShareView", share={"view": "cards", "projects": ["risk"]})
+    # No report has been requested since the predictions, so the shutdown must store them.
+    cluster.restart()
+    root = cluster.caller("root")
+    viewer = root.create_token("risk-viewer", "viewer", "risk")
+    own, everything = costs(viewer), costs(root)
+    assert own["model/risk.risk"]["requests"] == everything["model/risk.risk"]["requests"] == 3
+    assert own["project/risk"]["requests"] == everything["project/risk"]["requests"] > 3
+    assert everything["project/marker"]["requests"] == 1
+    assert set(everything) - set(own) >= {"rest/", "view/marker.cards"}
+    assert set(costs(root, "--project", "risk")) == set(own)
+    for project in ("", "*", "default"):
+        assert "marker" not in json.dumps(replace(viewer, project=project).call("Cluster/GetCosts"))
+    assert cluster.quota("risk")["running_jobs"] == (0, 1)
