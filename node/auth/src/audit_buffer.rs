@@ -113,7 +113,7 @@ async fn flush_events(context: &Context, buffer: &AuditBuffer) {
             "audit buffer is full; dropped records of denials or reads"
         );
     }
-    let mut by_group: BTreeMap<GroupId, Vec<(Event, (RequestId, u64))>> = BTreeMap::new();
+    let mut by_group: BTreeMap<GroupId, Vec<_>> = BTreeMap::new();
     for (event, counted) in events {
         let name = event.object.name.as_deref();
         let group = name.map_or(GroupId::CONTROL, |name| context.groups.group_of_name(name));

@@ -201,8 +201,8 @@ pub async fn run_jobs(context: Context) {
 /// Claims the oldest unclaimed job that this node can run, if any.
 async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
-    let (catalog, mut scans) = (context.control.current(), Vec::new());
     let scanner = caller.clone().with_deadline(Instant::now() + SCAN_TIMEOUT);
+    let (catalog, mut scans) = (context.control.current(), Vec::new());
     for group in groups.data_groups() {
         if catalog.is_inside(groups.node(), catalog.regions_of_group(group)) {
             let from = Key::OpenJob(String::new());

@@ -92,7 +92,6 @@ struct Stage<'a> {
 impl Stage<'_> {
     /// The position of a view and one bucket for each slice, at least once for each view.
     async fn read(&self) -> Result<Vec<(usize, Vec<Bucket>)>, Failure> {
-        let ctx = self.build.ctx;
         let ranges = Arc::new(self.key_ranges().await?);
         let (spool, count) = (Spool::new(self.build), self.slices.len());
         let mut producers = Vec::new();

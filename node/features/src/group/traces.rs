@@ -13,7 +13,6 @@ use covey_state::entity::EntityKey;
 use covey_state::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::{ServedColumn, ServedRows};
-use covey_state::receipt::Receipt;
 use covey_state::record::DeadLetter;
 use covey_state::retrieval::POSITION_COLUMN;
 use covey_state::row::{Columns, RowVersion};
