@@ -142,13 +142,11 @@ impl DeploymentRecord {
 }
 
 impl Command {
-    /// Whether the command may give or consume an approval, so that its sender must be distinguished from the approver.
+    /// Whether the command may give or consume a deployment's approval, so that its sender must be distinguished from the approver.
     pub const fn involves_approval(&self) -> bool {
         matches!(
             self,
-            Self::SetAlias { .. }
-                | Self::Protect(_)
-                | Self::Approval(_)
+            Self::Approval(_)
                 | Self::PutDeployment(_)
                 | Self::Rollout(..)
                 | Self::Remove(Removable::Deployment, _)

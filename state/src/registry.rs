@@ -62,9 +62,6 @@ pub struct Approval {
     /// The approver.
     #[n(1)]
     pub by: String,
-    /// See [`crate::audit::Origin::creators`].
-    #[cbor(n(2), skip_if = "Vec::is_empty")]
-    pub creators: Vec<String>,
 }
 
 /// A change to an alias's protection.

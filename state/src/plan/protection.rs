@@ -36,25 +36,12 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Plan
                 let key = Key::ModelVersion(name.clone(), number);
                 draft.require::<ModelVersion>(&key, "version", &format!("{name}/{number}"))?;
             }
-            let (by, creators) = (draft.by.to_owned(), draft.creators.to_vec());
-            protection.approval = Some(Approval {
-                version,
-                by,
-                creators,
-            });
+            let by = draft.by.to_owned();
+            protection.approval = Some(Approval { version, by });
         }
     }
     draft.put(Key::Model(name.clone()), model);
     Ok(CommandOutput::Done)
-}
-
-/// Whether the sender is another person than the approver, whose token has these creators. A token and its creator are one person.
-pub(super) fn is_second_person(draft: &Draft<'_>, approver: &str, creators: &[String]) -> bool {
-    let is_related = approver == draft.by
-        || creators.iter().any(|creator| creator == draft.by)
-        || draft.creators.iter().any(|creator| creator == approver);
-    // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
-    draft.is_from_client && !is_related
 }
 
 /// Consumes the approval for an alias move, and returns the approver; `None` if the alias is not protected.
@@ -66,9 +53,9 @@ pub(super) fn consume_approval(
     let Some(Protection { approval }) = model.protected.get_mut(alias) else {
         return Ok(None);
     };
-    let is_valid = |pending: &Approval| {
-        pending.version == version && is_second_person(draft, &pending.by, &pending.creators)
-    };
+    // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
+    let is_valid =
+        |pending: &Approval| pending.version == version && pending.by != draft.by && draft.is_from_client;
     let Some(approval) = approval.take().filter(is_valid) else {
         let (name, target) = (
             &model.name,

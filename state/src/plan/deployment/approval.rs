@@ -11,7 +11,6 @@ use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{ensure, wrong_state};
 use crate::plan::project;
-use crate::plan::protection::is_second_person;
 use crate::record::Record;
 use crate::rollout::RolloutChange;
 use crate::state_reader::Fault;
@@ -137,4 +136,13 @@ fn protected_alias(draft: &Draft<'_>, record: &DeploymentRecord) -> Result<Optio
         }
     }
     Ok(None)
+}
+
+/// Whether the sender is another person than the approver, whose token has these creators. A token and its creator are one person.
+fn is_second_person(draft: &Draft<'_>, approver: &str, creators: &[String]) -> bool {
+    let is_related = approver == draft.by
+        || creators.iter().any(|creator| creator == draft.by)
+        || draft.creators.iter().any(|creator| creator == approver);
+    // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
+    draft.is_from_client && !is_related
 }
