@@ -205,7 +205,7 @@ pub enum Key {
     Project(String),
     /// Control: the projects that a view is shared with.
     Share(String),
-    /// Control: marks the name of a deleted project, so that its remaining records do not pass to the default project.
+    /// Control: the first group of a deleted project's home. Its remaining records stay there, and do not pass to the default project.
     DeletedProject(String),
     /// Control: marks an alias as protected: model, alias. See [`crate::approval`].
     ProtectedAlias(String, String),

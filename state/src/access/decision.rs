@@ -336,7 +336,12 @@ impl Rules {
 
     /// Whether a project with this name was deleted, and not created again.
     pub fn is_deleted_project(&self, name: &str) -> bool {
-        self.ownership.deleted.contains(name)
+        self.ownership.deleted.contains_key(name)
+    }
+
+    /// The deleted projects by name, each with the number of the first group of its home, which keeps its remaining records.
+    pub fn former_homes(&self) -> &BTreeMap<String, u64> {
+        &self.ownership.deleted
     }
 
     /// The project that owns an object. The prefix of a job ID or experiment name counts only if such a project exists or was

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a role held in a project allows nothing on another project's objects, except to read a view that is shared with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::{Action, Object, ObjectKind, Role, is_built_in, is_wildcard, matches};
@@ -16,7 +16,8 @@ use crate::state_reader::{Fault, StateReader};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ownership {
     pub(super) projects: BTreeMap<String, Project>,
-    pub(super) deleted: BTreeSet<String>,
+    /// The number of the first group in the home of each deleted project.
+    pub(super) deleted: BTreeMap<String, u64>,
     /// Shares by view.
     pub(super) shares: BTreeMap<String, Share>,
     /// The shared views of each entity.
@@ -49,8 +50,8 @@ impl Ownership {
                     views.push(name.clone());
                     found.shares.insert(name, *share);
                 }
-                (Key::DeletedProject(name), _) => {
-                    found.deleted.insert(name);
+                (Key::DeletedProject(name), Record::Number(first)) => {
+                    found.deleted.insert(name, first);
                 }
                 _ => return ControlFlow::Break(()),
             }
@@ -65,7 +66,7 @@ impl Ownership {
         let is_qualifier = match kind {
             _ if prefix == DEFAULT_PROJECT && local == "*" => true,
             ObjectKind::Job | ObjectKind::Experiment => {
-                self.projects.contains_key(prefix) || self.deleted.contains(prefix)
+                self.projects.contains_key(prefix) || self.deleted.contains_key(prefix)
             }
             ObjectKind::Column => !prefix.contains("__"),
             _ => true,

@@ -178,7 +178,7 @@ fn reserve_name(draft: &mut Draft<'_>, project: &Project) -> Result<(), PlanErro
 
 fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
     check_own_name(name)?;
-    require(draft, name)?;
+    let project: Project = draft.require(&Key::Project(name.to_owned()), "project", &abbreviate(name))?;
     let contents = contents(draft, name)?;
     if !contents.is_empty() {
         return Err(used_by("project", name, contents, "delete those first").into());
@@ -187,7 +187,9 @@ fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
         draft.delete(key);
     }
     draft.delete(Key::Project(name.to_owned()));
-    draft.put(Key::DeletedProject(name.to_owned()), Record::Marker);
+    // The namespace can be deleted and its name reused, but its groups remain.
+    let home = namespace::require_ready(draft, &project.namespace)?.span;
+    draft.put(Key::DeletedProject(name.to_owned()), Record::Number(home.first));
     Ok(())
 }
 

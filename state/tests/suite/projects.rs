@@ -309,8 +309,11 @@ fn namespace_of_a_project_cannot_change_or_be_deleted() {
     assert_rejected(&mut world, project("risk"), "cannot change");
     let deletion = Command::Lifecycle(LifecycleCommand::Delete(Deletion::Namespace("europe".to_owned())));
     assert_rejected(&mut world, deletion.clone(), "used by project `risk`");
-    for command in [delete("risk"), deletion, project("risk")] {
+    // Erasure and garbage collection must still find the jobs and logs that the project has left in group 3.
+    for command in [delete("risk"), deletion] {
         world.execute(command).unwrap();
+        assert_eq!(rules(&world).former_homes().get("risk"), Some(&3));
     }
+    world.execute(project("risk")).unwrap();
     assert!(!rules(&world).is_deleted_project("risk"));
 }

@@ -1,7 +1,7 @@
 //! Project homes and their regions, according to this copy of the catalog.
 //!
-//! A project's home is its namespace, whose first groups store its named objects. A name whose prefix is not a known project belongs to
-//! the default project.
+//! A project's home is its namespace, whose first groups store its named objects. A deleted project keeps its home, so that
+//! its remaining jobs and logs are still erased, expired and repaired. A name with any other prefix belongs to the default project.
 
 use std::collections::BTreeSet;
 
@@ -26,9 +26,17 @@ impl ControlState {
 
     /// The namespace that stores the object with this name; `None` before the cluster was created.
     pub fn home_of(&self, name: &str) -> Option<&Namespace> {
-        let project = self.qualifier(name);
-        self.namespaces
-            .get(project.map_or(DEFAULT_NAMESPACE, |project| project.namespace.as_str()))
+        if let Some(project) = self.qualifier(name) {
+            return self.namespaces.get(project.namespace.as_str());
+        }
+        let former = self.access.rules.former_homes();
+        match name
+            .split_once(SEPARATOR)
+            .and_then(|(prefix, _)| former.get(prefix))
+        {
+            Some(first) => self.namespace_of(GroupId::new(*first)),
+            None => self.namespaces.get(DEFAULT_NAMESPACE),
+        }
     }
 
     /// The namespaces that store named objects, each once.
@@ -36,6 +44,10 @@ impl ControlState {
         let mut names = BTreeSet::from([DEFAULT_NAMESPACE]);
         for project in self.access.rules.projects() {
             names.insert(project.namespace.as_str());
+        }
+        for first in self.access.rules.former_homes().values() {
+            let home = self.namespace_of(GroupId::new(*first));
+            names.extend(home.map(|home| home.name.as_str()));
         }
         names
             .into_iter()
