@@ -169,9 +169,7 @@ fn list(directory: &Path, keys: &Keys, output: Output) -> Result<(), CliError> {
     let mut outcome = Ok(());
     let all = Backup::all(directory)?;
     for backup in &all {
-        let previous = all
-            .iter()
-            .find(|previous| backup.manifest.continues.as_ref() == Some(&previous.name));
+        let previous = all.iter().find(|previous| backup.continues_from(previous));
         let [from, until] = [previous.unwrap_or(backup), backup]
             .map(|entry| timestamp_json(entry.manifest.cut_micros.unwrap_or(0)));
         let manifest = match backup.authenticate(keys) {

@@ -13,6 +13,7 @@ use axum::routing::get;
 use covey_membership::report::certificate_expires_at;
 use covey_proto::openapi;
 use covey_runtime::error::chain;
+use covey_state::project::DEFAULT_PROJECT;
 use covey_tls::{Callers, Identity};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -209,10 +210,12 @@ async fn metrics_page(State(admission): State<AdmissionControl>, request: Reques
     context.metrics.signals.record_scrape();
     let expires_at = certificate_expires_at(&context.config) / 1_000_000;
     context.metrics.certificate_expires_at.set(expires_at);
-    match context
-        .metrics
-        .listed_text(|kind, name| visibility.lists(kind, name))
-    {
+    // Scraping roles from before projects have only `describe cluster`.
+    let sees_default = visibility.sees_cluster();
+    match context.metrics.listed_text(|kind, name| {
+        let is_default = sees_default && visibility.rules().project_of(kind, name) == DEFAULT_PROJECT;
+        visibility.covers(kind, name) && (is_default || visibility.describes(kind, name))
+    }) {
         Ok(text) => ([(CONTENT_TYPE, METRICS_FORMAT)], text).into_response(),
         Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, chain(&failure)).into_response(),
     }

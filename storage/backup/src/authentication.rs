@@ -1,7 +1,7 @@
 //! Authenticates the manifests of encrypted backups.
 //!
-//! The MAC covers the backup's name and every field of its manifest, and so the hashes of all files and log pages and the range of
-//! its restore points. Release 0.2 ignores it.
+//! The MAC covers every field of the manifest, and so the backup's original name, the hashes of all files and log pages and the
+//! range of its restore points. Release 0.2 ignores it.
 //!
 //! Invariant: removing the MAC does not turn a backup into one of release 0.2, because its group chunks are marked
 //! (`encryption.rs`) and cannot be read through a manifest without a MAC.
@@ -16,7 +16,7 @@ use crate::{Backup, BackupError, Manifest};
 /// What is known about the origin of a manifest that is not evidently forged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authenticity {
-    /// A holder of the key wrote it, under this name.
+    /// A holder of the key wrote it.
     Authenticated,
     /// It has a MAC whose key was not given.
     Unchecked,
@@ -25,7 +25,7 @@ pub enum Authenticity {
 }
 
 impl Backup {
-    /// Checks the manifest with these keys. Fails if it was modified, or belongs to another backup.
+    /// Checks the manifest with these keys. Fails if it was modified.
     pub fn authenticate(&self, keys: &Keys) -> Result<Authenticity, BackupError> {
         let forged = |reason: &str| {
             BackupError::rejected(
@@ -33,7 +33,7 @@ impl Backup {
                     "the manifest of backup `{}` failed authentication: {reason}",
                     self.name
                 ),
-                "restore its original name and `backup.json`, or use another backup",
+                "restore its original `backup.json`, or use another backup",
             )
         };
         match (&self.manifest.key, &self.manifest.mac) {
@@ -45,7 +45,7 @@ impl Backup {
             (Some(key), Some(mac)) if keys.verifies(key, &self.authenticated_bytes(), mac) => {
                 Ok(Authenticity::Authenticated)
             }
-            (Some(_), Some(_)) => Err(forged("it was modified, or the backup was renamed")),
+            (Some(_), Some(_)) => Err(forged("it was modified")),
         }
     }
 
@@ -74,7 +74,7 @@ impl Backup {
             mac: None,
             ..self.manifest.clone()
         };
-        serde_json::to_vec(&(&self.name, unsigned)).expect("a manifest always serializes")
+        serde_json::to_vec(&unsigned).expect("a manifest always serializes")
     }
 
     /// Whether an encrypted backup was written with a MAC. This reads one chunk; [`Self::read`] checks each of the others.
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn modified_renamed_or_downgraded_manifest_is_rejected() {
+    fn modified_or_downgraded_manifest_is_rejected() {
         let root = tempfile::tempdir().unwrap();
         let original = backup(root.path(), Authenticity::Authenticated);
         assert_eq!(original.authenticate(&keys()), Ok(Authenticity::Authenticated));
@@ -163,7 +163,7 @@ mod tests {
         );
         assert_eq!(original.find_problems(&|_| {}), Vec::<String>::new());
         let changes: [fn(&mut Backup); 5] = [
-            |backup| backup.name = "two".to_owned(),
+            |backup| backup.manifest.begun_at = "2099-01-01T00:00:00Z".to_owned(),
             |backup| backup.manifest.cut_micros = Some(1),
             |backup| backup.manifest.groups.clear(),
             |backup| backup.manifest.key = None,

@@ -199,7 +199,7 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
         && cut_micros.is_some()
     {
         match writer.continue_from(source, &earlier).await? {
-            true => continues = Some(earlier.name),
+            true => continues = Some(earlier.original_name()),
             false => source.notice(
                 "the logs do not reach back to the previous backup, so point-in-time restore between the two is not possible",
             ),
@@ -264,13 +264,18 @@ fn check_blobs_exist(backup: &Backup) -> Result<(), CreateError> {
 
 impl Request<'_> {
     fn name(&self) -> String {
-        let begun_at = format_timestamp(self.begun_at.micros());
-        let seconds = begun_at.split('.').next().unwrap_or_default();
-        // Some file systems do not allow colons in names.
-        let time = seconds.trim_end_matches('Z').replace(':', "-");
-        match &self.scheduled {
-            Some((_, due)) => format!("{time}Z{SCHEDULE_SEPARATOR}{}", due.schedule),
-            None => format!("{time}Z"),
-        }
+        let due = self.scheduled.as_ref().map(|(_, due)| due);
+        name_of(&format_timestamp(self.begun_at.micros()), due)
+    }
+}
+
+/// The name of a new backup that begins at this time, in RFC 3339.
+pub(crate) fn name_of(begun_at: &str, scheduled: Option<&Occurrence>) -> String {
+    let seconds = begun_at.split('.').next().unwrap_or_default();
+    // Some file systems do not allow colons in names.
+    let time = seconds.trim_end_matches('Z').replace(':', "-");
+    match scheduled {
+        Some(due) => format!("{time}Z{SCHEDULE_SEPARATOR}{}", due.schedule),
+        None => format!("{time}Z"),
     }
 }

@@ -78,7 +78,7 @@ pub struct Manifest {
     /// The run of a schedule that wrote it. `None` for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<Occurrence>,
-    /// HMAC-SHA256 of the backup's name and all other fields, hexadecimal. `None` without a key, and before release 0.3.
+    /// HMAC-SHA256 of all other fields, hexadecimal. `None` without a key, and before release 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
 }
@@ -221,7 +221,25 @@ impl Backup {
                 backups.push(Self::load(store, root, name)?);
             }
         }
+        backups.sort_by_cached_key(Self::original_name);
         Ok(backups)
+    }
+
+    /// The name that it was created with. Backups are ordered and linked by this one, so renaming one changes neither.
+    fn original_name(&self) -> String {
+        match self.manifest.begun_at.ends_with('Z') {
+            true => create::name_of(&self.manifest.begun_at, self.manifest.scheduled.as_ref()),
+            false => self.name.clone(),
+        }
+    }
+
+    /// Whether its logs begin at the snapshots of `earlier`.
+    pub fn continues_from(&self, earlier: &Self) -> bool {
+        // Release 0.2 records the name that `earlier` had at the time.
+        let is_named = |name: &String| {
+            *name == earlier.original_name() || (self.manifest.mac.is_none() && *name == earlier.name)
+        };
+        self.manifest.continues.as_ref().is_some_and(is_named)
     }
 
     /// Whether the backup with this name is in `root`.

@@ -38,9 +38,7 @@ impl RestorePoint {
     pub fn between(root: &Path, at: Timestamp, keys: Keys) -> Result<Self, BackupError> {
         let all = Backup::all(root)?;
         let spans = all.iter().filter_map(|next| {
-            let base = all
-                .iter()
-                .find(|base| next.manifest.continues.as_ref() == Some(&base.name))?;
+            let base = all.iter().find(|base| next.continues_from(base))?;
             Some((base.manifest.cut_micros?..=next.manifest.cut_micros?, base, next))
         });
         let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
@@ -60,7 +58,7 @@ impl RestorePoint {
     /// The backups in the same directory that are newer than the base, oldest first.
     pub fn newer_backups(&self) -> Result<Vec<Backup>, BackupError> {
         let mut all = Backup::all_in(&self.base.store, &self.base.root)?;
-        all.retain(|backup| backup.name > self.base.name);
+        all.retain(|backup| backup.original_name() > self.base.original_name());
         Ok(all)
     }
 

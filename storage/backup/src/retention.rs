@@ -49,10 +49,12 @@ pub fn prune(root: &Path, keys: &Keys, retention: &Retention<'_>) -> Result<Vec<
 }
 
 fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>) -> BTreeSet<&'a str> {
+    // A renamed backup or a copy counts as a manual one.
     let due = |backup: &Backup| {
-        backup
+        let due = backup
             .manifest
-            .due_micros(retention.cluster_id, retention.schedule)
+            .due_micros(retention.cluster_id, retention.schedule);
+        due.filter(|_| backup.name == backup.original_name())
     };
     let (mut own, mut kept): (Vec<&Backup>, Vec<&Backup>) =
         all.iter().partition(|backup| due(backup).is_some());
@@ -142,6 +144,16 @@ mod tests {
         all[0].manifest.cut_micros = Some(10);
         all[1].manifest.cut_micros = Some(20);
         assert_eq!(deleted(&all, 1, 99), "0 2");
+    }
+
+    #[test]
+    fn renamed_backup_neither_expires_nor_displaces_another() {
+        let mut all = backups(&[10, 20, 30, 40]);
+        for renamed in [0, 2] {
+            all[renamed].manifest.begun_at = "2026-01-01T00:00:00Z".to_owned();
+        }
+        assert_eq!(deleted(&all, 2, 99), "");
+        assert_eq!(deleted(&all, 1, 99), "1");
     }
 
     #[test]
