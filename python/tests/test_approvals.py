@@ -154,6 +154,14 @@ def test_a_rollout_is_aborted_by_one_person_and_promoted_by_two(team: Team) -> N
     wait_until(lambda: version(team, "staged") == 2)
 
 
+def test_a_token_moves_an_alias_that_its_creator_approved(team: Team) -> None:
+    protect(team, "released")
+    team.boss.approve_alias("released", "live", 2)
+    token = team.cli("boss", "token create release --role engineer")["token"]
+    cli(team.local, "model", "alias", "set", "released", "live", "2", "--token", token)
+    wait_until(lambda: version(team, "released") == 2)
+
+
 def test_an_unprotected_member_alias_does_not_move_alone(team: Team) -> None:
     for _ in range(2):
         register(team.boss, "backup", alias="live")

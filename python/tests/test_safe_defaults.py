@@ -71,18 +71,27 @@ def test_manifest_is_checked_if_the_key_is_given(node: Shell) -> None:
         ("edited", {"cut_micros": 1}),
         ("stripped", {"mac": None}),
         ("downgraded", {"mac": None, "cluster_version": 2}),
-        ("renamed", {}),
+        ("redated", {"begun_at": "2099-01-01T00:00:00Z"}),
     ],
 )
 def test_changed_manifest_is_rejected(node: Shell, name: str, changes: dict[str, object]) -> None:
     node.run(f"cp -r vault {name}")
     (path,) = (node.directory / name).glob("*/backup.json")
     path.write_text(json.dumps(json.loads(path.read_text()) | changes))
-    if not changes:
-        path.parent.rename(path.parent.with_name("2099-01-01T00-00-00Z"))
     for command in (f"backup verify {name}", f"backup list {name}", f"restore {name} --data-dir never"):
         assert "failed authentication" in node.run(f"covey {command} {KEY}", code=1)
     assert not (node.directory / "never").exists()
+
+
+def test_renamed_backup_is_authentic_and_keeps_its_place(node: Shell) -> None:
+    node.run("cp -r vault renamed")
+    (path,) = (node.directory / "renamed").glob("*/backup.json")
+    path.parent.rename(path.parent.with_name("before-upgrade"))
+    node.wait_for(f"covey backup create renamed {KEY} >/dev/null 2>&1 && echo written || true", "written")
+    older, newer = node.json(f"covey backup list renamed {KEY}")
+    assert (older["backup"], older["manifest"]) == ("before-upgrade", "authenticated")
+    assert newer["manifest"] == "authenticated"
+    node.run(f"covey restore renamed/before-upgrade {KEY} --data-dir earlier --key-file disk.key")
 
 
 def test_swapped_files_are_detected(node: Shell) -> None:
