@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_changes import CAPS, CARDS, cli, deploy_first_version
+from test_changes import CAPS, cli, deploy_first_version
 
 import covey
 from covey.node import find_binary
@@ -150,22 +150,6 @@ def test_metrics_omit_other_projects(teams: Teams) -> None:
     assert 'deployment="risk.risk"' in own
     assert f"{MARKER}.risk" not in own
     assert f'deployment="{MARKER}.risk"' in everything
-
-
-def test_cluster_wide_scraping_role_gets_the_default_project_only(teams: Teams) -> None:
-    grant = {"actions": ["describe"], "kinds": ["cluster"], "names": ["*"]}
-    teams.root.call("Access/ApplyRole", role={"name": "scraper", "grants": [grant]})
-    with teams.root.connect() as root:
-        entity = covey.Entity(name="card", join_keys={"id": "int64"})
-        root.apply(entity, CARDS)
-        root.push("cards", CAPS, event_time="2024-12-01")
-        status, text = teams.root.create_token("scraper", "scraper").send("metrics")
-        root.delete("view", "cards")
-        root.delete("entity", "card")
-    assert status == 200
-    assert 'view="cards"' in text
-    assert f"{MARKER}." not in text
-    assert 'view="cards"' not in teams.risk.send("metrics")[1]
 
 
 def test_responses_have_the_names_of_the_selected_project(teams: Teams) -> None:
@@ -303,3 +287,16 @@ def test_a_shared_view_is_in_the_catalog_and_its_dependents_stay_hidden(teams: T
     assert status != 200
     assert "(hidden)" in text
     assert "borrowed" not in text
+
+
+def test_cluster_wide_scraping_role_gets_the_default_project_only(teams: Teams) -> None:
+    grant = {"actions": ["describe"], "kinds": ["cluster"], "names": ["*"]}
+    teams.root.call("Access/ApplyRole", role={"name": "scraper", "grants": [grant]})
+    with teams.root.connect() as root:
+        deploy_first_version(root)
+        root.predict("risk", {"id": [1], "amount": [5.0]})
+    status, text = teams.root.create_token("scraper", "scraper").send("metrics")
+    assert status == 200
+    assert 'deployment="risk"' in text
+    assert f"{MARKER}.risk" not in text
+    assert 'deployment="risk"' not in teams.risk.send("metrics")[1]
