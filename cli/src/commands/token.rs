@@ -66,6 +66,7 @@ impl Token {
                     project: token_project(access)?,
                     ..v1::CreateTokenRequest::default()
                 };
+                crate::access::require_projects(&client, &request.project).await?;
                 let token = client.access().create_token(request).await?.into_inner();
                 card(&token).with("token", secret.reveal()).print(access.output);
                 print_notice("save the token now: it is not shown again");

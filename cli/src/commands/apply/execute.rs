@@ -268,6 +268,7 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
             Ok(Some(0))
         }
         Object::RoleBinding(binding) => {
+            crate::access::require_projects(client, &binding.project).await?;
             let binding = Some(binding.clone());
             let request = v1::ApplyRoleBindingRequest { binding };
             client.access().apply_role_binding(request).await?;
