@@ -199,6 +199,10 @@ def _apply_access(definition: Project | Share | Role | RoleBinding) -> Plan[None
         case Role():
             yield from effects.call(api.APPLY_ROLE, access.ApplyRoleRequest(role=definition.wire()))
         case RoleBinding():
+            if definition.project:
+                # An older node would grant the role cluster-wide. A denial shows that it has projects.
+                with contextlib.suppress(PermissionDeniedError):
+                    yield from projects.require_projects(definition.project)
             yield from effects.call(
                 api.APPLY_ROLE_BINDING, access.ApplyRoleBindingRequest(binding=definition.wire())
             )

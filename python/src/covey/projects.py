@@ -25,6 +25,11 @@ def require_support() -> Plan[None]:
     project = (yield from effects.access()).project
     if project in (None, "default", ALL_PROJECTS):
         return
+    yield from require_projects(str(project))
+
+
+def require_projects(project: str) -> Plan[None]:
+    """Rejects a node from before projects, which would ignore the name of this one."""
     try:
         yield from effects.call(api.LIST_PROJECTS, projects_pb2.ListProjectsRequest())
     except UnsupportedError:
