@@ -403,11 +403,11 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::SuppressPushesRequest>,
     ) -> Result<Response<v1::SuppressPushesReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let mut entities = request.into_inner().entities;
         self.unpack(&caller, "entities", &mut entities)?;
         let entities = TableRows::from_wire("entities", entities.unwrap_or_default())?;
-        erasure::suppression::suppress_pushes(&self.ctx, &caller, &entities).await?;
+        erasure::suppression::suppress_pushes(&self.ctx, &caller, &entities, &visibility).await?;
         Ok(Response::new(v1::SuppressPushesReply {}))
     }
 
@@ -415,11 +415,11 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::RemoveSuppressionsRequest>,
     ) -> Result<Response<v1::RemoveSuppressionsReply>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
         let mut entities = request.into_inner().entities;
         self.unpack(&caller, "entities", &mut entities)?;
         let entities = TableRows::from_wire("entities", entities.unwrap_or_default())?;
-        let removed = erasure::suppression::remove(&self.ctx, &caller, &entities).await?;
+        let removed = erasure::suppression::remove(&self.ctx, &caller, &entities, &visibility).await?;
         Ok(Response::new(v1::RemoveSuppressionsReply { removed }))
     }
 

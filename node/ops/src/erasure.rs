@@ -14,6 +14,7 @@ mod examples;
 mod exports;
 mod jobs;
 mod lineage;
+mod lookups;
 mod models;
 mod predictions;
 mod purge;
@@ -94,16 +95,10 @@ pub async fn erase(
     options: Options,
     visibility: &Visibility,
 ) -> Result<v1::EraseEntitiesReply, Failure> {
-    if caller.lists_all_projects() {
-        // A role that is limited to the default project has been authorized only for that one.
-        for kind in ALTERED_KINDS {
-            visibility.require(Action::Alter, Object::all(kind))?;
-        }
-    }
+    let project = authorized_project(caller, visibility, &ALTERED_KINDS)?;
     // An erasure must search the home of every project.
     let catalog = ctx.groups.sync_catalog(caller).await?;
     check_cluster(catalog.version(), options)?;
-    let project = (!caller.lists_all_projects()).then(|| caller.scope().project());
     let target = Target::resolve(&catalog, entities, project)
         .map_err(|failure| ctx.control.adjust_not_found(failure))?;
     let run = Run {
@@ -118,6 +113,22 @@ pub async fn erase(
     let reply = erase_everywhere(&run).await?;
     suppression::complete(ctx, caller, &hashes).await?;
     Ok(reply)
+}
+
+/// The project of a request; `None` if it covers all, for which the caller must be allowed to alter these kinds cluster-wide.
+fn authorized_project<'a>(
+    caller: &'a Caller,
+    visibility: &Visibility,
+    kinds: &[ObjectKind],
+) -> Result<Option<&'a str>, Failure> {
+    if !caller.lists_all_projects() {
+        return Ok(Some(caller.scope().project()));
+    }
+    // A role that is limited to the default project has been authorized only for that one.
+    for kind in kinds {
+        visibility.require(Action::Alter, Object::all(*kind))?;
+    }
+    Ok(None)
 }
 
 /// Erases entities of the caller's project that are on the suppression list already, and keeps their rows after the cutoffs.

@@ -93,6 +93,8 @@ impl Erase {
             false => client.features().erase_entities(request).await?,
         };
         print(reply.get_ref(), Mode::Erased, output);
+        // A new backup would hold the entities too.
+        check_rewrites(reply.get_ref())?;
         match backups {
             Some(backups) => backups.run(client).await,
             None => {
@@ -102,6 +104,16 @@ impl Erase {
                 Ok(())
             }
         }
+    }
+}
+
+fn check_rewrites(reply: &v1::EraseEntitiesReply) -> Result<(), CliError> {
+    match reply.failed_rewrites {
+        0 => Ok(()),
+        count => Err(CliError::rejected(
+            format!("training set versions that could not be rewritten still hold the entities ({count})"),
+            "backups are unchanged; repeat the erasure, or omit --rewrite-datasets to erase these versions whole",
+        )),
     }
 }
 
@@ -177,5 +189,23 @@ fn print_nodes(reply: &v1::EraseEntitiesReply) {
             "files on {} may still contain the data; they are purged automatically ten minutes after the node is back: {}",
             node.node, node.obstacle
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::ExitCode;
+
+    use super::*;
+
+    #[test]
+    fn failed_rewrite_fails_the_command() {
+        let mut reply = v1::EraseEntitiesReply {
+            left: vec!["a model".to_owned()],
+            ..v1::EraseEntitiesReply::default()
+        };
+        assert_eq!(check_rewrites(&reply), Ok(()));
+        reply.failed_rewrites = 1;
+        assert_eq!(check_rewrites(&reply).unwrap_err().exit_code(), ExitCode::from(1));
     }
 }

@@ -19,6 +19,7 @@ use super::columns::{KeyFile, RowFilter};
 use super::contents::{self, CHAINED, NO_REVISION};
 use super::datasets::DatasetFindings;
 use super::lineage::{KeyColumns, has_key};
+use super::lookups::Lookups;
 use super::{Finding, Report, Run};
 
 /// Whether a batch prediction's files contain the entities.
@@ -35,7 +36,7 @@ pub(super) async fn erase(
     sets: &DatasetFindings,
     report: &mut Report,
 ) -> Result<BTreeSet<String>, Failure> {
-    let mut affected = BTreeSet::new();
+    let (mut affected, mut lookups) = (BTreeSet::new(), Lookups::default());
     for (_, record) in run.ctx.groups.list(run.caller, Key::Job(String::new())).await? {
         let Record::Job(job) = record else { continue };
         let Some(batch) = &job.spec.batch else { continue };
@@ -57,7 +58,7 @@ pub(super) async fn erase(
             affected.extend(is_reached.then(|| job.id.clone()));
             continue;
         }
-        let reason = match search(run, (&job, batch), set).await {
+        let reason = match search(run, (&job, batch), set, &mut lookups).await {
             Ok(Outcome::Absent) => continue,
             Ok(Outcome::Present) if job.state.is_final() => {
                 let (group, id) = (run.ctx.groups.group_of_name(&job.id), job.id.clone());
@@ -85,6 +86,7 @@ async fn search(
     run: &Run<'_>,
     (job, batch): (&Job, &BatchPrediction),
     set: Option<Finding>,
+    lookups: &mut Lookups,
 ) -> Result<Outcome, Failure> {
     let set = match set {
         Some(Finding::ErasedEarlier) => search_erased_set(run, job).await?,
@@ -113,7 +115,7 @@ async fn search(
     for names in &columns.identifying(run.target, project) {
         filters.push(RowFilter::entities(run.target, names));
     }
-    if file.has_row(run, &filters).await? {
+    if file.has_row(run, &filters).await? || has_lookup(run, (job, batch), &file, lookups).await? {
         return Ok(Outcome::Present);
     }
     for names in &columns.related {
@@ -131,6 +133,32 @@ async fn search(
         _ => find_doubt(run, (job, batch), (&file, &columns), set),
     };
     Ok(doubt.map_or(Outcome::Absent, |doubt| Outcome::Possible(doubt.to_owned())))
+}
+
+/// Whether a chained lookup leads from a row of the input to the entities.
+async fn has_lookup(
+    run: &Run<'_>,
+    (job, batch): (&Job, &BatchPrediction),
+    file: &KeyFile,
+    lookups: &mut Lookups,
+) -> Result<bool, Failure> {
+    if batch.raw {
+        return Ok(false);
+    }
+    let mut filters = Vec::new();
+    for service in pinned_services(run, job, batch) {
+        let Ok(definitions) = run.catalog.definitions(service) else {
+            continue;
+        };
+        for names in KeyColumns::of_service(run.target, &definitions).bound {
+            // A training set has the key that the lookup found.
+            let is_recorded = !job.spec.dataset.is_empty() && file.has(&names);
+            if !is_recorded && names.iter().any(|name| is_lookup_key(name)) {
+                filters.extend(lookups.requests(run, &definitions, &names).await?);
+            }
+        }
+    }
+    file.has_row(run, &filters).await
 }
 
 /// Why a file without the entities' keys may have predictions or features of them.
@@ -165,16 +193,21 @@ fn version<'a>(run: &'a Run<'_>, job: &Job, batch: &BatchPrediction) -> Option<&
     })
 }
 
-/// The columns of the service revisions that a job and its model version have pinned.
-fn pinned_columns(run: &Run<'_>, job: &Job, batch: &BatchPrediction) -> Vec<KeyColumns> {
+/// The service revisions that a job and its model version have pinned.
+fn pinned_services<'a>(run: &'a Run<'_>, job: &Job, batch: &'a BatchPrediction) -> Vec<ServiceRef<'a>> {
     let own = batch
         .service
         .as_ref()
         .map(|it| ServiceRef::pinned(&it.name, Some(it.revision)));
-    let services = own
+    own.into_iter()
+        .chain(version(run, job, batch).and_then(VersionSpec::pinned_service))
+        .collect()
+}
+
+/// The columns of the [`pinned_services`].
+fn pinned_columns(run: &Run<'_>, job: &Job, batch: &BatchPrediction) -> Vec<KeyColumns> {
+    pinned_services(run, job, batch)
         .into_iter()
-        .chain(version(run, job, batch).and_then(VersionSpec::pinned_service));
-    services
         .filter_map(|service| run.lineage.columns_of(service))
         .collect()
 }

@@ -168,7 +168,7 @@ fn marks(filters: &[RowFilter], batch: &RecordBatch) -> Result<Vec<bool>, BoxErr
 }
 
 /// Finds a column as the readers of uploaded files do: by its exact name, or else ignoring case and surrounding spaces.
-fn position(columns: &[String], name: &str) -> Option<usize> {
+pub(super) fn position(columns: &[String], name: &str) -> Option<usize> {
     let exact = columns.iter().position(|column| column == name);
     exact.or_else(|| {
         columns

@@ -1,6 +1,6 @@
 //! Determines from recorded lineage which columns of a stored object identify the entities.
 //!
-//! Invariant: a column that the lineage attributes only to another entity identifies none of them, whatever its name.
+//! Invariant: a column that the lineage attributes only to another join key identifies none of them, whatever its name.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,9 @@ pub(super) struct KeyColumns {
     pub(super) bound: Aliases,
     /// Columns that may refer to the entities, but by which none of their views was read. A match is reported, and not erased.
     pub(super) related: Aliases,
-    /// The columns by which the views of other entities were read.
+    /// The columns that are their join keys within the composite key of another entity of their project.
+    parts: Aliases,
+    /// The columns by which views were read as other join keys.
     claimed: BTreeSet<String>,
 }
 
@@ -55,12 +57,19 @@ impl KeyColumns {
         for candidate in candidates {
             all.related.extend(candidate.related.iter().cloned());
             all.claimed.extend(candidate.claimed.iter().cloned());
-            for names in &candidate.bound {
-                let disputes = |other: &Self| !other.bound.contains(names) && other.claims(names);
-                match candidates.iter().any(disputes) {
-                    true => all.related.insert(names.clone()),
-                    false => all.bound.insert(names.clone()),
-                };
+            for (own, agreed) in [
+                (&candidate.bound, &mut all.bound),
+                (&candidate.parts, &mut all.parts),
+            ] {
+                for names in own {
+                    let disputes = |other: &Self| {
+                        !other.bound.contains(names) && !other.parts.contains(names) && other.claims(names)
+                    };
+                    match candidates.iter().any(disputes) {
+                        true => all.related.insert(names.clone()),
+                        false => agreed.insert(names.clone()),
+                    };
+                }
             }
         }
         all
@@ -81,27 +90,40 @@ impl KeyColumns {
             self.bound.insert(target.names.iter().map(key_name).collect());
             return;
         }
-        self.claimed
-            .extend(view.join_keys.iter().map(|key| key_name(&key.name)));
+        let is_own_project = target.has_project(project_of(&view.definition.entity));
+        let is_key = |name: &String| view.join_keys.iter().any(|key| key.name == *name);
+        // Within a project, join keys of the same name are the same key.
+        for key in &view.join_keys {
+            if !is_own_project || !target.names.contains(&key.name) {
+                self.claimed.insert(key_name(&key.name));
+            }
+        }
+        if is_own_project && target.names.iter().all(is_key) {
+            self.parts.insert(target.names.iter().map(key_name).collect());
+        }
         let column = |name: &String| {
-            if view.join_keys.iter().any(|key| key.name == *name) {
+            if is_key(name) {
                 return Some(key_name(name));
             }
             view.definition.column_position(name)?;
             Some(selection.map_or_else(|| name.clone(), |selection| selection.name_of(name)))
         };
-        if target.has_project(project_of(&view.definition.entity)) {
+        if is_own_project {
             self.related
                 .extend(target.names.iter().map(column).collect::<Option<Vec<String>>>());
         }
     }
 
     /// The columns that identify the entities in an object of this project. Within the entities' own project, these include columns
-    /// with the names of their join keys that the lineage does not attribute, such as the inputs of a model without a service.
+    /// that are named like their join keys or an alias, and that the lineage does not attribute, such as the inputs of a model without
+    /// a service.
     pub(super) fn identifying(&self, target: &Target, project: &str) -> Aliases {
         let mut found = self.bound.clone();
-        if target.has_project(project) && !self.claims(&target.names) {
-            found.insert(target.names.clone());
+        found.extend(self.parts.iter().cloned());
+        if target.has_project(project) {
+            let aliases = target.aliases.get(project).into_iter().flatten();
+            let named = aliases.chain([&target.names]);
+            found.extend(named.filter(|names| !self.claims(names)).cloned());
         }
         found
     }
@@ -250,13 +272,18 @@ mod tests {
 
     #[test]
     fn same_name_for_another_entity_identifies_nothing() {
-        let (foreign, composite) = (
-            columns(&[("ads.weather", "origin")]),
-            columns(&[("routes", "origin")]),
-        );
+        let foreign = columns(&[("ads.weather", "origin")]);
         assert!(foreign.identifying(&airport(), "default").is_empty() && foreign.related.is_empty());
-        assert!(composite.identifying(&airport(), "default").is_empty());
-        assert_eq!(composite.related, aliases(&["origin"]));
+    }
+
+    #[test]
+    fn part_of_a_composite_key_identifies_the_entity() {
+        let composite = KeyColumns::agreed(&[columns(&[("routes", "origin")])]);
+        assert_eq!(composite.identifying(&airport(), "default"), aliases(&["origin"]));
+        assert_eq!(
+            columns(&[("routes", "hub")]).identifying(&airport(), "ads"),
+            aliases(&["hub"])
+        );
         let both = columns(&[("routes", "origin"), ("weather", "origin")]);
         assert_eq!(both.identifying(&airport(), "default"), aliases(&["origin"]));
     }

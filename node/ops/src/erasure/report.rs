@@ -30,6 +30,8 @@ pub(super) struct Report {
     positions: BTreeMap<GroupId, u64>,
     /// The added training set versions.
     rewritten: Vec<v1::RewrittenDataset>,
+    /// The number of training set versions that still hold the entities, because they could not be rewritten.
+    pub(super) failed_rewrites: u64,
     /// Objects that hold or may hold the entities' data.
     pub(super) left: Descriptions,
     /// Places that cannot be searched.
@@ -156,6 +158,7 @@ impl Report {
             nodes,
             unsearched: self.unsearched.into_lines(),
             rewritten: self.rewritten,
+            failed_rewrites: self.failed_rewrites,
         }
     }
 

@@ -45,6 +45,7 @@ pub(super) async fn replace(
                     chain(&failure)
                 );
                 datasets::leave(run, &original, &reason, report);
+                report.failed_rewrites += 1;
             }
         }
         let is_due = versions.is_empty() || batch.len() == REWRITES_MAX || chunks >= CHUNKS_PER_COMMAND;

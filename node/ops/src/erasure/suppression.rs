@@ -8,7 +8,8 @@ mod search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use covey_features::group::{KeyLayout, key_to_string};
+use covey_auth::Visibility;
+use covey_features::group::KeyLayout;
 use covey_features::suppression::{header, list, replicate};
 use covey_membership::admin::fresh_catalog;
 use covey_proto::v1;
@@ -17,10 +18,11 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::access::ObjectKind;
 use covey_state::catalog::{Entity, InstalledView, JoinKey};
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::output::CommandOutput;
-use covey_state::project::{Scope, project_of};
+use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
 use covey_state::suppression::{
     HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel,
 };
@@ -29,7 +31,10 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use uuid::Uuid;
 
 use self::search::Wanted;
+use super::{Target, authorized_project};
 
+/// The kinds of objects that a change of entries needs the permission to alter.
+const ALTERED_KINDS: [ObjectKind; 2] = [ObjectKind::Entity, ObjectKind::View];
 /// The size of an exported chunk.
 const CHUNK_BYTES: usize = 1 << 20;
 /// The maximum number of entities per request, and per erasure of an import.
@@ -87,46 +92,54 @@ pub(super) async fn complete(ctx: &Context, caller: &Caller, hashes: &[Digest]) 
     Ok(())
 }
 
-/// Adds entities of the caller's project to the list so that their old rows are also dropped from pushes. It erases nothing.
-pub async fn suppress_pushes(ctx: &Context, caller: &Caller, entities: &TableRows) -> Result<(), Failure> {
-    check_size(entities)?;
-    let entities = declared(
-        &fresh_catalog(ctx, caller).await?,
-        caller.scope().project(),
-        entities,
-    )?;
-    record(ctx, caller, &entities, SuppressionLevel::Pushes)
+/// Adds entities of the request's projects to the list so that their old rows are also dropped from pushes. It erases nothing.
+pub async fn suppress_pushes(
+    ctx: &Context,
+    caller: &Caller,
+    entities: &TableRows,
+    visibility: &Visibility,
+) -> Result<(), Failure> {
+    let project = authorized_project(caller, visibility, &ALTERED_KINDS)?;
+    let catalog = fresh_catalog(ctx, caller).await?;
+    let target = Target::resolve(&catalog, entities, project)?;
+    record(ctx, caller, &target.entities, SuppressionLevel::Pushes)
         .await
         .map(drop)
 }
 
-/// Removes the entries of the caller's project with these join keys, one entity in each row. Returns their number.
-pub async fn remove(ctx: &Context, caller: &Caller, entities: &TableRows) -> Result<u64, Failure> {
+/// Removes the entries of the request's projects with these join keys, one entity in each row. Returns their number.
+pub async fn remove(
+    ctx: &Context,
+    caller: &Caller,
+    entities: &TableRows,
+    visibility: &Visibility,
+) -> Result<u64, Failure> {
+    let project = authorized_project(caller, visibility, &ALTERED_KINDS)?;
     check_size(entities)?;
     let Some(stored) = header(ctx, caller, GroupId::CONTROL).await? else {
         return Ok(0);
     };
-    let (project, mut hashes) = (caller.scope().project(), Vec::new());
+    let catalog = fresh_catalog(ctx, caller).await?;
+    let mut projects = BTreeSet::from([project.unwrap_or(DEFAULT_PROJECT)]);
+    if project.is_none() {
+        projects.extend(catalog.access.rules.projects().map(|it| it.name.as_str()));
+    }
+    let mut hashes = Vec::new();
     for row in 0..entities.len() {
         let values: Vec<Value> = entities
             .columns()
             .iter()
             .map(|column| column[row].clone())
             .collect();
-        hashes.extend(
-            stored
-                .keys
-                .iter()
-                .map(|key| key.hash(project, entities.names(), &values)),
-        );
+        for key in &stored.keys {
+            hashes.extend(
+                projects
+                    .iter()
+                    .map(|project| key.hash(project, entities.names(), &values)),
+            );
+        }
     }
-    set(
-        ctx,
-        caller,
-        (&hashes, SuppressionLevel::Removed),
-        &BTreeSet::from([project]),
-    )
-    .await
+    set(ctx, caller, (&hashes, SuppressionLevel::Removed), &projects).await
 }
 
 /// The list as the chunks of a file.
@@ -316,45 +329,6 @@ fn created(catalog: &ControlState, roots: BTreeSet<GroupId>) -> Vec<GroupId> {
 fn named_parts(join_keys: &[JoinKey], entity: &EntityKey) -> BTreeMap<String, KeyPart> {
     let names = join_keys.iter().map(|key| key.name.clone());
     names.zip(entity.0.iter().cloned()).collect()
-}
-
-/// The entities of a project that have the table's join keys, each with the keys of its rows.
-fn declared(
-    catalog: &ControlState,
-    project: &str,
-    table: &TableRows,
-) -> Result<Vec<(Entity, BTreeSet<EntityKey>)>, Failure> {
-    let mut entities = Vec::new();
-    for entity in catalog.entities.values() {
-        let columns: Option<Vec<_>> = entity
-            .join_keys
-            .iter()
-            .map(|key| table.column(&key.name))
-            .collect();
-        let columns = columns.filter(|columns| columns.len() == table.names().len());
-        let Some(columns) = columns.filter(|_| project_of(&entity.name) == project) else {
-            continue;
-        };
-        let mut keys = BTreeSet::new();
-        for row in 0..table.len() {
-            let strings: Vec<String> = columns.iter().map(|column| key_to_string(&column[row])).collect();
-            let key =
-                entity_key(entity, &strings).filter(|_| columns.iter().all(|column| !column[row].is_null()));
-            let invalid = || {
-                Failure::invalid(
-                    "entities",
-                    format!("row {} has a null or mistyped join key", row + 1),
-                )
-            };
-            keys.insert(key.ok_or_else(invalid)?);
-        }
-        entities.push((entity.clone(), keys));
-    }
-    if entities.is_empty() {
-        let reason = format!("no entity has the join keys {}", table.quoted_names());
-        return Err(Failure::invalid("entities", reason));
-    }
-    Ok(entities)
 }
 
 fn check_size(entities: &TableRows) -> Result<(), Failure> {

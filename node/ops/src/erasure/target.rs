@@ -1,6 +1,6 @@
 //! Resolves an erasure request's join keys to entities, views and row keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_features::group::key_to_string;
@@ -31,6 +31,8 @@ pub(super) struct Target {
     pub(super) entities: Vec<(Entity, BTreeSet<EntityKey>)>,
     /// The entities' views, with the row keys.
     pub(super) views: Vec<(InstalledView, BTreeSet<EntityKey>)>,
+    /// By project, the names that its current and former services give the join keys, in the order of [`Self::names`].
+    pub(super) aliases: BTreeMap<String, BTreeSet<Vec<String>>>,
     /// For an imported suppression list, the times after which rows are kept.
     pub(super) cutoffs: Cutoffs,
 }
@@ -66,6 +68,7 @@ impl Target {
             keys: Arc::new((0..table.len()).map(key_strings).collect()),
             entities: Vec::new(),
             views: Vec::new(),
+            aliases: BTreeMap::new(),
             cutoffs: Cutoffs::default(),
         };
         for entity in declared {
@@ -80,7 +83,21 @@ impl Target {
                 .extend(views.map(|view| (view.clone(), keys.clone())));
             target.entities.push((entity.clone(), keys));
         }
+        target.add_aliases(catalog);
         Ok(target)
+    }
+
+    fn add_aliases(&mut self, catalog: &ControlState) {
+        let pinned = catalog.revisions.values().flat_map(BTreeMap::values);
+        for service in catalog.services.values().chain(pinned.map(|it| &it.service)) {
+            for selection in &service.views {
+                if self.has_view(&selection.view) {
+                    let names = self.names.iter().map(|name| selection.key_name(name).to_owned());
+                    let (project, names) = (project_of(&service.name), names.collect::<Vec<String>>());
+                    self.aliases.entry(project.to_owned()).or_default().insert(names);
+                }
+            }
+        }
     }
 
     /// Whether a current or pinned view belongs to one of the entities.

@@ -6,19 +6,23 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use covey_cluster::Consistency;
 use covey_features::dataset;
-use covey_features::group::{
-    self, Bounds, KeyLayout, KeyScan, Query, Reply, Search, TraceMatches, key_to_string,
-};
+use covey_features::group::{self, Bounds, KeyLayout, KeyScan, Query, Reply, Search, TraceMatches, key_text};
 use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure, chain};
 use covey_runtime::group_client::GroupWalk;
+use covey_state::dataset::Spine;
 use covey_state::registry::Artifact;
 use covey_state::suppression::ListFile;
 use covey_state::{Digest, GroupId, Key, Record, Timestamp, Value};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+
+use crate::erasure::columns;
+
+/// A Parquet file: its description, the name of its object, and its parts.
+type File = (String, String, Vec<Artifact>);
 
 /// An entity: the position of its layout, and its join keys as strings.
 type EntityStrings = (usize, Vec<String>);
@@ -74,8 +78,8 @@ pub(super) async fn find(
             walk.advance(&ctx.groups, caller).await?;
         }
     }
-    for (title, parts) in files(ctx, caller).await? {
-        match in_file(ctx, wanted, &parts).await {
+    for (title, owner, parts) in files(ctx, caller).await? {
+        match in_file(ctx, wanted, &owner, &parts).await {
             Ok(entities) => found.entities.extend(entities),
             Err(failure) => {
                 let description = format!("{title}, which cannot be read: {}", chain(&failure));
@@ -112,8 +116,8 @@ async fn in_group(
     Ok(entities)
 }
 
-/// The Parquet files that may have join keys as columns, each with a description and its parts.
-async fn files(ctx: &Context, caller: &Caller) -> Result<Vec<(String, Vec<Artifact>)>, Failure> {
+/// The Parquet files that may have join keys as columns.
+async fn files(ctx: &Context, caller: &Caller) -> Result<Vec<File>, Failure> {
     let mut files = Vec::new();
     for manifest in dataset::list(ctx, caller, "").await? {
         if manifest.erased_at.is_none() {
@@ -121,7 +125,11 @@ async fn files(ctx: &Context, caller: &Caller) -> Result<Vec<(String, Vec<Artifa
                 "training set `{} version {}`",
                 manifest.spec.name, manifest.version
             );
-            files.push((title, vec![manifest.artifact]));
+            if let Spine::File { artifact, .. } = &manifest.spec.spine {
+                let title = format!("uploaded spine of {title}");
+                files.push((title, manifest.spec.name.clone(), vec![artifact.clone()]));
+            }
+            files.push((title, manifest.spec.name.clone(), vec![manifest.artifact]));
         }
     }
     for (_, record) in ctx.groups.list(caller, Key::Job(String::new())).await? {
@@ -131,6 +139,7 @@ async fn files(ctx: &Context, caller: &Caller) -> Result<Vec<(String, Vec<Artifa
         {
             files.push((
                 format!("input of batch prediction `{}`", job.id),
+                job.id.clone(),
                 batch.file.clone(),
             ));
         }
@@ -141,9 +150,10 @@ async fn files(ctx: &Context, caller: &Caller) -> Result<Vec<(String, Vec<Artifa
 async fn in_file(
     ctx: &Context,
     wanted: &Arc<Wanted>,
+    owner: &str,
     parts: &[Artifact],
 ) -> Result<BTreeSet<EntityStrings>, Failure> {
-    let (file, wanted) = (ctx.artifacts.open_lazy(parts)?, Arc::clone(wanted));
+    let (file, wanted) = (ctx.artifacts.of(owner).open_lazy(parts)?, Arc::clone(wanted));
     let found = ctx.compute.run(move || read(file, &wanted)).await;
     found.map_err(|error| Failure::internal("reading the file", error))
 }
@@ -151,12 +161,16 @@ async fn in_file(
 fn read(file: LocalArtifact, wanted: &Wanted) -> Result<BTreeSet<EntityStrings>, BoxError> {
     let head = covey_files::read_parquet_metadata(&file)?;
     let (mut present, mut found) = (Vec::new(), BTreeSet::new());
+    let stored: Vec<String> = head
+        .schema()
+        .fields()
+        .iter()
+        .map(|it| it.name().clone())
+        .collect();
+    let stored_name = |name: &String| columns::position(&stored, name).map(|at| stored[at].clone());
     for (position, layout) in wanted.layouts.iter().enumerate() {
         for names in &layout.aliases {
-            if names
-                .iter()
-                .all(|name| head.schema().column_with_name(name).is_some())
-            {
+            if let Some(names) = names.iter().map(stored_name).collect::<Option<Vec<String>>>() {
                 present.push((position, names));
             }
         }
@@ -167,9 +181,9 @@ fn read(file: LocalArtifact, wanted: &Wanted) -> Result<BTreeSet<EntityStrings>,
     let names = present
         .iter()
         .flat_map(|(_, names)| names.iter().map(String::as_str));
-    let columns = ProjectionMask::columns(head.parquet_schema(), names);
+    let projection = ProjectionMask::columns(head.parquet_schema(), names);
     let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
-    for batch in reader.with_projection(columns).build()? {
+    for batch in reader.with_projection(projection).build()? {
         let batch = batch?;
         for (position, names) in &present {
             let entities = distinct_keys(&batch, names)?
@@ -189,7 +203,7 @@ fn distinct_keys(batch: &RecordBatch, names: &[String]) -> Result<BTreeSet<Vec<S
             .column_by_name(name)
             .ok_or("a column in its schema is missing")?;
         for (key, cell) in keys.iter_mut().zip(covey_files::cells(column, None)?) {
-            key.push(cell.map(|value| key_to_string(&value)).unwrap_or_default());
+            key.push(cell.ok().and_then(|value| key_text(&value)).unwrap_or_default());
         }
     }
     Ok(keys.into_iter().collect())
