@@ -129,6 +129,17 @@ impl Address {
             (_, _) => false,
         }
     }
+
+    /// Whether this address is written as `root` or a part of it, wherever the symlinks below `root` lead.
+    pub fn is_written_within(&self, root: &Self) -> bool {
+        match (self, root) {
+            (
+                Self::Directory(StorageLocation::Local(path)),
+                Self::Directory(StorageLocation::Local(root)),
+            ) => path.starts_with(root) || path.starts_with(resolve_symlinks(root)),
+            (_, _) => self.is_within(root),
+        }
+    }
 }
 
 /// Resolves symlinks in the existing part of a path.
@@ -209,6 +220,11 @@ mod tests {
         let root = allowed.path().to_str().unwrap();
         assert!(is_within(&format!("{root}/later"), root));
         assert!(!is_within(&format!("{root}/out/later"), root));
+        let (link, root): (Address, Address) =
+            (format!("{root}/out").parse().unwrap(), root.parse().unwrap());
+        let target: Address = other.path().to_str().unwrap().parse().unwrap();
+        assert!(link.is_written_within(&root));
+        assert!(link.is_within(&target) && !link.is_written_within(&target));
     }
 
     #[test]

@@ -22,8 +22,11 @@ pub(crate) fn authorize<'a>(
         .filter_map(|root| root.parse().ok())
         .collect();
     let is_own = |location: &str| {
-        let address = location.parse::<Address>();
-        address.is_ok_and(|address| roots.iter().any(|root| address.is_within(root)))
+        // A symlink elsewhere that leads into a location can be changed later.
+        location.parse::<Address>().is_ok_and(|address| {
+            roots.iter().any(|root| address.is_within(root))
+                && roots.iter().any(|root| address.is_written_within(root))
+        })
     };
     if locations.into_iter().all(is_own) {
         return Ok(());

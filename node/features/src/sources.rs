@@ -199,14 +199,15 @@ fn check(context: &Context, source: &Source) -> Result<Address, Failure> {
         Address::Http(_) => return Err(not_readable(from)),
         Address::Directory(_) | Address::Topic(_) => {}
     }
-    let mut locations = context.config.allowed_sources.iter();
-    if !locations.any(|location| address.is_within(location)) {
+    let mut allowed = context.config.allowed_sources.iter();
+    if !allowed.any(|location| address.is_within(location)) {
         let node = context.groups.node();
         let reason = format!(
             "node {node} may not read `{from}`; start every node with --allow-source for this location"
         );
         return Err(Failure::Denied { reason });
     }
+    locations::check_symlinks(context, source, &address)?;
     if source.is_topic() {
         topic::check(context, source)?;
     } else {

@@ -4,7 +4,8 @@
 //! the job's output to the log (ADR 0043).
 //!
 //! Invariants: a node runs only the job kinds that its operator allows, only while authentication is enabled, and one job at a
-//! time. A job's token has a role that the submitter had, and reaches no project that the submitter's did not.
+//! time. A job's token has a role that the submitter had, and reaches no project that the submitter's did not. Outside the
+//! default project, it is limited to the job's project.
 
 mod attempt;
 mod log;
@@ -21,7 +22,7 @@ use covey_runtime::group_client::same_kind;
 use covey_state::access::{Action, Object, ObjectKind, Principal, Role, Rules, Verdict};
 use covey_state::custom_job::{Network, Program, is_claimable};
 use covey_state::job::{Job, JobSpec};
-use covey_state::project::DEFAULT_PROJECT;
+use covey_state::project::{DEFAULT_PROJECT, qualify};
 use covey_state::{Command, Key, Record, Rejection};
 use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -133,8 +134,27 @@ fn resolve_role(
     }
     // In a project, other patterns match other objects than they do cluster-wide.
     let can_narrow = is_held_in_project || rules.role(&role).is_some_and(Role::has_only_wildcards);
+    if project != DEFAULT_PROJECT && !can_narrow && rules.role(&role).is_some_and(|it| !stays_in(it, project))
+    {
+        let reason = format!(
+            "the name patterns of role `{role}` reach beyond project `{project}`, so a job there cannot have it; \
+             bind the role in the project, or name another one in `run.role`"
+        );
+        return Err(Failure::Denied { reason });
+    }
     let is_limited = !is_cluster_wide || (project != DEFAULT_PROJECT && can_narrow);
     Ok((role, is_limited.then(|| project.to_owned())))
+}
+
+/// Whether a job's token with this cluster-wide role reaches only the objects of one project. No such token reaches jobs.
+fn stays_in(role: &Role, project: &str) -> bool {
+    let qualifier = qualify(project, "");
+    let is_reachable = |kind: &ObjectKind| kind.is_owned() && *kind != ObjectKind::Job;
+    role.grants
+        .iter()
+        .filter(|grant| grant.kinds.iter().any(is_reachable))
+        .flat_map(|grant| &grant.names)
+        .all(|pattern| pattern.starts_with(&qualifier))
 }
 
 /// Rejects a custom job that this node cannot run.
@@ -243,4 +263,41 @@ async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::access::{Grant, Limits};
+
+    use super::*;
+
+    #[test]
+    fn role_stays_in_a_project_only_if_every_pattern_names_it() {
+        let grant = |kind: ObjectKind, pattern: &str| Grant {
+            actions: [Action::Read].into(),
+            kinds: [kind].into(),
+            names: vec![pattern.to_owned()],
+        };
+        for (pattern, expected) in [
+            ("risk.*", true),
+            ("risk.fraud", true),
+            ("risk*", false),
+            ("*.fraud", false),
+            ("ads.*", false),
+            ("*", false),
+        ] {
+            let role = Role {
+                name: "runner".to_owned(),
+                description: String::new(),
+                grants: vec![
+                    grant(ObjectKind::Job, "*"),
+                    grant(ObjectKind::Artifact, "*"),
+                    grant(ObjectKind::Dataset, "risk.*"),
+                    grant(ObjectKind::Model, pattern),
+                ],
+                limits: Limits::default(),
+            };
+            assert_eq!(stays_in(&role, "risk"), expected, "{pattern}");
+        }
+    }
 }
