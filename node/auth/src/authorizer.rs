@@ -18,6 +18,7 @@ use covey_tls::{Holder, Subject};
 
 use super::credentials::{Credentials, parse_credentials};
 use super::files::OwnerCache;
+use super::owner_charge::rates_of;
 use super::{AuditBuffer, RateLimiter, RatePermit};
 
 /// Authenticates and authorizes a node's requests. Clones share state.
@@ -336,13 +337,9 @@ impl Authorizer {
         let Some(project) = name.and_then(|name| rules.project(name)) else {
             return Ok(permit);
         };
-        let limits = Limits {
-            stored_rows: None,
-            ..project.quota.limits
-        };
-        match limits.is_none() {
-            true => Ok(permit),
-            false => self
+        match rates_of(project) {
+            None => Ok(permit),
+            Some(limits) => self
                 .0
                 .project_limiter
                 .acquire_for_project(permit, &project.name, limits),
@@ -382,6 +379,10 @@ impl Authorizer {
 
     pub(super) fn audit_buffer(&self) -> &AuditBuffer {
         &self.0.audit_buffer
+    }
+
+    pub(super) fn project_limiter(&self) -> &RateLimiter {
+        &self.0.project_limiter
     }
 
     pub(super) fn owner_cache(&self) -> &OwnerCache {

@@ -10,6 +10,7 @@ mod authorizer;
 mod credentials;
 mod files;
 mod login;
+mod owner_charge;
 mod pii_lineage;
 mod pii_policy;
 mod project_tokens;
@@ -26,6 +27,7 @@ pub use audit_trail::{
 pub use authorizer::{Authorizer, ConnectionInfo, Requester};
 pub use files::FileAccess;
 pub use login::{end_login, finish_login, list_issuers, refresh_login, start_login};
+pub use owner_charge::OwnerCharge;
 pub use pii_lineage::HiddenInModel;
 pub use pii_policy::PiiPolicy;
 pub use rate_limit::{ByteMeter, RateLimiter, RatePermit};

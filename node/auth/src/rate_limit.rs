@@ -116,12 +116,16 @@ impl RateLimiter {
         project: &str,
         limits: Limits,
     ) -> Result<RatePermit, Failure> {
+        permit.project = Some(Box::new(self.acquire_project(project, limits)?));
+        Ok(permit)
+    }
+
+    /// Admits a request within a project's quota.
+    pub(super) fn acquire_project(&self, project: &str, limits: Limits) -> Result<RatePermit, Failure> {
         let key = (Method::Claimed, project.to_owned());
         let describe: Describe =
             |name, limit, max| format!("project `{name}`, which uses all of its quota `{limit}` of {max},");
-        let shared = self.admit((key, describe), limits, (usize::MAX, Instant::now()))?;
-        permit.project = Some(Box::new(shared));
-        Ok(permit)
+        self.admit((key, describe), limits, (usize::MAX, Instant::now()))
     }
 
     fn admit(

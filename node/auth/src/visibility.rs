@@ -12,7 +12,7 @@ use covey_state::access::{Action, Object, ObjectKind, Principal, Rules};
 use covey_state::project::{SEPARATOR, Scope};
 use covey_state::stream;
 
-use super::{Authorizer, Requester};
+use super::{Authorizer, OwnerCharge, Requester};
 
 /// Replaces the name of another project's object in a message.
 const HIDDEN: &str = "(hidden)";
@@ -26,6 +26,7 @@ pub struct Visibility {
     scope: Scope,
     lists_all_projects: bool,
     request_id: u128,
+    charge: Option<OwnerCharge>,
 }
 
 impl Visibility {
@@ -38,7 +39,14 @@ impl Visibility {
             scope: caller.scope().clone(),
             lists_all_projects: caller.lists_all_projects(),
             request_id: caller.request_id,
+            charge: None,
         }
+    }
+
+    /// Makes [`Self::require`] also charge the project of its object.
+    #[must_use]
+    pub fn charging(self, charge: Option<OwnerCharge>) -> Self {
+        Self { charge, ..self }
     }
 
     /// The request's project, which translates between its names and stored names.
@@ -84,8 +92,12 @@ impl Visibility {
 
     /// Checks a permission that the table leaves to the service. A denial is audited.
     pub fn require(&self, action: Action, object: Object) -> Result<(), Failure> {
-        self.authorizer
-            .authorize(&self.requester, self.request_id, &[(action, object)])
+        let (authorizer, needed) = (&self.authorizer, [(action, object)]);
+        authorizer.authorize(&self.requester, self.request_id, &needed)?;
+        match &self.charge {
+            Some(charge) => authorizer.charge_owner(charge, (&self.requester, &self.scope), &needed[0].1),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the caller may alter access rules in a project, or cluster-wide.
@@ -112,6 +124,13 @@ impl Visibility {
     /// name the dependents of a shared view.
     pub fn conceal(&self, message: &str) -> String {
         conceal(message, |kind, stored| self.knows(kind, stored))
+    }
+
+    /// Like [`Self::conceal`], for a message in which a name without a qualifier is a local name or an ID.
+    pub fn conceal_qualified(&self, message: &str) -> String {
+        conceal(message, |kind, name| {
+            !name.contains(SEPARATOR) || self.knows(kind, name)
+        })
     }
 
     /// The caller; `None` while authentication is off.

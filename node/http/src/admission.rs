@@ -264,6 +264,9 @@ async fn handle(
         request.extensions_mut().insert(stream);
         return next.run(request).await;
     }
+    if let Some(charge) = guard.as_deref().and_then(Guard::charge) {
+        request = request.map(|body| slot::charged(body, charge, call.streams.request));
+    }
     let is_read = guard.as_ref().is_some_and(|guard| guard.reads_messages());
     let budget = match call.is_limited {
         true => &admission.context.memory.requests,
@@ -289,22 +292,31 @@ async fn handle(
         };
         request = Request::from_parts(head, body);
     }
-    let translating = guard.as_ref().filter(|guard| guard.translates()).cloned();
-    if let Some(guard) = guard {
+    if let Some(guard) = &guard {
         if let Err(failure) = guard.consume_token().await {
             discard(request.into_body()).await;
             return error_response(admission, call, failure);
         }
-        request.extensions_mut().insert(guard);
+        request.extensions_mut().insert(Arc::clone(guard));
     }
     let mut response = next.run(request).await;
-    if let Some(guard) = translating {
-        response = guard.display_names(response);
+    if let Some(guard) = &guard {
+        response = guard.conceal_errors(call, response).await;
+        if guard.translates() {
+            response = guard.display_names(response);
+        }
     }
     if let Some(connect_format) = &call.connect_format {
         response = Box::pin(connect_format.convert_response(resources, caller, response)).await;
     }
-    response
+    match guard
+        .as_deref()
+        .and_then(Guard::charge)
+        .filter(|it| it.is_charged())
+    {
+        Some(charge) => response.map(|body| slot::charged(body, charge, call.streams.reply)),
+        None => response,
+    }
 }
 
 /// The limits on a call's request body.

@@ -2,6 +2,7 @@
 //!
 //! Invariants: while authentication is on, a call without an entry is denied; every message of a stream is authorized.
 
+mod concealment;
 mod translation;
 
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use axum::RequestExt as _;
 use axum::extract::{RawPathParams, Request};
 use axum::http::{Extensions, HeaderMap};
-use covey_auth::{Authorizer, ConnectionInfo, FileAccess, PiiPolicy, Requester, Visibility};
+use covey_auth::{Authorizer, ConnectionInfo, FileAccess, OwnerCharge, PiiPolicy, Requester, Visibility};
 use covey_proto::access::{self, AccessRequirement};
 use covey_proto::metadata::PROJECT;
 use covey_runtime::caller::Caller;
@@ -39,6 +40,8 @@ pub struct Guard {
     is_confined: bool,
     /// Whether the names in the messages are translated.
     translates: bool,
+    /// The use of a project's quota, if the request may address a project that it has not selected.
+    charge: Option<OwnerCharge>,
 }
 
 /// The port that a request arrived on.
@@ -92,6 +95,10 @@ impl Guard {
                 && (requester.is_authenticated() || call.is_limited),
             is_confined,
             translates: translation::is_needed(authorizer, call, request.headers(), caller.scope()),
+            charge: call
+                .is_limited
+                .then(|| authorizer.owner_charge(&requester))
+                .flatten(),
             authorizer: authorizer.clone(),
             requester,
             caller: caller.clone(),
@@ -131,6 +138,7 @@ impl Guard {
             reads: requester.is_authenticated(),
             is_confined,
             translates: translation::is_needed(authorizer, call, headers, caller.scope()),
+            charge: authorizer.owner_charge(&requester),
             authorizer: authorizer.clone(),
             requester,
             caller: caller.clone(),
@@ -151,6 +159,11 @@ impl Guard {
     /// The project of the request.
     pub(super) const fn scope(&self) -> &Scope {
         self.caller.scope()
+    }
+
+    /// The use of the quota of a project that the request addresses without selecting it.
+    pub(super) const fn charge(&self) -> Option<&OwnerCharge> {
+        self.charge.as_ref()
     }
 
     fn confinement(&self) -> Option<&Scope> {
@@ -177,6 +190,12 @@ impl Guard {
             .authorize(&self.requester, self.caller.request_id, &enforced)?;
         if let Some((action, object)) = permissions.first() {
             self.caller.set_operation(*action, object.clone());
+        }
+        if let Some(charge) = &self.charge {
+            for (_, object) in enforced.iter() {
+                self.authorizer
+                    .charge_owner(charge, (&self.requester, self.scope()), object)?;
+            }
         }
         Ok(())
     }
@@ -220,7 +239,7 @@ impl Guard {
 
     /// The objects that this guard's request may see, by the current rules.
     pub fn own_visibility(&self) -> Visibility {
-        Visibility::new(&self.authorizer, &self.requester, &self.caller)
+        Visibility::new(&self.authorizer, &self.requester, &self.caller).charging(self.charge.clone())
     }
 
     /// The sender of the request.

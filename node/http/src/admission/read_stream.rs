@@ -162,6 +162,9 @@ impl Session {
         if let Some(meter) = &meter {
             meter.count(message.wire_bytes());
         }
+        if let Some(charge) = guard.charge() {
+            charge.count(message.wire_bytes());
+        }
         let request = v1::GetOnlineFeaturesRequest::decode(message.open(&guard, caller)?);
         let request = request.map_err(|error| Failure::invalid("the request", error.to_string()))?;
         guard.consume_token().await?;
@@ -169,6 +172,9 @@ impl Session {
         let reply = (self.read)(&control.context, caller, &pii_policy, request).await?;
         if let Some(meter) = &meter {
             meter.count(HEADER_BYTES + reply.len());
+        }
+        if let Some(charge) = guard.charge() {
+            charge.count(HEADER_BYTES + reply.len());
         }
         Ok(reply)
     }

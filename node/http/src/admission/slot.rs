@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
-use covey_auth::{ByteMeter, RatePermit};
+use covey_auth::{ByteMeter, OwnerCharge, RatePermit};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
@@ -114,7 +114,9 @@ impl RequestSlot {
     /// Meters the request body if the caller has a byte limit.
     pub(super) fn receive(&self, request: Request, streams: Streams) -> Request {
         match self.meter() {
-            Some(meter) => request.map(|body| metered(body, meter, streams.request)),
+            Some(meter) => {
+                request.map(|body| metered(body, move |bytes| meter.count(bytes), streams.request))
+            }
             None => request,
         }
     }
@@ -128,7 +130,7 @@ impl RequestSlot {
     ) -> Response {
         response.map(|body| {
             let body = match self.meter() {
-                Some(meter) => metered(body, meter, streams.reply),
+                Some(meter) => metered(body, move |bytes| meter.count(bytes), streams.reply),
                 None => body,
             };
             Body::new(OutgoingBody::new(body, delivery, Some((caller, self))))
@@ -141,15 +143,21 @@ impl RequestSlot {
     }
 }
 
+/// Meters a body for the project that its request addresses, and holds that project's permit until the body ends.
+pub(super) fn charged(body: Body, charge: &OwnerCharge, is_stream: bool) -> Body {
+    let charge = charge.clone();
+    metered(body, move |bytes| charge.count(bytes), is_stream)
+}
+
 /// Meters a body. Streams are throttled, while a unary message delays the caller's next request.
-fn metered(body: Body, meter: ByteMeter, is_stream: bool) -> Body {
+fn metered(body: Body, count: impl Fn(usize) -> Duration + Send + 'static, is_stream: bool) -> Body {
     let frames = BodyStream::new(body).then(move |frame| {
         let bytes = frame
             .as_ref()
             .ok()
             .and_then(|frame| frame.data_ref())
             .map(bytes::Bytes::len);
-        let pause = meter.count(bytes.unwrap_or(0));
+        let pause = count(bytes.unwrap_or(0));
         async move {
             if is_stream && !pause.is_zero() {
                 // sleep: throttles the caller to its byte rate.

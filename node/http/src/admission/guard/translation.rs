@@ -15,7 +15,6 @@ use covey_state::project::{Scope, project_of};
 use futures::StreamExt as _;
 use http_body_util::{BodyStream, StreamBody};
 use hyper::body::Frame;
-use tonic::Status;
 
 use super::{Call, Guard};
 use crate::intake::HEADER_BYTES;
@@ -74,17 +73,9 @@ impl Guard {
         Ok(out.into())
     }
 
-    /// Replaces the stored names in a gRPC response with those of the request's project. An error keeps its stored names, except
-    /// those that the caller may not know of.
-    pub(in crate::admission) fn display_names(&self, mut response: Response) -> Response {
-        if let Some(status) = Status::from_header_map(response.headers()) {
-            let message = self.own_visibility().conceal(status.message());
-            if message != status.message() {
-                // The details repeat the message.
-                response.headers_mut().remove("grpc-status-details-bin");
-                // This cannot fail, because the message is escaped.
-                let _ = Status::new(status.code(), message).add_header(response.headers_mut());
-            }
+    /// Replaces the stored names in a gRPC response with those of the request's project. An error keeps its stored names.
+    pub(in crate::admission) fn display_names(&self, response: Response) -> Response {
+        if response.headers().contains_key("grpc-status") {
             return response;
         }
         let mut replies = Replies {
