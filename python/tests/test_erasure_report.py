@@ -139,13 +139,40 @@ def test_a_chained_lookup_leads_to_predictions_receipts_and_batch_results(node: 
     assert not record(20)
     assert not record(21)
     node.predict_all("live", {"card_id": ["c20"]}, job="looked-up")
+    node.predict_all("live", {"card_id": ["c21"]}, job="unrelated")
     report = node.erase({"account_id": ["a20"]})
-    assert report.erased == {("predictions", "live"): 1, ("receipts", "live"): 1, ("rows", "accounts"): 1}
-    assert mentions(report.left, "`looked-up`, which may hold them: it reads them through a chained lookup")
+    assert report.erased == {
+        ("batch prediction", "looked-up"): 1,
+        ("predictions", "live"): 1,
+        ("receipts", "live"): 1,
+        ("rows", "accounts"): 1,
+    }
+    # A row that once led to the account may be gone.
+    assert mentions(report.left, "`unrelated`, which may hold them: it reads them through a chained lookup")
     assert mentions(report.left, "rows of view `cards` with column `account_id`")
     with pytest.raises(covey.StateError, match="erased"):
         record(20)
     assert record(21)
+
+
+def test_a_composite_key_and_an_unattributed_alias_are_erased(node: covey.Client) -> None:
+    node.apply(
+        covey.Entity(name="visit", join_keys={"card_id": "string", "shop": "string"}),
+        covey.FeatureView(name="visits", entity="visit", columns=[Column("total", "float64")]),
+        covey.FeatureService(name="shops", views=[Selection("visits")]),
+        covey.FeatureService(
+            name="payers", views=[Selection("cards", ["amount"], keys={"card_id": "payer"})]
+        ),
+    )
+    node.build_dataset("shops", examples([30, 31]).assign(shop="s"), service="shops")
+    accounts = examples([30, 32], "payer").assign(account_id="a299").drop(columns="bad")
+    node.apply(covey.FeatureService(name="credit", views=[Selection("accounts")]))
+    node.build_dataset("payers", accounts, service="credit", label="payer")
+    assert node.erase({"card_id": ["c30"]}).erased == {
+        ("rows", "cards"): 1,
+        ("training set", "payers version 1"): 2,
+        ("training set", "shops version 1"): 2,
+    }
 
 
 def stored_cards(directory: Path) -> set[str]:
@@ -221,14 +248,17 @@ def test_examples_are_found_through_a_column_of_the_spine_view(node: covey.Clien
     assert (report.erased["training set", "paid version 2"], report.rewritten) == (2, [])
 
 
-def erase_everywhere(caller: Caller, card: str) -> set[tuple[str, str]]:
+def call_everywhere(caller: Caller, method: str, card: str) -> bytes:
+    """Calls a method whose request has only the entities, for all projects."""
     request = features.EraseEntitiesRequest(entities=columns.encode(pa.table({"card_id": [card]})))
     metadata = (("authorization", f"Bearer {caller.token}"), ("covey-project", "*"))
     with grpc.insecure_channel(caller.endpoint) as channel:
-        erase: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(
-            "/covey.v1.Features/EraseEntities"
-        )
-        reply = features.EraseEntitiesReply.FromString(erase(request.SerializeToString(), metadata=metadata))
+        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/covey.v1.Features/{method}")
+        return call(request.SerializeToString(), metadata=metadata)
+
+
+def erase_everywhere(caller: Caller, card: str) -> set[tuple[str, str]]:
+    reply = features.EraseEntitiesReply.FromString(call_everywhere(caller, "EraseEntities", card))
     return {(each.kind, each.name) for each in reply.erased}
 
 
@@ -264,7 +294,16 @@ def test_an_erasure_stays_in_its_project_and_follows_shared_views(tmp_path: Path
             with pytest.raises(covey.StateError, match="erased"):
                 ads.dataset("borrowed")
 
-        replace(root.create_token("home", "admin", "default"), project="*").fails(403, "Features/PlanErasure")
+        home = replace(root.create_token("home", "admin", "default"), project="*")
+        for method in ("PlanErasure", "SuppressPushes", "RemoveSuppressions"):
+            home.fails(403, f"Features/{method}")
+        call_everywhere(root, "SuppressPushes", "c5")
+        with reader.connect() as ads, pytest.warns(Warning, match="suppressed"):
+            ads.push(
+                "cards", {"card_id": ["c5"], "account_id": ["a5"], "amount": [1.0]}, event_time="2025-01-01"
+            )
+        removed = call_everywhere(root, "RemoveSuppressions", "c5")
+        assert features.RemoveSuppressionsReply.FromString(removed).removed == 2
         assert erase_everywhere(root, "c2") == {
             ("rows", "ads.cards"),
             ("rows", "risk.cards"),

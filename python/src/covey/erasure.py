@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from . import api, columns, effects
 from .effects import Plan
+from .errors import Error
 from .tables import Rows, cast_table, to_table
 from .wire import features_pb2 as features
 
@@ -51,6 +52,9 @@ def erase(
         rewrite_datasets: Whether to replace each affected training set with a new version without the
             entities' rows, instead of only erasing it.
         suppress_pushes: Whether to also drop later pushes of rows whose event time is not after the erasure.
+
+    Raises:
+        Error: If a training set could not be rewritten. Everything else is erased.
     """
     table = columns.encode(cast_table(to_table(entities)))
     if dry_run:
@@ -62,6 +66,12 @@ def erase(
             yield from effects.call(api.SUPPRESS_PUSHES, suppression, is_long=True)
         method = api.ERASE_AND_REWRITE if rewrite_datasets else api.ERASE_ENTITIES
         reply = yield from effects.call(method, features.EraseEntitiesRequest(entities=table), is_long=True)
+    if reply.failed_rewrites:
+        raise Error(
+            f"training set versions that could not be rewritten still hold the entities "
+            f"({reply.failed_rewrites}); not erased: {'; '.join(reply.left)}",
+            "repeat the erasure, or omit `rewrite_datasets` to erase these versions whole",
+        )
     return ErasureReport(
         dry_run=dry_run,
         erased={(each.kind, each.name): each.count for each in reply.erased},
