@@ -309,14 +309,7 @@ async fn handle(
     if let Some(connect_format) = &call.connect_format {
         response = Box::pin(connect_format.convert_response(resources, caller, response)).await;
     }
-    match guard
-        .as_deref()
-        .and_then(Guard::charge)
-        .filter(|it| it.is_charged())
-    {
-        Some(charge) => response.map(|body| slot::charged(body, charge, call.streams.reply)),
-        None => response,
-    }
+    slot::charge_response(response, guard.as_deref(), call.streams)
 }
 
 /// The limits on a call's request body.

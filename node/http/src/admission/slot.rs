@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::response::Response;
 use covey_auth::{ByteMeter, OwnerCharge, RatePermit};
@@ -149,8 +149,20 @@ pub(super) fn charged(body: Body, charge: &OwnerCharge, is_stream: bool) -> Body
     metered(body, move |bytes| charge.count(bytes), is_stream)
 }
 
+/// Meters a response if its request was charged to the project that it addresses.
+pub(super) fn charge_response(response: Response, guard: Option<&Guard>, streams: Streams) -> Response {
+    match guard.and_then(Guard::charge).filter(|charge| charge.is_charged()) {
+        Some(charge) => response.map(|body| charged(body, charge, streams.reply)),
+        None => response,
+    }
+}
+
 /// Meters a body. Streams are throttled, while a unary message delays the caller's next request.
 fn metered(body: Body, count: impl Fn(usize) -> Duration + Send + 'static, is_stream: bool) -> Body {
+    // A gRPC error without messages must end with its headers.
+    if body.is_end_stream() {
+        return body;
+    }
     let frames = BodyStream::new(body).then(move |frame| {
         let bytes = frame
             .as_ref()
