@@ -145,6 +145,25 @@ def test_callers_share_the_request_rate_in_every_scope(cluster: Cluster) -> None
     assert not is_rejected_after_first()
 
 
+def test_a_request_counts_for_the_project_that_it_addresses_unless_through_a_share(cluster: Cluster) -> None:
+    owner, borrower = cluster.add_project("busy"), cluster.add_project("borrower")
+    with owner.connect() as team:
+        team.apply(CARD, CARDS)
+    owner.call("Projects/ShareView", share={"view": "cards", "projects": ["borrower"]})
+    cluster.set_quota("busy", covey.Quota(requests_per_second=1))
+
+    def is_limited(caller: Caller) -> bool:
+        replies = [caller.send("covey.v1.Features/ListDeadLetters", {"view": "busy.cards"}) for _ in range(5)]
+        rejections = [text for status, text in replies if status != 200]
+        assert all("project `busy`, which uses all of its quota" in text for text in rejections), rejections
+        return bool(rejections)
+
+    for project in ("", "*", "default", "borrower"):
+        assert is_limited(replace(cluster.caller("root"), project=project)), project
+    assert not is_limited(borrower)
+    cluster.set_quota("busy", None)
+
+
 def test_costs_are_reported_by_project_and_survive_a_restart(cluster: Cluster) -> None:
     with cluster.add_project("marker").connect() as team:
         team.apply(CARD, CARDS)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_changes import CAPS, cli, deploy_first_version
+from test_changes import CAPS, cli, deploy_first_version, wait_until
 
 import covey
 from covey.node import find_binary
@@ -245,6 +245,23 @@ def test_sources_and_alert_rules_stay_within_the_project(teams: Teams) -> None:
     teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"receivers": ["oncall"]})
     teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"name": "default.slow"})
     assert "watch" in teams.risk.fails(400, "Alerting/ApplyAlertRule", rule=RULE | {"watch": "disk"})
+
+
+def test_a_source_stops_when_its_symlink_leads_out_of_the_project(teams: Teams, tmp_path: Path) -> None:
+    own, link, outside = teams.lake / "risk" / "own", teams.lake / "risk" / "link", tmp_path / "link"
+    own.mkdir()
+    link.symlink_to(own)
+    outside.symlink_to(own)
+    source = {"name": "linked", "view": "cards", "from": str(link), "everyMicros": 1_000_000}
+    assert "`locations`" in teams.risk.fails(
+        403, "Sources/ApplySource", source=source | {"from": str(outside)}
+    )
+    teams.risk.call("Sources/ApplySource", source=source)
+    link.unlink()
+    link.symlink_to(teams.lake / "risky")
+    wait_until(lambda: "outside the `locations`" in json.dumps(teams.risk.call("Sources/ListSources")))
+    teams.root.call("Sources/RemoveSource", name="risk.linked")
+    link.unlink()
 
 
 def grant(action: str, kind: str, name: str) -> dict[str, list[str]]:
