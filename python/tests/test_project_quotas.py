@@ -87,9 +87,10 @@ def is_accepted(team: covey.Client, ids: range) -> bool:
 
 
 def costs(caller: Caller, *options: str) -> dict[str, Any]:
-    """The lines of the report, by kind and name."""
+    """The lines of the report, by kind and name, with their lifetime usage."""
     report = json.loads(caller.run("cost", "--output", "json", *options))
-    return {f"{line['kind']}/{line['name']}": line for line in report["objects"] + report["projects"]}
+    lines = report["objects"] + report["projects"]
+    return {f"{line['kind']}/{line['name']}": line | line["lifetime"] for line in lines}
 
 
 def test_stored_rows_are_limited_until_erased_or_deleted_also_after_a_restart(cluster: Cluster) -> None:

@@ -92,14 +92,22 @@ fn listing(costs: &[v1::Cost], key_columns: &[&str], prices: Option<Prices>, out
     titles.extend(prices.map(|_| "per month"));
     // JSON also keeps the released name of `cpu_seconds`.
     let is_json = output == Output::Json;
-    titles.extend(is_json.then_some("processor seconds"));
+    if is_json {
+        titles.extend(["processor seconds", "lifetime"]);
+    }
     let bytes = |bytes: u64| match output {
         Output::Table => Json::from(HumanBytes(bytes).to_string()),
         Output::Json => Json::from(bytes),
     };
     let mut listing = Listing::new(&titles);
     for cost in costs {
-        let usage = cost.total.or(cost.counted).unwrap_or_default();
+        let total = cost.total.or(cost.counted).unwrap_or_default();
+        // Released scripts divide the JSON fields by the nodes' `counted_seconds`.
+        let usage = if is_json {
+            cost.counted.unwrap_or_default()
+        } else {
+            total
+        };
         let names = [&cost.kind, &cost.name, &cost.team].map(|name| Json::from(name.as_str()));
         let values = [
             metric_json(usage.processor_seconds, output),
@@ -108,14 +116,21 @@ fn listing(costs: &[v1::Cost], key_columns: &[&str], prices: Option<Prices>, out
             bytes(cost.stored_bytes),
         ];
         let price = prices.map(|prices| metric_json(prices.per_month(cost), output));
-        let alias = is_json.then(|| number(usage.processor_seconds));
+        let json_only = is_json.then(|| {
+            let lifetime = json!({
+                "cpu_seconds": number(total.processor_seconds),
+                "requests": total.requests,
+                "bytes_moved": total.moved_bytes,
+            });
+            [number(usage.processor_seconds), lifetime]
+        });
         listing.row(
             names
                 .into_iter()
                 .take(key_columns.len())
                 .chain(values)
                 .chain(price)
-                .chain(alias),
+                .chain(json_only.into_iter().flatten()),
         );
     }
     listing
