@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -148,7 +149,15 @@ def test_a_log_stays_masked_after_its_model_is_replaced_and_deleted(callers: Cal
     admin.predict("moved", REQUESTS, ids=IDS)
     assert filled(admin.prediction_log("moved", flush=True), "payee") == ["payee"]
     admin.apply(replace(deployment, model="plain"))
-    admin.delete("model", "gone")
+
+    def is_deleted() -> bool:
+        # The replica keeps the old version, and so blocks its deletion, until the new one has loaded.
+        with suppress(covey.StateError):
+            admin.delete("model", "gone")
+            return True
+        return False
+
+    wait_until(is_deleted)
     assert filled(callers.scientist.prediction_log("moved"), "payee", "phone", "channel") == ["channel"]
 
 

@@ -114,7 +114,7 @@ def test_an_id_of_another_project_is_like_an_unknown_one(teams: Teams, login: Lo
 
     def responses(caller: Caller, experiment: str, run: str, model: str) -> list[tuple[int, str]]:
         metric = {"key": "auc", "value": 1, "timestamp": 1}
-        requests = {
+        requests: dict[str, Any] = {
             f"{MLFLOW}/experiments/get?experiment_id={experiment}": None,
             f"{MLFLOW}/experiments/delete": {"experiment_id": experiment},
             f"{MLFLOW}/runs/create": {"experiment_id": experiment},
@@ -279,7 +279,8 @@ def test_flight_descriptors_are_resolved_and_tickets_stay_in_their_project(teams
             with pytest.raises(flight.FlightUnauthorizedError):
                 node.get_flight_info(command(**{kind: f"{MARKER}.risk"}), own)
         for descriptor in (path(f"{MARKER}.bulk"), command(view=f"{MARKER}.bulk")):
-            with pytest.raises(flight.FlightUnauthorizedError):
+            # pyarrow does not convert the errors of this call to Flight's.
+            with pytest.raises(OSError, match=f"unauthorized error.*may not describe view/{MARKER}.bulk"):
                 node.get_schema(descriptor, own)
         for descriptor in (path("bulk"), command(dataset="risk")):
             ticket = node.get_flight_info(descriptor, options(teams.other)).endpoints[0].ticket

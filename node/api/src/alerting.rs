@@ -65,14 +65,14 @@ fn authorize(visibility: &Visibility, rule: &str) -> Result<(), Failure> {
     }
 }
 
-/// The rules that the request lists, without the alerts about objects that the caller may not know of.
+/// The rules that the request lists, without the alerts about objects that the caller may not describe.
 fn listed(
     visibility: &Visibility,
     mut rules: Vec<v1::list_alert_rules_reply::Listed>,
 ) -> Vec<v1::list_alert_rules_reply::Listed> {
     rules.retain_mut(|listed| {
         listed.raised.retain(|alert| {
-            references::of_subject(&alert.subject).is_none_or(|(kind, name)| visibility.knows(kind, name))
+            references::of_subject(&alert.subject).is_none_or(|(kind, name)| visibility.describes(kind, name))
         });
         let name = listed.rule.as_ref().map_or("", |rule| rule.name.as_str());
         visibility.covers(ObjectKind::Deployment, name) && may_describe(visibility, name)

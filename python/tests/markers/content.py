@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import io
+import re
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any
 
 import pyarrow as pa
@@ -16,10 +17,18 @@ from .marker import Marker, find
 _PARQUET = b"PAR1"
 _ARROW = b"\xff\xff\xff\xff"
 _CODECS = {b"\x1f\x8b\x08": "gzip", b"\x28\xb5\x2f\xfd": "zstd", b"\x04\x22\x4d\x18": "lz4"}
+# The forms of the names that `Sweep._remember_echoes` records.
+_ECHO = re.compile(rb"zq1schemaxprojectqz[.-](?:new\d+|default\.zq0objectx[a-z0-9]*?qz)")
 
 
-def markers_in(contents: Iterable[bytes]) -> set[Marker]:
-    return {marker for content in contents for form in _forms(content) for marker in find(form)}
+def markers_in(contents: Iterable[bytes], echoes: Container[bytes] = ()) -> set[Marker]:
+    """The markers in the contents, except within `echoes`: whole names that the reader's project has sent."""
+
+    def unless_echo(name: re.Match[bytes]) -> bytes:
+        return b" " if name[0] in echoes else name[0]
+
+    forms = (form for content in contents for form in _forms(content))
+    return {marker for form in forms for marker in find(_ECHO.sub(unless_echo, form) if echoes else form)}
 
 
 def _forms(content: bytes) -> Iterator[bytes]:

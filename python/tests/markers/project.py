@@ -35,7 +35,9 @@ _LEVELS = {
     **dict.fromkeys(("service", "plainservice", "live", "graded", "plain", "ranker"), SCHEMA),
     **dict.fromkeys(("dataset", "gradedset", "plainset", "logset", "imported", "registered"), OBJECT),
     **dict.fromkeys(("training", "gradedjob", "batch", "custom", "pipeline", "source"), OBJECT),
-    **dict.fromkeys(("monitor", "gradedmonitor", "rule", "experiment"), OBJECT),
+    **dict.fromkeys(("rule", "experiment"), OBJECT),
+    # A monitor is visible with its deployment, which `predict` allows describing.
+    **dict.fromkeys(("monitor", "gradedmonitor"), SCHEMA),
 }
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from .marker import Level
+from .marker import Level, Marker
 from .project import Project
 from .wire import Fields, Session, encoded, full_route
 
@@ -36,6 +36,9 @@ class Target:
     spares: list[Any] = field(default_factory=list)
     # Whether the request has addressed an object of this project.
     is_addressed: bool = False
+    # The names that the request has used, and those of them that it has made up.
+    names: list[str] = field(default_factory=list)
+    new_names: list[str] = field(default_factory=list)
 
     @property
     def home(self) -> Target:
@@ -48,10 +51,12 @@ class Target:
 
     def name(self, local: str) -> str:
         self.is_addressed = True
-        return f"{self.qualifier}{local}"
+        self.names.append(f"{self.qualifier}{local}")
+        return self.names[-1]
 
     def new(self) -> str:
-        return self.name(unique())
+        self.new_names.append(self.name(unique()))
+        return self.new_names[-1]
 
     def project_name(self) -> str:
         self.is_addressed = True
@@ -102,6 +107,8 @@ class Request:
     qualifies: bool = True
     # Whether the response may name the classes of a deployment to callers that may predict with it.
     predicts: bool = False
+    # Selects the markers that it shows with only a cluster-wide `describe cluster`, which `join` implies.
+    of_cluster: Callable[[Marker], bool] | None = None
     # The line of an erasure report that allows the response to have erased values; see `erasure`.
     remains: str = ""
 

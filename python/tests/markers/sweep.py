@@ -64,15 +64,24 @@ class Sweep:
         self.leaks: defaultdict[tuple[Request, str], list[str]] = defaultdict(list)
         self.invalid: defaultdict[tuple[Request, str], list[str]] = defaultdict(list)
         self._downloads: dict[tuple[Caller, str], set[Marker]] = {}
+        # By the project that the senders are limited to.
+        self._echoes: defaultdict[int | None, set[bytes]] = defaultdict(set)
 
     def attempts(self, request: Request, callers: Sequence[Caller]) -> Iterator[Attempt]:
-        """Each caller addresses its own project, and the other one in two ways, with gRPC and Connect."""
+        """Each caller addresses both projects, with gRPC and Connect.
+
+        The admins, who have the permissions of all other roles, address the other project in both ways.
+        The other callers take turns.
+        """
         has_connect = self._root.wire.supports_connect(full_route(request.route))
         for turn, caller in enumerate(callers):
             own = caller.project or 0
-            addresses = [(own, Address.OWN), (1 - own, Address.HEADER)]
+            ways = [Address.HEADER]
             if request.qualifies or caller.project is not None:
-                addresses.append((1 - own, Address.NAME))
+                ways.append(Address.NAME)
+            if caller.role != "admin":
+                ways = [ways[(turn + len(request.route)) % len(ways)]]
+            addresses = [(own, Address.OWN), *((1 - own, way) for way in ways)]
             for step, (project, address) in enumerate(addresses, turn):
                 uses_connect = has_connect and step % 2 == 1
                 yield Attempt(request, caller, self._projects[project], address, uses_connect)
@@ -106,13 +115,15 @@ class Sweep:
         messages = request.messages(target)
         if attempt.address is Address.NAME and not target.is_addressed:
             attempt = replace(attempt, address=Address.ALL)
+        if attempt.address is Address.NAME:
+            self._remember_echoes(caller, target)
         header = {Address.HEADER: attempt.project.name, Address.ALL: "*"}.get(attempt.address, "")
         exchange = self._send(attempt, messages, header)
         if exchange.is_ok:
             spares.clear()
 
         contents, files = embedded(exchange.messages)
-        found = {"": markers_in([*exchange.received, *contents])}
+        found = {"": markers_in([*exchange.received, *contents], self._echoes[caller.project])}
         found |= {file["sha256"]: self._download(caller, file) for file in files}
         sent = markers_in([exchange.sent, header.encode()])
         seen = [Sighting(attempt, each, file) for file, markers in found.items() for each in markers - sent]
@@ -123,6 +134,17 @@ class Sweep:
             self.leaks[request, "succeeds in another project"].append(str(attempt))
         self._check_leaks(attempt, exchange, seen)
         self._check_validity(attempt, exchange, seen)
+
+    def _remember_echoes(self, caller: Caller, target: Target) -> None:
+        """Records the stored forms of qualified names that may be taken as local to the sender's project."""
+        names = []
+        if caller.project == 0:
+            # A dot in an MLflow model name selects no project, and is stored as a dash.
+            names = [form for name in target.new_names for form in (name, name.replace(".", "-"))]
+        elif caller.project == 1:
+            # A job ID or experiment name is local, so its denial is in the project's own audit records.
+            names = [f"{self._projects[1].name}.{name}" for name in target.names]
+        self._echoes[caller.project].update(name.encode() for name in names)
 
     def _send(self, attempt: Attempt, messages: list[Fields], header: str) -> Exchange:
         request, wire = attempt.request, self._root.wire
@@ -148,6 +170,8 @@ class Sweep:
     def _check_leaks(self, attempt: Attempt, exchange: Exchange, seen: list[Sighting]) -> None:
         request, caller = attempt.request, attempt.caller
         for each in seen:
+            if caller.role == "node" and request.of_cluster and request.of_cluster(each.marker):
+                continue
             if not caller.may_see(each.marker, in_prediction=request.predicts):
                 place = f"file {each.file[:12]}" if each.file else exchange.error[:300] or "the response"
                 kind = f"shows {each.marker.level.name} markers"

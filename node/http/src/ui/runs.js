@@ -1,6 +1,6 @@
 // Experiments and their runs: search, sorting and comparison.
 
-import { ApiError, call, list, settled } from './api.js';
+import { ApiError, call, list, settled, tryCall } from './api.js';
 import { artifacts } from './artifacts.js';
 import { lines } from './chart.js';
 import { picked, picker } from './controls.js';
@@ -35,16 +35,18 @@ export const runs = {
     if (ids) return compare(experiment, ids.split(',').slice(0, COMPARED), query);
     if (experiment) return all(experiment, query);
     const experiments = list((await call('Tracking/ListExperiments')).experiments);
-    const newest = await Promise.all(experiments.map(({ name }) => search(name, { limit: 1 })));
+    // A role may describe an experiment without reading its runs.
+    const newest = await Promise.all(experiments.map(({ name }) => tryCall('Tracking/SearchRuns', { experiments: [name], limit: 1 })));
+    const runsAt = (/** @type {number} */ index) => list(newest[index]?.runs);
     return [
       head('Runs', 'Experiment runs with their parameters and metrics, including runs from MLflow clients.'),
-      newest.some(({ runs }) => runs.length)
+      newest.some((reply) => !reply || list(reply.runs).length)
         ? card(
             'Experiments',
             table(experiments, {
               experiment: ({ name }) => link('runs', name),
-              'newest run': (_, index) => newest[index].runs.map((run) => [run.name, ' ', status(run)]),
-              started: (_, index) => newest[index].runs.map(({ startedAtMicros }) => ago(startedAtMicros)),
+              'newest run': (_, index) => (newest[index] ? runsAt(index).map((run) => [run.name, ' ', status(run)]) : quiet('hidden')),
+              started: (_, index) => runsAt(index).map(({ startedAtMicros }) => ago(startedAtMicros)),
             }),
           )
         : noRuns(),

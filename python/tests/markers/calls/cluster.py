@@ -97,7 +97,10 @@ READS = [
     Request("GET page", path=""),
     Request("GET page", path="page/api.js"),
     Request("GET page", path="openapi.json"),
-    Request("GET metrics", shows=[SCHEMA]),
+    # `describe cluster` includes the default project's metrics, whose labels name its objects.
+    Request(
+        "GET metrics", shows=[SCHEMA], of_cluster=lambda it: it.project == 0 and it.level in (SCHEMA, OBJECT)
+    ),
 ]
 
 WRITES = [

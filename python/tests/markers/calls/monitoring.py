@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ..erasure import DRIFT
-from ..marker import OBJECT, PII, ROWS, SCHEMA
+from ..marker import OBJECT, PII, ROWS, SCHEMA, Marker
 from ..project import HOUR_MICROS, SERVED, alert_rule, micros
 from ..request import Request, Target
 from ..wire import Fields
@@ -46,12 +46,12 @@ def _spare_rule(t: Target) -> str:
 _DISTRIBUTION = "Monitoring/GetDriftDistribution"
 
 READS = [
-    Request("Monitoring/ListMonitors", shows=[OBJECT]),
+    Request("Monitoring/ListMonitors", shows=[SCHEMA]),
     Request("Monitoring/ListDrift", shows=[SCHEMA, PII], remains=DRIFT),
     Request("Monitoring/ListDrift", _of("live"), shows=[SCHEMA, PII], remains=DRIFT),
     Request("Monitoring/ListDrift", _segment, reveals=PII, remains=DRIFT),
-    Request("Monitoring/ListAlerts", shows=[OBJECT, PII], remains=DRIFT),
-    Request("Monitoring/ListAlerts", _of("live"), shows=[OBJECT, PII], remains=DRIFT),
+    Request("Monitoring/ListAlerts", shows=[SCHEMA, PII], remains=DRIFT),
+    Request("Monitoring/ListAlerts", _of("live"), shows=[SCHEMA, PII], remains=DRIFT),
     Request("Monitoring/ListAlerts", _segment, reveals=PII, remains=DRIFT),
     Request(
         _DISTRIBUTION, lambda t: _distribution(t, t.project.feature("email")), shows=[PII], remains=DRIFT
@@ -69,7 +69,8 @@ READS = [
     Request("Monitoring/ListPipelines", shows=[OBJECT]),
     Request("Monitoring/ListPipelineRuns", shows=[OBJECT]),
     Request("Monitoring/ListPipelineRuns", lambda t: {"pipeline": t["pipeline"]}, shows=[OBJECT]),
-    Request("Alerting/ListAlertRules", shows=[OBJECT]),
+    # The default project's rules belong to the cluster, unlike the subjects of their alerts.
+    Request("Alerting/ListAlertRules", shows=[OBJECT], of_cluster=lambda it: it == Marker(0, OBJECT, "rule")),
 ]
 
 WRITES = [
