@@ -35,7 +35,7 @@ pub const HASH_KEYS_MAX: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
 pub enum SuppressionLevel {
-    /// None. The entry remains, so that an older list cannot reinstate it.
+    /// None. The entry remains, so that an older list cannot reinstate it, and an import still erases the older data.
     #[n(0)]
     Removed,
     /// Rows from sources and replayed dead letters.
@@ -49,7 +49,7 @@ pub enum SuppressionLevel {
 /// The record under [`Key::Suppression`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Suppression {
-    /// When the entity was erased, or the entry removed. Rows with a later event time are accepted.
+    /// When the entity was erased. Rows with a later event time are accepted. A removal adds 1 µs, to supersede the entry.
     #[n(0)]
     pub at: Timestamp,
     /// The suppressed writes.

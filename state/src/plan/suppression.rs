@@ -33,7 +33,8 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
             let import = |hash: &Digest, stored: Option<Suppression>| {
                 let entry = entries[hash];
                 entry.supersedes(stored.as_ref()).then_some(Suppression {
-                    is_pending: entry.is_active(),
+                    is_pending: entry.is_active()
+                        || !stored.is_some_and(|stored| is_applied(&entry, &stored)),
                     revision,
                     ..entry
                 })
@@ -91,12 +92,22 @@ fn set_entry(
     }
     let kept = stored.filter(|_| !is_removal);
     Some(Suppression {
-        // An imported entry may come from a clock that is ahead.
-        at: stored.map_or(now, |stored| now.max(stored.at.plus_micros(1))),
+        at: match stored {
+            // A cluster that missed the erasure still needs its time.
+            Some(stored) if is_removal => stored.at.plus_micros(1),
+            // An imported entry may come from a clock that is ahead.
+            Some(stored) => now.max(stored.at.plus_micros(1)),
+            None => now,
+        },
         level: kept.map_or(level, |stored| stored.level.max(level)),
         is_pending: !is_removal,
         revision,
     })
+}
+
+/// Whether `stored` shows that this cluster has finished the erasure whose entry `removal` removed.
+fn is_applied(removal: &Suppression, stored: &Suppression) -> bool {
+    !stored.is_pending && stored.at.plus_micros(1) >= removal.at
 }
 
 /// The entries that `change` returns, given each hash and its stored entry.

@@ -156,6 +156,31 @@ fn removal_survives_a_late_copy_and_an_older_list() {
 }
 
 #[test]
+fn removed_entry_is_pending_only_where_its_erasure_was_not_finished() {
+    let erased = || control(SuppressionLevel::Sources);
+    let entry = |group: &TestGroup| list(group).entries[&hash("default", "c1")];
+    let (mut origin, mut finished) = (erased(), erased());
+    origin
+        .execute(set("default", "c1", SuppressionLevel::Removed))
+        .unwrap();
+    let complete = SuppressionCommand::Complete([hash("default", "c1")].into());
+    finished.execute(Command::Suppress(complete)).unwrap();
+    let (exported, at) = (list(&origin), entry(&finished).at.plus_micros(1));
+    let import = Command::Suppress(SuppressionCommand::Import(exported.keys, exported.entries));
+    let own = Command::Suppress(SuppressionCommand::CreateKey(HashKey::new([8; 32])));
+    for (mut group, is_pending) in [
+        (TestGroup::after([own]), true),
+        (erased(), true),
+        (finished, false),
+    ] {
+        assert_eq!(group.execute(import.clone()), Ok(CommandOutput::Number(1)));
+        let imported = entry(&group);
+        assert_eq!((imported.at, imported.is_pending), (at, is_pending));
+        assert!(!imported.is_active());
+    }
+}
+
+#[test]
 fn imported_entries_keep_their_key_and_are_pending_until_completed() {
     let exported = list(&control(SuppressionLevel::Sources));
     let own = Command::Suppress(SuppressionCommand::CreateKey(HashKey::new([8; 32])));
