@@ -216,8 +216,10 @@ fn a_request_feature_has_the_mark_of_its_spine_column_except_in_responses() {
 fn a_marked_request_feature_needs_version_3_and_outlives_its_declaration() {
     let mut declared = samples::service();
     declared.request[0].pii = true;
-    let mut old = TestGroup::at_version(ClusterVersion::V2, samples::catalog());
-    assert!(old.execute(Command::PutService(declared.clone())).is_err());
+    let old = TestGroup::at_version(ClusterVersion::V2, []);
+    let check = |service| old.request(Command::PutService(service)).check_version();
+    assert!(check(declared.clone()).is_err());
+    assert!(check(samples::service()).is_ok());
 
     let mut group = marked(&[]);
     assert!(!Records::of(&group).catalog().has_pii());
