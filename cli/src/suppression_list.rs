@@ -51,6 +51,7 @@ pub fn print(card: Card, imported: Option<&v1::ImportSuppressionListReply>, outp
         return card
             .with("erased", erased)
             .with("left", reply.left.clone())
+            .with("unsearched", reply.unsearched.clone())
             .print(output);
     }
     card.print(output);
@@ -62,5 +63,8 @@ pub fn print(card: Card, imported: Option<&v1::ImportSuppressionListReply>, outp
     }
     for remaining in &reply.left {
         print_notice(&format!("not erased: {remaining}"));
+    }
+    for place in &reply.unsearched {
+        print_notice(&format!("not searched: {place}"));
     }
 }

@@ -101,6 +101,7 @@ def test_a_removed_service_is_followed_and_the_key_of_another_entity_is_not(node
     assert report.erased == {("rows", "cards"): 1, ("training set", "trades version 1"): 2}
     assert node.dataset("misnamed")["card_id"].to_pylist() == ["c1", "c2"]
     assert mentions(report.left, "rows of view `payments` with column `card_id`")
+    assert mentions(report.left, "rebuild of a training set that reads them includes them again")
     assert mentions(report.unsearched, "unreferenced uploads")
     assert mentions(report.unsearched, "model `limit`")
 

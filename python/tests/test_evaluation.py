@@ -253,7 +253,7 @@ def test_evaluation_rejects_other_definitions_and_hidden_pii(tmp_path: Path) -> 
         with covey.connect(live.node.endpoint, token=engineer) as client:
             with pytest.raises(covey.PermissionDeniedError, match="personal data"):
                 client.evaluate("risk@1", "risk@1")
-            with pytest.raises(covey.PermissionDeniedError, match="personal data"):
+            with pytest.raises(covey.PermissionDeniedError, match="`cards__age` has personal data"):
                 client.train("risk", algorithm="decision_tree", model="risk", weight_column="cards__age")
             pipeline = covey.Pipeline(
                 name="risk",

@@ -59,6 +59,12 @@ def test_clear_text_copies_are_announced_with_the_flag_that_encrypts_them(node: 
     node.kill(1)
 
 
+def test_nothing_is_erased_without_the_key_of_the_backups_to_replace(node: Shell) -> None:
+    erase = "covey feature erase --entity card_id=c1 --replace-backups vault"
+    assert "nothing was erased" in node.run(erase, code=2)
+    assert node.json("covey sql 'select card_id from history.payments'") == [{"card_id": "c1"}]
+
+
 def test_manifest_is_checked_if_the_key_is_given(node: Shell) -> None:
     assert node.json(f"covey backup list vault {KEY}")[0]["manifest"] == "authenticated"
     assert node.json("covey backup list vault")[0]["manifest"] == "unchecked"
@@ -71,6 +77,7 @@ def test_manifest_is_checked_if_the_key_is_given(node: Shell) -> None:
         ("edited", {"cut_micros": 1}),
         ("stripped", {"mac": None}),
         ("downgraded", {"mac": None, "cluster_version": 2}),
+        ("keyless", {"mac": None, "key": None}),
         ("redated", {"begun_at": "2099-01-01T00:00:00Z"}),
     ],
 )

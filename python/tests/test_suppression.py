@@ -117,6 +117,8 @@ def test_an_import_erases_old_data_of_another_cluster(node: covey.Client, tmp_pa
         assert report["unmatched"] >= 1
         assert {"rows", "predictions", "training set"} <= {each["erased"] for each in report["erased"]}
         assert any("model `risk@1`" in each for each in report["left"])
+        assert any("unreferenced uploads" in each for each in report["unsearched"])
+        assert not any("unreferenced uploads" in each for each in report["left"])
         assert cli(other, "sql", "select country from history.holders where card = 3") == [{"country": "new"}]
         assert cli(other, "sql", "select card from history.by_card where card = 3") == []
         assert [row["id"] for row in logged(other, "logged")] == [it for it in ids if not it.endswith("3")]
@@ -134,6 +136,9 @@ def test_a_restore_applies_a_list_or_a_newer_backup(shell: Shell) -> None:
     shell.run("covey feature erase --entity card=c1 && covey feature suppression export erased.list")
     shell.wait_for(f"[[ $(date -u +%Y-%m-%dT%H-%M-%SZ) > {old} ]] && echo later; true", "later")
     shell.run("covey backup create backups")
+    shell.run("covey feature suppression remove --entity card=c1")
+    lifted = shell.json("covey feature suppression export lifted.list")
+    assert (lifted["entries"], lifted["removed_entries"]) == (0, 1)
     shell.kill(0)
 
     restore = f"rm -rf n0 && covey restore backups/{old} --data-dir n0"
@@ -143,6 +148,7 @@ def test_a_restore_applies_a_list_or_a_newer_backup(shell: Shell) -> None:
         ("--ignore-newer-erasures", ["c1", "c2"]),
         ("--ignore-newer-erasures --suppression-list erased.list", ["c2"]),
         ("", ["c2"]),
+        ("--suppression-list lifted.list", ["c2"]),
     ]:
         report = shell.json(f"{restore} {flags}")
         assert report.get("matched", 0) == 2 - len(expected), json.dumps(report)

@@ -57,23 +57,23 @@ impl TrainingApi {
         Ok(!hidden.is_empty())
     }
 
-    /// Whether a job reads its sample weights from a column that is hidden from the caller.
-    async fn has_hidden_weights(
+    /// The column from which a job reads its sample weights, if it is hidden from the caller.
+    async fn hidden_weights(
         &self,
         caller: &Caller,
         spec: &JobSpec,
         pii_policy: &PiiPolicy,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Option<String>, Failure> {
         let Some(column) = covey_training::weight_column(spec).filter(|_| !pii_policy.is_unrestricted())
         else {
-            return Ok(false);
+            return Ok(None);
         };
         let version = Some(spec.dataset_version).filter(|version| *version > 0);
         let manifest = dataset::manifest(&self.context, caller, &spec.dataset, version).await?;
         let hidden = pii_policy
             .hidden_in_dataset(&self.context, caller, &manifest)
             .await?;
-        Ok(hidden.contains(&column))
+        Ok(hidden.contains(&column).then_some(column))
     }
 
     /// The warnings about the features that a submitted job trains on.
@@ -131,11 +131,16 @@ impl Training for TrainingApi {
         let id = job_id(&request)?;
         let spec = request.into_inner().spec;
         let spec = JobSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
-        if self.outputs_hidden_columns(&caller, &spec, &pii_policy).await?
-            || self.has_hidden_weights(&caller, &spec, &pii_policy).await?
-        {
+        if self.outputs_hidden_columns(&caller, &spec, &pii_policy).await? {
             files.audit_denied_dataset(&spec.dataset);
             return Err(hidden_dataset_error(&spec.dataset).into());
+        }
+        if let Some(column) = self.hidden_weights(&caller, &spec, &pii_policy).await? {
+            files.audit_denied_dataset(&spec.dataset);
+            let reason = format!(
+                "weight column `{column}` has personal data that you may not see; use another column"
+            );
+            return Err(Failure::Denied { reason }.into());
         }
         if let Some(batch) = &spec.batch {
             files.check_inputs(&batch.file).await?;

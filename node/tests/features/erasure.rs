@@ -157,7 +157,7 @@ async fn an_erasure_without_valid_join_keys_is_rejected() {
     assert!(
         code_and_message(&status)
             .1
-            .contains("no entity has the join keys `airline`"),
+            .contains("no entity has the join keys `airline`; in project `default`, "),
         "{status}"
     );
     let empty = features

@@ -6,12 +6,12 @@
 //! Invariant: removing the MAC does not turn a backup into one of release 0.2, because its group chunks are marked
 //! (`encryption.rs`) and cannot be read through a manifest without a MAC.
 
-use std::io;
+use std::io::{self, Read as _};
 
 use covey_state::ClusterVersion;
 
 use crate::encryption::{Keys, MacRemoved};
-use crate::{Backup, BackupError, Manifest};
+use crate::{Backup, BackupError, Manifest, stored_file};
 
 /// What is known about the origin of a manifest that is not evidently forged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +37,7 @@ impl Backup {
             )
         };
         match (&self.manifest.key, &self.manifest.mac) {
+            (None, None) if self.had_key(keys) => Err(forged("its key ID and MAC were removed")),
             (None, None) => Ok(Authenticity::Unauthenticated),
             (None, Some(_)) => Err(forged("its key ID was removed")),
             (Some(_), None) if self.had_mac(keys) => Err(forged("its MAC was removed")),
@@ -75,6 +76,19 @@ impl Backup {
             ..self.manifest.clone()
         };
         serde_json::to_vec(&unsigned).expect("a manifest always serializes")
+    }
+
+    /// Whether a backup that claims to be plaintext has its first chunk only among the files of one of these keys.
+    fn had_key(&self, keys: &Keys) -> bool {
+        let files = self.manifest.groups.values().flat_map(|group| &group.files);
+        let Some(chunk) = files.flat_map(|file| &file.pieces).next() else {
+            return false;
+        };
+        let is_stored = |key: Option<&str>| {
+            let file = self.store.open(&stored_file(&self.root, key, &chunk.sha256));
+            file.and_then(|mut file| file.read_exact(&mut [0])).is_ok()
+        };
+        keys.ids().any(|id| is_stored(Some(id.as_str()))) && !is_stored(None)
     }
 
     /// Whether an encrypted backup was written with a MAC. This reads one chunk; [`Self::read`] checks each of the others.
@@ -162,12 +176,13 @@ mod tests {
             Ok(Authenticity::Unchecked)
         );
         assert_eq!(original.find_problems(&|_| {}), Vec::<String>::new());
-        let changes: [fn(&mut Backup); 5] = [
+        let changes: [fn(&mut Backup); 6] = [
             |backup| backup.manifest.begun_at = "2099-01-01T00:00:00Z".to_owned(),
             |backup| backup.manifest.cut_micros = Some(1),
             |backup| backup.manifest.groups.clear(),
             |backup| backup.manifest.key = None,
             |backup| backup.manifest.mac = None,
+            |backup| (backup.manifest.key, backup.manifest.mac) = (None, None),
         ];
         for (number, change) in changes.into_iter().enumerate() {
             let mut changed = original.clone();

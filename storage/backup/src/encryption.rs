@@ -146,6 +146,11 @@ impl Keys {
         self.0.first().map(Key::name)
     }
 
+    /// The IDs of all keys.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(Key::name)
+    }
+
     /// Whether the set contains the key with this ID.
     pub fn contains(&self, name: &str) -> bool {
         self.0.iter().any(|key| key.name() == name)

@@ -24,7 +24,10 @@ impl Replacement {
         let (keys, backups) = (key.read()?, Backup::all(&directory)?);
         if keys.current_id().is_none() && backups.iter().any(|backup| backup.manifest.key.is_some()) {
             return Err(CliError::usage(
-                format!("the backups in `{}` are encrypted", directory.display()),
+                format!(
+                    "nothing was erased, because the backups in `{}` are encrypted",
+                    directory.display()
+                ),
                 "pass the key for the new one with --backup-key-file",
             ));
         }

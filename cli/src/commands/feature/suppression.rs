@@ -87,6 +87,9 @@ impl Remove {
             print_notice(
                 "erased data is not restored; rows return when they are pushed or a source reads them again",
             );
+            print_notice(
+                "restores and imports that apply the list still erase the data from before the erasure",
+            );
         }
         Ok(())
     }
@@ -114,6 +117,7 @@ async fn export(client: &Client, path: &Path, output: Output) -> Result<(), CliE
     Card::default()
         .with("file", path.display().to_string())
         .with("entries", entries)
+        .with("removed entries", list.entries.len() - entries)
         .print(output);
     Ok(())
 }

@@ -26,12 +26,20 @@ fn lines(margins: &[Margin<'_>]) -> Vec<String> {
             [_] => String::new(),
             _ => format!(" of {}", margin.name),
         };
-        lines.push(format!("{:>+10.4}  expected margin{name}", margin.expected));
+        lines.push(format!("{}  expected margin{name}", amount(margin.expected)));
         let contributions = margin.contributions.iter().filter(|(_, value)| *value != 0.0);
-        lines.extend(contributions.map(|(input, value)| format!("{value:>+10.4}  {input}")));
-        lines.push(format!("{:>+10.4}  margin{name}", margin.sum()));
+        lines.extend(contributions.map(|(input, value)| format!("{}  {input}", amount(*value))));
+        lines.push(format!("{}  margin{name}", amount(margin.sum())));
     }
     lines
+}
+
+/// A right-aligned number, or `-` if it is masked.
+fn amount(value: f64) -> String {
+    match value.is_nan() {
+        true => format!("{:>10}", "-"),
+        false => format!("{value:>+10.4}"),
+    }
 }
 
 #[cfg(test)]
@@ -56,6 +64,16 @@ mod tests {
             "   -0.2500  margin",
         ];
         assert_eq!(cells, [Json::from(expected.join("\n")), Json::Null]);
+    }
+
+    #[test]
+    fn masked_contribution_is_a_dash() {
+        let masked = Explanations {
+            values: vec![f64::NAN, 0.0, 0.0, 1.0],
+            ..explanations()
+        };
+        let expected = "   +1.0000  expected margin\n         -  wind\n         -  margin";
+        assert_eq!(column(&masked, Output::Table).1, [Json::from(expected)]);
     }
 
     #[test]

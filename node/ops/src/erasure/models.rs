@@ -15,7 +15,7 @@ use covey_state::{Key, Record};
 
 use super::datasets::DatasetFindings;
 use super::report::title;
-use super::{Finding, Report, Run};
+use super::{Finding, Report, Run, related};
 
 /// All model versions.
 pub(super) async fn list(
@@ -42,6 +42,10 @@ pub(super) async fn report(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut imported: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let precondition = match related::reports_views(run) {
+        true => ", but first erase their remaining rows in views, which a new build includes again",
+        false => "",
+    };
     for (VersionId { model, number }, spec) in list(run.ctx, run.caller).await? {
         let (is_own, is_fed) = (
             run.target.has_project(project_of(&model)),
@@ -73,7 +77,7 @@ pub(super) async fn report(
         report.left.add(run, (ObjectKind::Model, &model), |model| {
             format!(
                 "model `{model}@{number}`, trained on `{set}`, which {finding}: its files, report and drift reference can contain \
-                 their values; retrain it on a new training set"
+                 their values; retrain it on a new training set{precondition}"
             )
         });
     }

@@ -75,6 +75,14 @@ fn report_entities(run: &Run<'_>, report: &mut Report) {
     }
 }
 
+/// Whether the report lists a view that has the entities' join keys in a column.
+pub(super) fn reports_views(run: &Run<'_>) -> bool {
+    run.catalog
+        .views
+        .values()
+        .any(|view| !key_columns(run, view).is_empty())
+}
+
 fn report_views(run: &Run<'_>, report: &mut Report) {
     for view in run.catalog.views.values() {
         let columns = key_columns(run, view);
@@ -84,7 +92,8 @@ fn report_views(run: &Run<'_>, report: &mut Report) {
                 .left
                 .add(run, (ObjectKind::View, &view.definition.name), |view| {
                     format!(
-                        "rows of view `{view}` with column {}: they are found by {}",
+                        "rows of view `{view}` with column {}: they are found by {}; until they are erased, the next build or rebuild of a \
+                         training set that reads them includes them again",
                         quoted(&columns),
                         quoted(&names)
                     )

@@ -205,8 +205,8 @@ pub async fn import(
     let hashes: Vec<Digest> = wanted.list.entries.keys().copied().collect();
     (reply.matched, reply.unmatched) = (matched.len() as u64, (hashes.len() - matched.len()) as u64);
     if reply.unmatched > 0 {
-        reply.left.push(format!(
-            "{} listed entities match no stored join key; models and training sets without join keys were not searched for them",
+        reply.unsearched.push(format!(
+            "models and training sets without join keys, for the listed entities that match no stored join key ({})",
             reply.unmatched
         ));
     }
@@ -249,9 +249,14 @@ fn add_report(reply: &mut v1::ImportSuppressionListReply, report: v1::EraseEntit
     let unpurged = report.nodes.into_iter().filter(|node| !node.obstacle.is_empty());
     let unpurged =
         unpurged.map(|node| format!("files on {}, until they are purged: {}", node.node, node.obstacle));
-    for line in report.left.into_iter().chain(report.unsearched).chain(unpurged) {
-        if !reply.left.contains(&line) {
-            reply.left.push(line);
+    add_new(&mut reply.left, report.left.into_iter().chain(unpurged));
+    add_new(&mut reply.unsearched, report.unsearched);
+}
+
+fn add_new(known: &mut Vec<String>, lines: impl IntoIterator<Item = String>) {
+    for line in lines {
+        if !known.contains(&line) {
+            known.push(line);
         }
     }
 }

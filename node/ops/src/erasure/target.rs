@@ -179,11 +179,15 @@ fn declared_entities<'a>(
         format!("`{}` has {}", local_name(&entity.name), quoted(&names))
     };
     let known: Vec<String> = others.into_iter().map(describe).collect();
-    let reason = format!(
-        "no entity has the join keys {}; {}",
-        table.quoted_names(),
-        known.join(", ")
-    );
+    let hint = match (project, known.is_empty()) {
+        (Some(project), true) => {
+            format!("project `{project}` has no entities; select another one with --project")
+        }
+        (None, true) => "the cluster has no entities".to_owned(),
+        (Some(project), false) => format!("in project `{project}`, {}", known.join(", ")),
+        (None, false) => known.join(", "),
+    };
+    let reason = format!("no entity has the join keys {}; {hint}", table.quoted_names());
     Err(Failure::invalid("entities", reason))
 }
 
