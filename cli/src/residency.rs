@@ -26,6 +26,35 @@ pub async fn warn_about_copy(client: &Client, copy: &str) {
     }
 }
 
+/// Warns about each restricted namespace in whose regions no other node can take over from a draining one. A caller that may not list
+/// namespaces gets no warning.
+pub(crate) async fn warn_about_drain(client: &Client, node: &str) {
+    let request = v1::ListNamespacesRequest::default();
+    let Ok(reply) = client.cluster().list_namespaces(request).await else {
+        return;
+    };
+    let Ok(status) = crate::commands::node::status(client).await else {
+        return;
+    };
+    let can_lead = |it: &v1::Node| it.state() == v1::NodeState::Active && !it.dead && !it.serves_only;
+    for namespace in reply.into_inner().namespaces {
+        let inside = || {
+            status
+                .nodes
+                .iter()
+                .filter(|it| namespace.regions.contains(&it.region))
+        };
+        if inside().any(|it| it.id == node) && !inside().any(|it| it.id != node && can_lead(it)) {
+            warn(&format!(
+                "node {node} keeps leading namespace `{}`, which is restricted to {}, because no other active node is there\n  \
+                 next: add a node there, or run `covey node undrain {node}`; stopping {node} makes the namespace unavailable",
+                namespace.name,
+                namespace.regions.join(", ")
+            ));
+        }
+    }
+}
+
 /// The regions of a request, sorted as the cluster lists them.
 pub(crate) fn regions(mut names: Vec<String>) -> v1::Regions {
     names.sort_unstable();

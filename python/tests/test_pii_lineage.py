@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 import pandas as pd
@@ -16,6 +18,7 @@ from test_security import enable_auth
 
 import covey
 from covey import Column, FeatureService, Selection
+from covey.node import find_binary
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*null in every example")
 
@@ -220,6 +223,34 @@ def test_a_pipeline_does_not_copy_pii_to_an_unmarked_column(callers: Callers) ->
     admin.apply(covey.Pipeline(name="marked", predict=predict))
     admin.start_pipeline("marked")
     assert admin.wait_for_pipeline("marked")["stage"] == "written"
+
+
+def test_a_batch_prediction_does_not_copy_pii_to_an_unmarked_column(callers: Callers, tmp_path: Path) -> None:
+    admin, rich, prediction = callers.admin, Column("rich", "float64"), Column("prediction", "float64")
+    admin.train("full", algorithm="naive_bayes", model="rich")
+    outputs = [covey.Output("rich", "cards__salary + 1")]
+    wealth = covey.FeatureView(name="wealth", entity="card", columns=[prediction, rich])
+    admin.apply(
+        covey.Deployment(name="rich", model="rich", version=1, outputs=outputs),
+        wealth,
+        replace(wealth, name="marked_wealth", columns=[prediction, replace(rich, pii=True)]),
+        replace(wealth, name="health", columns=[prediction, Column("ill", "bool")]),
+    )
+    (tmp_path / "cards.csv").write_text("card_id\nc1\n")
+
+    def error(words: str) -> str:
+        assert callers.node.node
+        access = ["--endpoint", callers.node.node.endpoint, "--token", callers.admin_token]
+        command = [find_binary(), "predict", *words.split(), *access]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
+        return done.stderr if done.returncode else ""
+
+    predict = "rich --file cards.csv --id wealth --to-view"
+    assert "personal data from `cards__salary`" in error(f"{predict} wealth")
+    assert error(f"{predict} marked_wealth") == ""
+    # The job exists now.
+    assert "personal data from `cards__salary`" in error(f"{predict} wealth")
+    assert "personal data from `outcomes__ill`" in error("paid --dataset paid --to-view health")
 
 
 def test_a_plan_warns_about_values_that_are_also_stored_without_a_mark(callers: Callers) -> None:

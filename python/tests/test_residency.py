@@ -25,6 +25,11 @@ columns: [{name: street, type: string}, {name: income, type: float64}]
 ---
 {kind: FeatureService, name: risk, views: [{view: people, features: [income]}]}
 """
+OUTSIDE = """
+{kind: Entity, name: customer, namespace: world, join_keys: [{name: person, type: string}]}
+---
+{kind: FeatureView, name: scores, entity: customer, columns: [{name: prediction, type: float64}]}
+"""
 
 
 def start_us(shell: Shell) -> None:
@@ -108,12 +113,18 @@ def test_restricting_default_removes_its_data_from_the_node_outside(shell: Shell
     assert chunks(shell, "n1") <= remaining
     assert stored(shell, "n2") == {ROWS, REQUESTS, PARQUET}
 
+    apply(shell, "{kind: Namespace, name: world, groups: 1}")
+    apply(shell, OUTSIDE)
+    error = shell.run("covey predict after --dataset after --to-view scores", code=1)
+    assert "would take data of job" in error
+
     # As a client of release 0.2 does, this omits the regions.
     assert shell.json("covey namespace set default")["regions"] == "eu"
     assert "restricted to eu" in shell.run("covey backup create copy 2>&1")
     assert "--allow-outside-regions" in shell.run("covey restore copy --data-dir outside --region us", code=1)
     assert not stored(shell, "outside")
     shell.run("covey restore copy --data-dir inside --region eu")
+    assert "keeps leading namespace `default`" in shell.run("covey node drain n2 --wait 0s 2>&1")
 
 
 def test_data_of_a_restricted_view_needs_a_restricted_home(shell: Shell) -> None:

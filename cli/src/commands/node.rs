@@ -125,6 +125,7 @@ impl Node {
             Self::Wait { node, wait_options } => wait_settled(&client, &node, wait_options.wait).await,
             Self::Drain { node, wait_options } => {
                 set_state(&client, &node, v1::NodeState::Draining).await?;
+                crate::residency::warn_about_drain(&client, &node).await;
                 wait_until_evacuated(&client, &node, wait_options.wait, Evacuation::Leadership).await
             }
             Self::Undrain { node } => set_state(&client, &node, v1::NodeState::Active).await,
@@ -220,7 +221,7 @@ fn disk(node: &v1::Node) -> String {
     format!("{used:.0}%{full}")
 }
 
-async fn status(client: &Client) -> Result<v1::ClusterStatus, CliError> {
+pub(crate) async fn status(client: &Client) -> Result<v1::ClusterStatus, CliError> {
     Ok(client
         .cluster()
         .get_status(v1::GetStatusRequest {})

@@ -129,8 +129,10 @@ impl Training for TrainingApi {
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let files = Guard::files(request.extensions())?;
         let id = job_id(&request)?;
-        let spec = request.into_inner().spec;
-        let spec = JobSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
+        let spec = request.into_inner().spec.unwrap_or_default();
+        let to_view = spec.batch.as_ref().map(|batch| batch.to_view.clone());
+        let to_view = to_view.filter(|view| !view.is_empty());
+        let spec = JobSpec::try_from(spec).map_err(Failure::from)?;
         if self.outputs_hidden_columns(&caller, &spec, &pii_policy).await? {
             files.audit_denied_dataset(&spec.dataset);
             return Err(hidden_dataset_error(&spec.dataset).into());
@@ -149,7 +151,14 @@ impl Training for TrainingApi {
             let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "the caller is unknown"))?;
             custom_jobs::submit(&self.context, (&caller, &guard.requester().principal), &id, spec).await?
         } else if spec.batch.is_some() {
-            covey_batch::submit(&self.context, &caller, &id, spec, &pii_policy).await?
+            covey_batch::submit(
+                &self.context,
+                &caller,
+                &id,
+                (spec, to_view.as_deref()),
+                &pii_policy,
+            )
+            .await?
         } else {
             covey_training::submit(&self.context, &caller, &id, spec).await?
         };

@@ -8,6 +8,7 @@
 //! input row, in the same order. Online requests have priority.
 
 mod coordinator;
+mod destination;
 pub mod export;
 mod inputs;
 mod layout;
@@ -60,12 +61,13 @@ pub async fn spawn(context: &Context) -> Result<(), Failure> {
 }
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
-/// rejected. The result omits the outputs that derive from features which `policy` hides.
+/// rejected. The result omits the outputs that derive from features which `policy` hides. `to_view` is the view that the caller will
+/// push the result to, and must be allowed to receive it.
 pub async fn submit(
     context: &Context,
     caller: &Caller,
     id: &str,
-    requested: JobSpec,
+    (requested, to_view): (JobSpec, Option<&str>),
     policy: &PiiPolicy,
 ) -> Result<Job, Failure> {
     let Some(batch) = requested.batch.clone() else {
@@ -73,7 +75,9 @@ pub async fn submit(
     };
     let requested = only_batch(requested);
     if let Ok(existing) = covey_training::job(context, caller, id).await {
-        return check_same_job(existing, &requested);
+        let job = check_same_job(existing, &requested)?;
+        destination::check_job(context, caller, (id, &job.spec), to_view).await?;
+        return Ok(job);
     }
     check_cluster(&context.control.current())?;
     let mut spec = requested.clone();
@@ -111,6 +115,7 @@ pub async fn submit(
         pinned_deployment: selection.deployment,
         ..batch
     });
+    destination::check_job(context, caller, (id, &spec), to_view).await?;
     let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
     let command = Command::SubmitJob {
         id: id.to_owned(),

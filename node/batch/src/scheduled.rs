@@ -3,7 +3,6 @@
 //! Invariants: every stage is idempotent, so a new leader repeats it and the view gets each row once; a run has the current
 //! permissions of the user who declared the pipeline.
 
-mod destination;
 mod input;
 mod output;
 
@@ -147,7 +146,7 @@ impl Run<'_> {
             }
         }
         let views = (&self.predict.input, &into.definition);
-        destination::check(&context.control.current(), views, &models, &provenance)?;
+        crate::destination::check_pipeline(&context.control.current(), views, &models, &provenance)?;
         let raw = models.version().spec.pinned_service().is_none();
         let inputs = super::input_types(context, models.version(), raw)?;
         let is_wanted = |name: &str| inputs.contains_key(name) || output::column_type(&into, name).is_some();
@@ -166,7 +165,7 @@ impl Run<'_> {
             input: Some(self.predict.input.clone()),
         };
         let (caller, spec) = (Caller::internal(&self.author()), super::batch_job(Some(batch)));
-        super::submit(context, &caller, &self.job_id(), spec, &policy)
+        super::submit(context, &caller, &self.job_id(), (spec, None), &policy)
             .await
             .map(drop)
     }

@@ -311,6 +311,7 @@ const ROWS: &[Row] = &[
         each(Write, Model, "spec.model"),
         to(Alter, Model, "spec.model").when("spec.alias"),
         each(Predict, Deployment, "spec.batch.deployment"),
+        each(Write, View, "spec.batch.to_view"),
         all(Read, Artifact).when("spec.batch.file"),
         to(Run, Job, "id").or(Extent::Project).when("spec.run"),
     ]),

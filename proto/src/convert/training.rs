@@ -46,6 +46,7 @@ impl From<BatchPrediction> for v1::BatchPrediction {
             version: batch.version,
             rows: batch.rows,
             piece_rows: batch.piece_rows,
+            to_view: String::new(),
         }
     }
 }

@@ -84,8 +84,9 @@ impl BatchPrediction {
         let rows = self.rows(client).await?;
         let id_file = JobIdFile::for_output(to);
         let id = match self.resumable_job(client, &rows, &id_file).await? {
-            Some(id) => {
+            Some((id, job)) => {
                 print_notice(&format!("job {id} was submitted before"));
+                self.check_view(client, &id, job).await?;
                 id
             }
             None => self.submit(client, &rows, &id_file).await?,
@@ -154,7 +155,7 @@ impl BatchPrediction {
         client: &Client,
         rows: &Rows,
         id_file: &JobIdFile,
-    ) -> Result<Option<String>, CliError> {
+    ) -> Result<Option<(String, v1::Job)>, CliError> {
         let Some(id) = self.id.clone().or_else(|| id_file.read()) else {
             return Ok(None);
         };
@@ -165,7 +166,33 @@ impl BatchPrediction {
             Err(status) => return Err(status.into()),
         };
         let has_failed = [v1::JobState::Failed, v1::JobState::Cancelled].contains(&job.state());
-        Ok(Some(id).filter(|_| self.matches_job(&job, rows) && (self.id.is_some() || !has_failed)))
+        let is_resumable = self.matches_job(&job, rows) && (self.id.is_some() || !has_failed);
+        Ok(is_resumable.then_some((id, job)))
+    }
+
+    /// Submits an existing job again, so that the cluster checks whether the view may receive its result.
+    async fn check_view(&self, client: &Client, id: &str, job: v1::Job) -> Result<(), CliError> {
+        let Some(view) = &self.to_view else {
+            return Ok(());
+        };
+        let submitted = job.spec.unwrap_or_default();
+        let mut batch = submitted.batch.unwrap_or_default();
+        batch.to_view.clone_from(view);
+        if !submitted.dataset.is_empty() {
+            batch.file.clear();
+        }
+        let spec = v1::JobSpec {
+            dataset: submitted.dataset,
+            dataset_version: submitted.dataset_version,
+            batch: Some(batch),
+            ..v1::JobSpec::default()
+        };
+        let request = v1::SubmitJobRequest {
+            id: id.to_owned(),
+            spec: Some(spec),
+        };
+        client.training().submit_job(with_long_timeout(request)).await?;
+        Ok(())
     }
 
     async fn submit(&self, client: &Client, rows: &Rows, id_file: &JobIdFile) -> Result<String, CliError> {
@@ -195,6 +222,7 @@ impl BatchPrediction {
                 file,
                 raw: self.raw,
                 as_of: self.wire_as_of(),
+                to_view: self.to_view.clone().unwrap_or_default(),
                 ..v1::BatchPrediction::default()
             }),
             ..v1::JobSpec::default()

@@ -19,7 +19,7 @@ pub(super) const NAMES: &[(Form, &[&str])] = &[
         "ProfileViewRequest.view", "PushRequest.view", "PushedView.view", "ReadRowsRequest.view", "RemoveSourceRequest.name",
         "ReplayDeadLettersRequest.source", "ReplayDeadLettersRequest.view", "Retrieval.Nearest.view", "Source.name", "Source.view",
         "Spine.GridSpine.view", "Spine.ViewSpine.view", "ViewCopies.view", "ViewSelection.view", "Share.view",
-        "TrainingLineage.LabelColumn.view", "TrainingLineage.spine_views",
+        "TrainingLineage.LabelColumn.view", "TrainingLineage.spine_views", "BatchPrediction.to_view",
     ]),
     (Name(Service), &[
         "DatasetBuild.service", "DatasetSpec.service", "Ensemble.service", "FeatureService.name",
