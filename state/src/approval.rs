@@ -142,11 +142,13 @@ impl DeploymentRecord {
 }
 
 impl Command {
-    /// Whether the command may give or consume a deployment's approval, so that its sender must be distinguished from the approver.
+    /// Whether the command may give or consume an approval, so that its sender must be distinguished from the approver.
     pub const fn involves_approval(&self) -> bool {
         matches!(
             self,
             Self::Approval(_)
+                | Self::Protect(_)
+                | Self::SetAlias { .. }
                 | Self::PutDeployment(_)
                 | Self::Rollout(..)
                 | Self::Remove(Removable::Deployment, _)

@@ -62,6 +62,9 @@ pub struct Approval {
     /// The approver.
     #[n(1)]
     pub by: String,
+    /// The creators of the approver's token; see [`crate::audit::Origin::creators`]. Empty in the default project.
+    #[cbor(n(2), skip_if = "Vec::is_empty")]
+    pub creators: Vec<String>,
 }
 
 /// A change to an alias's protection.

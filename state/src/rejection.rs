@@ -99,3 +99,23 @@ pub enum Rejection {
     #[n(130)]
     Moved(#[n(0)] GroupId),
 }
+
+impl Rejection {
+    /// The name of the security rule that rejected the command, if one did. Such an attempt is audited as a denial.
+    ///
+    /// Stored rejections keep their variants and wording, so the rule is recognized by the wording.
+    pub fn security_rule(&self) -> Option<&'static str> {
+        let Self::WrongState { kind, state, .. } = self else {
+            return None;
+        };
+        let is_unapproved =
+            (kind == "alias" && state == "protected") || state.contains("protected through alias `");
+        let leaves_regions =
+            state.contains(") and would take data of ") || state.contains(", but namespace `");
+        match (is_unapproved, leaves_regions) {
+            (true, _) => Some("the two-person rule"),
+            (false, true) => Some("data residency"),
+            (false, false) => None,
+        }
+    }
+}

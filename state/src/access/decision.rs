@@ -130,6 +130,8 @@ pub enum Verdict {
         assigned_roles: BTreeSet<(String, Option<String>)>,
         /// The roles that would allow it if they were held cluster-wide.
         sufficient_roles: BTreeSet<String>,
+        /// The project in which holding one of these roles is enough, for a principal with roles in projects.
+        project: Option<String>,
     },
     /// Job tokens never have this permission, regardless of role.
     NotForJobs,
@@ -165,6 +167,7 @@ impl fmt::Display for Verdict {
             Self::Denied {
                 assigned_roles,
                 sufficient_roles,
+                project,
             } => {
                 let assigned = assigned_roles.iter().map(|(role, project)| held(role, project));
                 let assigned: Vec<_> = assigned.collect();
@@ -174,7 +177,11 @@ impl fmt::Display for Verdict {
                 }
                 let sufficient: Vec<_> = sufficient_roles.iter().map(|role| held(role, &None)).collect();
                 let is_limited = assigned_roles.iter().any(|(_, project)| project.is_some());
-                let place = if is_limited { ", if held cluster-wide" } else { "" };
+                let place = match project {
+                    _ if !is_limited => String::new(),
+                    Some(project) => format!(", if held in project `{project}`"),
+                    None => ", if held cluster-wide".to_owned(),
+                };
                 write!(f, "; these would{place}: {}", sufficient.join(", "))
             }
         }
@@ -253,13 +260,20 @@ impl Rules {
             };
         }
         let assigned = self.roles_of(principal);
-        let roles = self.roles.values();
-        let sufficient = roles.filter(|role| self.ownership.allows(role, None, &permission));
+        let suffices = |role: &Role, project: Option<&str>| {
+            self.ownership.allows(role, None, &permission)
+                && self.ownership.allows(role, project, &permission)
+        };
+        let project = permission.project().filter(|project| {
+            self.is_limited(principal) && self.roles.values().any(|role| suffices(role, Some(*project)))
+        });
+        let sufficient = self.roles.values().filter(|role| suffices(role, project));
         Verdict::Denied {
             assigned_roles: assigned
                 .map(|held| (held.role.to_owned(), held.project.map(str::to_owned)))
                 .collect(),
             sufficient_roles: sufficient.map(|role| role.name.clone()).collect(),
+            project: project.map(str::to_owned),
         }
     }
 

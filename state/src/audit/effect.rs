@@ -188,9 +188,16 @@ fn protection(command: &ProtectionCommand) -> Effect {
 fn serving(command: &Command) -> Option<Effect> {
     use ObjectKind::Deployment;
     Some(match command {
-        Command::PutDeployment(spec) => alter("apply deployment")
-            .on(Deployment, &spec.name)
-            .detail(spec.primary().to_string()),
+        Command::PutDeployment(spec) => {
+            alter("apply deployment")
+                .on(Deployment, &spec.name)
+                .detail(match &spec.rollout {
+                    Some(rollout) => {
+                        format!("{} with a {}-step rollout", spec.primary(), rollout.steps.len())
+                    }
+                    None => spec.primary().to_string(),
+                })
+        }
         Command::Remove(Removable::Deployment, name) => alter("remove deployment").on(Deployment, name),
         Command::Rollout(name, RolloutChange::Revert { to, .. }) => alter("roll back")
             .on(Deployment, name)
@@ -219,7 +226,13 @@ fn cluster(command: &Command) -> Option<Effect> {
             .on_part(Cluster, "node", node)
             .detail(state.to_string()),
         Command::SetPlacement { group, .. } => alter("set placement").on_part(Cluster, "group", group),
-        Command::PutNamespace { name, .. } => alter("put namespace").on(Namespace, name),
+        Command::PutNamespace { name, regions, .. } => {
+            alter("put namespace").on(Namespace, name).detail(match regions {
+                Some(regions) if regions.is_anywhere() => "not restricted to regions".to_owned(),
+                Some(regions) => format!("restricted to {regions}"),
+                None => String::new(),
+            })
+        }
         Command::RaiseVersion => alter("finalize upgrade").on_all(Cluster),
         Command::SetReplicationFactor(factor) => alter("set replication factor")
             .on_all(Cluster)

@@ -89,7 +89,11 @@ impl AuditWriter {
             return Ok(());
         };
         self.set_retention(draft, origin.kept_micros)?;
-        let record = new_record(draft, &request.by, origin, &request.id);
+        let mut record = new_record(draft, &request.by, origin, &request.id);
+        if let (Some(operation), Some(approver)) = (&mut record.operation, &draft.approver) {
+            let detail = format!("{} (approved by {approver})", operation.detail);
+            *operation = Operation::new(&operation.name, detail.trim_start());
+        }
         match &request.command {
             command if command.is_high_volume() => self.aggregate(draft, record),
             // One erasure request becomes many entries, each covering some of the records.

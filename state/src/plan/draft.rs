@@ -56,6 +56,8 @@ pub(super) struct Draft<'a> {
     pub(super) is_from_client: bool,
     /// See [`Origin::creators`].
     pub(super) creators: &'a [String],
+    /// The user whose approval this decision has consumed, for its audit record.
+    pub(super) approver: Option<String>,
     /// The group's new fencing state, if this decision sets it.
     pub(super) fence: Option<bool>,
     /// See [`GroupClock::has_suppressions`].
@@ -79,6 +81,7 @@ impl<'a> Draft<'a> {
             by,
             is_from_client: false,
             creators: &[],
+            approver: None,
             fence: None,
             has_suppressions: clock.has_suppressions,
             changes: vec![Change::Put(Key::Clock, clock.into())],
@@ -94,6 +97,15 @@ impl<'a> Draft<'a> {
             self.is_from_client = origin.on_behalf_of.is_none();
             self.creators = &origin.creators;
         }
+    }
+
+    /// Whether the sender is another person than the approver, whose token has these creators. A token and its creator are one person.
+    pub(super) fn is_second_person(&self, approver: &str, creators: &[String]) -> bool {
+        let is_related = approver == self.by
+            || creators.iter().any(|creator| creator == self.by)
+            || self.creators.iter().any(|creator| creator == approver);
+        // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
+        self.is_from_client && !is_related
     }
 
     /// The current state.
@@ -183,6 +195,7 @@ impl<'a> Draft<'a> {
         let mut nested = Draft {
             view,
             changes: Vec::new(),
+            approver: None,
             ..*self
         };
         decide(&mut nested)?;

@@ -7,7 +7,9 @@ use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, check_name, wrong_state};
+use crate::project::{DEFAULT_PROJECT, project_of};
 use crate::registry::{Approval, Model, ModelVersion, Protection, ProtectionCommand, ProtectionStep};
+use crate::version::ClusterVersion;
 
 /// Maximum number of protected aliases per model.
 const PROTECTED_MAX: usize = 100;
@@ -37,7 +39,15 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Plan
                 draft.require::<ModelVersion>(&key, "version", &format!("{name}/{number}"))?;
             }
             let by = draft.by.to_owned();
-            protection.approval = Some(Approval { version, by });
+            let creators = match counts_creators(name) {
+                true => draft.creators.to_vec(),
+                false => Vec::new(),
+            };
+            protection.approval = Some(Approval {
+                version,
+                by,
+                creators,
+            });
         }
     }
     draft.put(Key::Model(name.clone()), model);
@@ -53,19 +63,38 @@ pub(super) fn consume_approval(
     let Some(Protection { approval }) = model.protected.get_mut(alias) else {
         return Ok(None);
     };
-    // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
-    let is_valid =
-        |pending: &Approval| pending.version == version && pending.by != draft.by && draft.is_from_client;
-    let Some(approval) = approval.take().filter(is_valid) else {
-        let (name, target) = (
-            &model.name,
-            version.map_or_else(|| "--remove".to_owned(), |number| number.to_string()),
-        );
-        let hint = format!(
-            "one person approves the move with `covey model alias approve {name} {alias} {target}`, then another one makes it"
-        );
-        return Err(wrong_state("alias", &format!("{name}@{alias}"), "protected", &hint).into());
+    let (name, pending) = (&model.name, approval.take().filter(|it| it.version == version));
+    let is_valid = |pending: &Approval| match counts_creators(name) {
+        true => draft.is_second_person(&pending.by, &pending.creators),
+        // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
+        false => pending.by != draft.by && draft.is_from_client,
     };
-    draft.put(Key::Model(model.name.clone()), model);
-    Ok(Some(approval.by))
+    let hint = match pending {
+        Some(approval) if is_valid(&approval) => {
+            draft.put(Key::Model(model.name.clone()), model);
+            draft.approver = Some(approval.by.clone());
+            return Ok(Some(approval.by));
+        }
+        Some(Approval { by, .. }) if draft.is_from_client && draft.version >= ClusterVersion::V3 => {
+            match by == draft.by {
+                true => format!("`{by}` has approved this move, so another person must make it"),
+                false => format!(
+                    "`{}` and the approver `{by}` count as one person, so another person must make the move",
+                    draft.by
+                ),
+            }
+        }
+        Some(_) | None => {
+            let target = version.map_or_else(|| "--remove".to_owned(), |number| number.to_string());
+            format!(
+                "one person approves the move with `covey model alias approve {name} {alias} {target}`, then another one makes it"
+            )
+        }
+    };
+    Err(wrong_state("alias", &format!("{name}@{alias}"), "protected", &hint).into())
+}
+
+/// Whether a token and its creator are one person for a model's aliases. In the default project, programs for release 0.2 pair them.
+fn counts_creators(model: &str) -> bool {
+    project_of(model) != DEFAULT_PROJECT
 }

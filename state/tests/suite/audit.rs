@@ -13,6 +13,15 @@ use crate::suite::generated::access::{observed, origin, token};
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
 
+fn restrict(regions: &[&str]) -> Command {
+    Command::PutNamespace {
+        name: "eu".to_owned(),
+        policy: covey_state::namespace::Policy::default(),
+        groups: None,
+        regions: Some(regions.iter().map(|name| (*name).to_owned()).collect()),
+    }
+}
+
 /// Applies an audited command.
 fn apply_audited(world: &mut TestGroup, at: Timestamp, command: Command) {
     let request = Request {
@@ -208,6 +217,14 @@ fn commands_name_their_operation_and_object() {
         (
             Command::PutDeployment(samples::deployment(1)),
             "apply deployment|deployment/fraud-live|fraud@champion",
+        ),
+        (
+            restrict(&["eu"]),
+            "put namespace|namespace/eu|restricted to region eu",
+        ),
+        (
+            restrict(&[]),
+            "put namespace|namespace/eu|not restricted to regions",
         ),
     ] {
         let effect = command.effect().expect("users send it");

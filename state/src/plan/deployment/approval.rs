@@ -69,7 +69,7 @@ fn approve(draft: &mut Draft<'_>, name: &str, change: &DeploymentChange) -> Plan
 /// Rejects a change of a protected deployment that lacks its approval, and removes the approval from `record` if the change needs
 /// one. `service_revision` is the revision that a new declaration pins.
 pub(super) fn consume(
-    draft: &Draft<'_>,
+    draft: &mut Draft<'_>,
     record: &mut DeploymentRecord,
     change: &DeploymentChange,
     service_revision: Option<u64>,
@@ -77,20 +77,22 @@ pub(super) fn consume(
     if !change.needs_approval(record) {
         return Ok(());
     }
-    if let Some(alias) = protected_alias(draft, record)?
+    let protection = protected_alias(draft, record)?;
+    if let Some(alias) = &protection
         && let Some(problem) = approval_problem(draft, record, change, service_revision)
     {
         let state = format!("protected through alias `{alias}`, and {problem}");
         let hint = "one person approves the change by running its command with `--approve`, then another one makes it";
         return Err(wrong_state("deployment", &record.spec.name, state, hint).into());
     }
-    record.approval = None;
+    let approval = record.approval.take();
+    draft.approver = protection.and(approval).map(|it| it.by);
     Ok(())
 }
 
 /// Like [`consume`], for a rollout change. The driver's changes only carry out the declaration.
 pub(super) fn consume_for_rollout(
-    draft: &Draft<'_>,
+    draft: &mut Draft<'_>,
     record: &mut DeploymentRecord,
     change: &RolloutChange,
 ) -> Result<(), PlanError> {
@@ -117,7 +119,7 @@ fn approval_problem(
         Some(format!("`{by}` has approved a different change"))
     } else if approval.service_revision != service_revision {
         Some(format!("its feature service has changed since `{by}` approved"))
-    } else if !is_second_person(draft, by, &approval.creators) {
+    } else if !draft.is_second_person(by, &approval.creators) {
         Some(format!(
             "`{}` and the approver `{by}` count as one person",
             draft.by
@@ -136,13 +138,4 @@ fn protected_alias(draft: &Draft<'_>, record: &DeploymentRecord) -> Result<Optio
         }
     }
     Ok(None)
-}
-
-/// Whether the sender is another person than the approver, whose token has these creators. A token and its creator are one person.
-fn is_second_person(draft: &Draft<'_>, approver: &str, creators: &[String]) -> bool {
-    let is_related = approver == draft.by
-        || creators.iter().any(|creator| creator == draft.by)
-        || draft.creators.iter().any(|creator| creator == approver);
-    // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
-    draft.is_from_client && !is_related
 }

@@ -206,3 +206,21 @@ fn older_nodes_get_no_project_in_a_binding_role_or_audit_record() {
     denial.origin.object = Object::all(ObjectKind::Cluster);
     assert_eq!(request.command, Command::Observe(vec![denial]));
 }
+
+#[test]
+fn denial_says_where_a_sufficient_role_must_be_held() {
+    let (rules, scientist) = (rules(&cluster()), holder("scientist", Some("risk")));
+    for (object, place) in [
+        (
+            Object::named(ObjectKind::Model, "risk.fraud"),
+            "in project `risk`",
+        ),
+        (Object::all(ObjectKind::Cluster), "cluster-wide"),
+    ] {
+        let verdict = rules.decide(&scientist, Action::Alter, &object).to_string();
+        assert!(
+            verdict.contains(&format!("these would, if held {place}: `admin`")),
+            "{verdict}"
+        );
+    }
+}
