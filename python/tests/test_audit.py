@@ -14,6 +14,7 @@ import pytest
 from manual import Shell
 from test_approvals import Team, start_team
 from test_changes import CARDS, deploy_first_version, train, wait_until
+from test_deployment_service import register
 from test_sources import start
 
 import covey
@@ -70,6 +71,27 @@ def test_changes_have_their_operation_object_and_user(team: Team) -> None:
     assert all(each["broken"] is None for each in team.cli("boss", "audit verify"))
 
 
+def test_a_protected_alias_fails_a_job_and_records_attempts_and_approvers(team: Team) -> None:
+    team.boss.protect_alias("risk", "guarded")
+    with pytest.raises(covey.StateError, match="covey model alias approve risk guarded"):
+        train(team.eve, "guarded")
+    team.eve.approve_alias("risk", "guarded", 1)
+    with pytest.raises(covey.StateError, match="another person must make it"):
+        team.eve.set_alias("risk", "guarded", 1)
+    team.bob.set_alias("risk", "guarded", 1)
+    expected = {
+        ("eve", "denied", "guarded to version 1 (rejected by the two-person rule)"),
+        ("bob", "done", "guarded to version 1 (approved by eve)"),
+    }
+
+    def recorded() -> set[tuple[str, str, str]]:
+        return {
+            (each["by"], each["outcome"], each["detail"]) for each in records(team, "--object model/risk")
+        }
+
+    wait_until(lambda: expected <= recorded())
+
+
 def test_denials_logins_and_backups_are_recorded_once(team: Team, tmp_path: Path) -> None:
     for name, role in {"reader": "viewer", "leaver": "viewer", "copier": "admin"}.items():
         add_token(team, name, role)
@@ -111,10 +133,29 @@ def test_a_project_admin_reads_only_the_records_of_that_project(team: Team) -> N
     assert {each["object"] for each in records(team, user="ads-admin")} == own
     assert {each["object"] for each in records(team, "--project ads")} == own
     assert len(records(team, "--project ads --object model/rank", "ads-admin")) == 1
+    assert len(records(team, "--object model/rank", "ads-admin")) == 1
     assert records(team, "--project loans", "ads-admin") == []
     newest = json.loads(call(team, "ads-admin", "Audit/ListNewestAudit", {})[1])["records"]
     assert {each["object"] for each in newest} == own
-    assert call(team, "ads-engineer", "Audit/ListNewestAudit", {})[0] == 403
+    protection = {"model": "rank", "alias": "live"}
+    for method, request in {"Audit/ListNewestAudit": {}, "Registry/ProtectAlias": protection}.items():
+        status, message = call(team, "ads-engineer", method, request)
+        assert status == 403
+        assert "if held in project `ads`" in message
+    wait_until(lambda: ("protect alias", "model/ads.rank", "denied") in summary(team, "--project ads"))
+
+
+def test_a_token_and_its_creator_are_one_person_in_a_project(team: Team) -> None:
+    assert call(team, "boss", "Projects/ApplyProject", {"project": {"name": "pair"}})[0] == 200
+    add_token(team, "pair-ci", "engineer", "pair")
+    assert team.local.node
+    with covey.connect(team.local.node.endpoint, token=team.tokens["pair-ci"], timeout=60) as client:
+        register(client, "paired")
+        team.cli("boss", "model alias protect paired best --project pair")
+        team.cli("boss", "model alias approve paired best 1 --project pair")
+        with pytest.raises(covey.StateError, match="count as one person"):
+            client.set_alias("paired", "best", 1)
+    team.cli("eve", "model alias set paired best 1 --project pair")
 
 
 def test_a_restored_cluster_records_its_restore(shell: Shell) -> None:

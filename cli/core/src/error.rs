@@ -183,7 +183,8 @@ impl From<Status> for CliError {
 
 /// The next step after a denial with this message.
 fn denial_hint(message: &str) -> &'static str {
-    if message.contains("these would: `") {
+    let roles = message.split_once("; these would");
+    if roles.is_some_and(|(_, roles)| roles.contains(": `")) {
         "ask an admin for one of these roles"
     } else if message.contains("start every node with --allow-") {
         "use a location that the nodes allow, or restart them with this option"

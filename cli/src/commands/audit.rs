@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::escape;
-use covey_cli_core::output::{Listing, timestamp_json};
+use covey_cli_core::output::{Listing, print_notice, timestamp_json};
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::metadata::ALL_PROJECTS;
@@ -172,6 +172,7 @@ async fn for_each_record(
 ) -> Result<(), CliError> {
     let since = which.since.map(|since| now().plus_micros(-since.micros()));
     let project = access.explicit_project().filter(|name| *name != ALL_PROJECTS);
+    let mut unmatched = which.operation.clone();
     let request = v1::ListAuditRequest {
         from_micros: since.or(which.from).map(Timestamp::micros),
         until_micros: which.until.map(Timestamp::micros),
@@ -186,7 +187,14 @@ async fn for_each_record(
         .await?
         .into_inner();
     while let Some(page) = pages.message().await? {
+        unmatched = unmatched.filter(|_| page.records.is_empty());
         page.records.into_iter().try_for_each(&mut on_record)?;
+    }
+    if let Some(operation) = unmatched {
+        print_notice(&format!(
+            "no matching record has the operation `{operation}`; operations are lowercase words separated by spaces, \
+             such as 'set alias'"
+        ));
     }
     Ok(())
 }

@@ -229,7 +229,7 @@ impl Audit for AccessApi {
     ) -> Result<Response<Self::ListAuditStream>, Status> {
         let (caller, context) = (Caller::of(&request), self.context.clone());
         let access = AuditAccess::new(Guard::visibility(request.extensions())?)?;
-        let filter = AuditFilter::new(request.into_inner(), caller.scope())?;
+        let filter = AuditFilter::new(request.into_inner(), &access.scope())?;
         let (replies, receiver) = tokio::sync::mpsc::channel(PAGES_MAX);
         let listing = async move {
             if let Err(failure) =

@@ -247,7 +247,8 @@ impl Registry for RegistryApi {
         request: Request<v1::ProtectAliasRequest>,
     ) -> Result<Response<v1::ProtectAliasReply>, Status> {
         let caller = Caller::of(&request);
-        Guard::visibility(request.extensions())?.require_admin(project_of(&request.get_ref().model))?;
+        Guard::visibility(request.extensions())?
+            .require_admin_of(ObjectKind::Model, &request.get_ref().model)?;
         let v1::ProtectAliasRequest { model, alias, lift } = request.into_inner();
         let step = if lift {
             ProtectionStep::Unprotect

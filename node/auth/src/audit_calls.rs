@@ -25,6 +25,20 @@ const BULK_READS: [(&str, BulkRead); 9] = [
     ("arrow.flight.protocol.FlightService/DoExchange", BulkRead::Export),
 ];
 
+/// The audited category of a rejected JWT, by a part of the reason. The reason itself may quote the token.
+const JWT_PROBLEMS: [(&str, &str); 10] = [
+    ("its algorithm", "unsupported algorithm"),
+    ("it has expired", "expired"),
+    ("it is not valid yet", "not valid yet"),
+    ("it is not from", "untrusted issuer"),
+    ("it is not for", "wrong audience"),
+    ("no identity provider configured", "no identity provider"),
+    ("keys has signed it", "unknown key or wrong signature"),
+    ("keys have not been fetched", "keys unavailable"),
+    ("claim", "missing or invalid claim"),
+    ("bytes, and at most", "too large"),
+];
+
 /// How a bulk read is audited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BulkRead {
@@ -63,7 +77,10 @@ impl Authorizer {
                 }
                 None => unknown("unknown token"),
             },
-            (Ok(Some(Credentials::Jwt(_))), _) => unknown("invalid JSON Web Token"),
+            (Ok(Some(Credentials::Jwt(token))), _) => match self.context().config.issuers.verify(&token) {
+                Ok(_) => unknown("rejected JSON Web Token"),
+                Err(reason) => unknown(&format!("invalid JSON Web Token: {}", jwt_problem(&reason))),
+            },
             (Ok(None), Some(subject)) => {
                 let (Holder::Node(name) | Holder::User { name, .. }) = &subject.holder;
                 (
@@ -113,6 +130,28 @@ impl Authorizer {
         }
     }
 
+    /// Audits a failed request to `call` as a denial, if the two-person rule or data residency has rejected it.
+    pub fn audit_rule_denial(&self, caller: &Caller, call: &str) {
+        let Some(denial) = caller.rule_denial() else {
+            return;
+        };
+        let Some(mut event) = request_event(caller, Outcome::Denied) else {
+            return;
+        };
+        if let Some(name) = rpc_operation(call) {
+            event.operation.name = name;
+        }
+        if let Some(origin) = &denial.origin {
+            (event.action, event.object) = (origin.action, origin.object.clone());
+            if let Some(operation) = &origin.operation {
+                event.operation = operation.clone();
+            }
+        }
+        let detail = format!("{} (rejected by {})", event.operation.detail, denial.rule);
+        event.operation.detail = recordable(detail.trim_start());
+        self.audit_buffer().events().add(event, caller.request_part(0));
+    }
+
     /// Audits a successful request to `call`, if that hands out data in bulk. Like downloads, exports are recorded only for
     /// authenticated callers.
     pub fn audit_bulk_read(&self, caller: &Caller, call: &str) {
@@ -143,6 +182,11 @@ impl Authorizer {
             BulkRead::Backup | BulkRead::Export | BulkRead::ExportOf(_) => events.add(event, request),
         }
     }
+}
+
+fn jwt_problem(reason: &str) -> &'static str {
+    let found = JWT_PROBLEMS.iter().find(|(part, _)| reason.contains(*part));
+    found.map_or("malformed", |(_, category)| *category)
 }
 
 /// The event of an identified caller's request, named by its first permission.
@@ -202,6 +246,22 @@ mod tests {
         let name = rpc_operation("covey.v1.Registry/SetAlias");
         assert_eq!(name.as_deref(), Some("set alias"));
         assert_eq!(rpc_operation("api/2.0/mlflow/registered-models/alias"), None);
+    }
+
+    #[test]
+    fn rejected_jwt_has_a_category_without_its_content() {
+        for (reason, category) in [
+            ("it has expired", "expired"),
+            ("it is not for `covey`", "wrong audience"),
+            ("it has no claim `iss`", "missing or invalid claim"),
+            (
+                "its algorithm `it has expired` is not supported",
+                "unsupported algorithm",
+            ),
+            ("it is not a JSON Web Token", "malformed"),
+        ] {
+            assert_eq!(jwt_problem(reason), category);
+        }
     }
 
     #[test]

@@ -8,10 +8,11 @@ use covey_proto::access::names::kind_of;
 use covey_runtime::caller::Caller;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::access::{Action, Object, ObjectKind, Principal, Rules};
+use covey_state::access::{Action, Object, ObjectKind, Principal, Rules, Verdict};
 use covey_state::project::{SEPARATOR, Scope};
-use covey_state::stream;
+use covey_state::{RequestId, stream};
 
+use super::authorizer::hide_foreign_roles;
 use super::{Authorizer, OwnerCharge, Requester};
 
 /// Replaces the name of another project's object in a message.
@@ -102,10 +103,47 @@ impl Visibility {
 
     /// Checks that the caller may alter access rules in a project, or cluster-wide.
     pub fn require_admin(&self, project: &str) -> Result<(), Failure> {
-        match self.holds(Some(project), Action::Alter, ObjectKind::Access) {
-            true => Ok(()),
-            false => self.require(Action::Alter, Object::all(ObjectKind::Access)),
+        let access = Object::all(ObjectKind::Access);
+        self.require_held(project, (Action::Alter, ObjectKind::Access), access)
+    }
+
+    /// Like [`Self::require_admin`], for the project of an object. A denial is audited under that object.
+    pub fn require_admin_of(&self, kind: ObjectKind, stored: &str) -> Result<(), Failure> {
+        let (project, object) = (self.rules().project_of(kind, stored), Object::named(kind, stored));
+        self.require_held(project, (Action::Alter, ObjectKind::Access), object)
+    }
+
+    /// Checks a permission on a kind that projects do not own, for which a role in `project` is enough. A denial is audited under
+    /// `audited`, and names the project only to its members.
+    pub(super) fn require_held(
+        &self,
+        project: &str,
+        (action, kind): (Action, ObjectKind),
+        audited: Object,
+    ) -> Result<(), Failure> {
+        let Some(principal) = self
+            .principal()
+            .filter(|_| !self.holds(Some(project), action, kind))
+        else {
+            return Ok(());
+        };
+        let (rules, object) = (self.rules(), Object::all(kind));
+        let mut verdict = rules.decide(principal, action, &object);
+        match &mut verdict {
+            Verdict::Allowed { .. } => return Ok(()),
+            Verdict::Denied { project: place, .. } => {
+                *place = rules.is_member(principal, project).then(|| project.to_owned());
+            }
+            Verdict::NotForJobs => {}
         }
+        hide_foreign_roles(rules, principal, &mut verdict);
+        let request = RequestId::Unique(self.request_id, 0);
+        self.authorizer
+            .audit_buffer()
+            .record_denial(&self.requester, (action, audited), request);
+        let (name, hint) = (&principal.name, self.requester.denial_hint());
+        let reason = format!("`{name}` may not {action} {object}: {verdict}{hint}");
+        Err(Failure::Denied { reason })
     }
 
     /// Whether the caller may describe the cluster by a cluster-wide role. A role in a project shows only the cluster's health.

@@ -39,7 +39,7 @@ pub(crate) async fn check_objects(
     }
     let found = survey(context, caller, (namespace, regions)).await?;
     match found.violations.into_iter().next() {
-        Some(violation) => Err(violation.rejection.into()),
+        Some(violation) => Err(caller.note_failure(violation.rejection.into(), None)),
         None => Ok(()),
     }
 }

@@ -19,6 +19,8 @@ use crate::error::Failure;
 use crate::memory::{Budget, Lease, LeaseOwner, Purpose};
 use crate::trace::{SpanGuard, Trace};
 
+pub use origin::RuleDenial;
+
 /// The timeout of requests that set no deadline of their own.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 /// The first part number that `next_request_id` assigns. Smaller numbers are for callers that number the parts themselves.
@@ -42,6 +44,8 @@ struct Progress {
     staleness_micros: AtomicU64,
     has_fallen_back: AtomicBool,
     has_fallback_prediction: AtomicBool,
+    /// The first rejection by a security rule.
+    rule_denial: OnceLock<Box<RuleDenial>>,
 }
 
 /// The caller of one request. Clones share the counter of part numbers and the memory that the request has reserved.
@@ -93,6 +97,7 @@ impl Caller {
                 staleness_micros: AtomicU64::new(0),
                 has_fallen_back: AtomicBool::new(false),
                 has_fallback_prediction: AtomicBool::new(false),
+                rule_denial: OnceLock::new(),
             }),
             allows_stale: false,
             lease: Arc::default(),

@@ -175,7 +175,7 @@ impl GroupClient {
         request.check_version()?;
         request.replace_newer_objects();
         let entry = Bytes::from(request.encode());
-        let request = format!("{:032x}", caller.request_id);
+        let id = format!("{:032x}", caller.request_id);
         let _trace_guard = caller
             .trace
             .as_ref()
@@ -183,9 +183,10 @@ impl GroupClient {
         let committed = self
             .parts
             .host
-            .propose_for(request, group, entry, caller.deadline)
+            .propose_for(id, group, entry, caller.deadline)
             .await?;
         decode_applied(group, &committed)
+            .map_err(|failure| caller.note_failure(failure, request.origin.as_ref()))
     }
 
     /// Copies files to a majority of the group's voters, and repeats that if the voters changed meanwhile.

@@ -131,7 +131,10 @@ impl Claim {
     pub async fn handle_error(&self, error: &Failure) {
         let id = &self.job.id;
         match error {
-            Failure::Rejected(Rejection::Conflict { .. } | Rejection::WrongState { .. }) => {
+            // Every coordinator would break a security rule again.
+            Failure::Rejected(rejection @ (Rejection::Conflict { .. } | Rejection::WrongState { .. }))
+                if rejection.security_rule().is_none() =>
+            {
                 tracing::info!(job = id, %error, "another coordinator has the job");
             }
             error if error.is_transient() => {

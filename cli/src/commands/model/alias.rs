@@ -98,7 +98,7 @@ impl Alias {
             } => {
                 let target =
                     version.map_or_else(|| "nothing".to_owned(), |number| format!("version {number}"));
-                print_notice(&format!("pointing `{alias}` of model `{model}` to {target}"));
+                let notice = format!("`{alias}` of model `{model}` now points to {target}");
                 let version = version.unwrap_or(0);
                 let request = v1::SetAliasRequest {
                     model,
@@ -109,12 +109,10 @@ impl Alias {
                     force,
                 };
                 client.registry().set_alias(request).await?;
+                print_notice(&notice);
             }
             Self::Protect { model, alias, lift } => {
-                client
-                    .registry()
-                    .protect_alias(v1::ProtectAliasRequest { model, alias, lift })
-                    .await?;
+                protect(client, v1::ProtectAliasRequest { model, alias, lift }).await?;
             }
             Self::Approve {
                 model,
@@ -147,6 +145,36 @@ impl Alias {
         }
         Ok(())
     }
+}
+
+/// Protects or unprotects an alias. Protecting one that is not set is allowed, but may be a typo.
+async fn protect(client: &Client, request: v1::ProtectAliasRequest) -> Result<(), CliError> {
+    client.registry().protect_alias(request.clone()).await?;
+    let v1::ProtectAliasRequest { model, alias, lift } = request;
+    if lift {
+        return Ok(());
+    }
+    let notice = format!(
+        "model `{model}` has no alias `{alias}` yet, so setting it needs an approval; if that is a typo, repeat this with --lift"
+    );
+    let request = v1::AliasHistoryRequest {
+        model,
+        alias,
+        at_micros: None,
+    };
+    // The protection is in place, so a failure to look up the alias is not the command's failure.
+    let is_unset = match client.registry().alias_history(request).await {
+        Ok(reply) => reply
+            .into_inner()
+            .moves
+            .last()
+            .is_none_or(|last| last.version == 0),
+        Err(status) => status.code() == tonic::Code::NotFound,
+    };
+    if is_unset {
+        print_notice(&notice);
+    }
+    Ok(())
 }
 
 fn history(moves: Vec<v1::AliasMove>) -> Listing {

@@ -3,7 +3,7 @@
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind, Rules};
 use covey_state::audit::AuditRecord;
-use covey_state::project::{DEFAULT_PROJECT, project_of};
+use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
 
 use crate::Visibility;
 
@@ -30,12 +30,28 @@ impl AuditAccess {
                 |project: &&str| rules.lists_in(principal, Some(*project), Action::Read, ObjectKind::Audit);
             let mut projects: Vec<String> = held.filter(reads).map(str::to_owned).collect();
             projects.sort_unstable();
+            projects.dedup();
             projects
         });
         if projects.as_ref().is_some_and(Vec::is_empty) {
-            visibility.require(Action::Read, audit)?;
+            let held = visibility
+                .principal()
+                .and_then(|it| rules.roles_of(it).find_map(|held| held.project));
+            visibility.require_held(
+                held.unwrap_or(DEFAULT_PROJECT),
+                (Action::Read, ObjectKind::Audit),
+                audit,
+            )?;
         }
         Ok(Self { visibility, projects })
+    }
+
+    /// The project in which a filter's names are resolved: the only one whose records the caller may read, or else the request's.
+    pub fn scope(&self) -> Scope {
+        match self.projects.as_deref() {
+            Some([project]) => Scope::new(project),
+            Some(_) | None => self.visibility.scope().clone(),
+        }
     }
 
     /// Whether the caller may read every record.

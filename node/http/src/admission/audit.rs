@@ -73,7 +73,8 @@ pub(super) fn rejected(
     match code {
         Code::PermissionDenied => authorizer.audit_denial(caller, presented, call),
         Code::Unauthenticated => authorizer.audit_failed_login(caller, presented),
-        _ => {}
+        Code::Ok => {}
+        _ => authorizer.audit_rule_denial(caller, call),
     }
 }
 

@@ -73,12 +73,13 @@ pub(super) async fn check_move(
     {
         return Ok(());
     }
-    Err(Failure::Rejected(Rejection::WrongState {
+    let failure = Failure::Rejected(Rejection::WrongState {
         kind: "alias".to_owned(),
         name: format!("{model}@{alias}"),
         state: format!("served by deployment `{deployment}`, which is protected through alias `{protected}`"),
         hint: "protect this alias too and approve its move, or approve a change of the deployment".to_owned(),
-    }))
+    });
+    Err(caller.note_failure(failure, None))
 }
 
 /// A deployment that follows this alias and another one that is protected, and that alias as `MODEL@ALIAS`.

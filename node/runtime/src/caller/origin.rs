@@ -8,6 +8,7 @@ use covey_state::{ClusterVersion, Command};
 
 use super::{Caller, Sender};
 use crate::control::{AccessState, ControlState};
+use crate::error::Failure;
 
 /// How many creators of a token are followed.
 const CREATORS_MAX: usize = 8;
@@ -21,7 +22,34 @@ pub(super) struct Work {
     name: String,
 }
 
+/// A request's rejection by a security rule, which is audited as a denial.
+#[derive(Debug)]
+pub struct RuleDenial {
+    /// The name of the rule.
+    pub rule: &'static str,
+    /// The rejected command, if the request got as far as one.
+    pub origin: Option<Origin>,
+}
+
 impl Caller {
+    /// Remembers a failure for the audit log, if a security rule has caused it. Returns the failure.
+    pub fn note_failure(&self, failure: Failure, origin: Option<&Origin>) -> Failure {
+        if let Failure::Rejected(rejection) = &failure
+            && let Some(rule) = rejection.security_rule()
+        {
+            let origin = origin.cloned();
+            self.progress
+                .rule_denial
+                .get_or_init(|| Box::new(RuleDenial { rule, origin }));
+        }
+        failure
+    }
+
+    /// The first failure that [`Self::note_failure`] has remembered.
+    pub fn rule_denial(&self) -> Option<&RuleDenial> {
+        self.progress.rule_denial.get().map(Box::as_ref)
+    }
+
     /// The same internal caller for a job, pipeline run or schedule with this name. Its commands are audited under `user`.
     #[must_use]
     pub fn on_behalf_of(mut self, user: &str, name: String) -> Self {

@@ -152,7 +152,7 @@ impl GroupClient {
     /// Rejects flows that would move data out of its regions.
     pub async fn check_flows(&self, caller: &Caller, flows: Vec<Flow>) -> Result<(), Failure> {
         match self.violations(caller, flows, None).await?.into_iter().next() {
-            Some(violation) => Err(violation.rejection.into()),
+            Some(violation) => Err(caller.note_failure(violation.rejection.into(), None)),
             None => Ok(()),
         }
     }
