@@ -14,6 +14,7 @@ import pandas as pd
 import pytest
 from card_payments import read
 from test_changes import cli, wait_until
+from test_project_scope import Caller
 from test_security import enable_auth
 
 import covey
@@ -223,6 +224,26 @@ def test_a_pipeline_does_not_copy_pii_to_an_unmarked_column(callers: Callers) ->
     admin.apply(covey.Pipeline(name="marked", predict=predict))
     admin.start_pipeline("marked")
     assert admin.wait_for_pipeline("marked")["stage"] == "written"
+
+
+def test_an_unchanged_pipeline_keeps_its_user_until_that_token_ends(callers: Callers) -> None:
+    admin, node, token = callers.admin, callers.node, callers.admin_token
+    assert node.node
+    admin.apply(covey.FeatureView(name="kept", entity="card", columns=[Column("prediction", "float64")]))
+    pipeline = {"name": "kept", "predict": {"deployment": "plain", "entities": "cards", "into": "kept"}}
+    root = Caller(node.node.endpoint, token)
+    first, second = (root.create_token(name, "admin") for name in ("first", "second"))
+    for caller in (first, second):
+        caller.call("Monitoring/ApplyPipeline", pipeline=pipeline)
+    (change,) = second.call("Definitions/PlanDefinitions", pipelines=[pipeline])["changes"]
+    assert change.get("action") != "update"
+    root.call("Access/RevokeToken", name="first")
+    admin.start_pipeline("kept")
+    with pytest.raises(covey.StateError, match="token `first`"):
+        admin.wait_for_pipeline("kept")
+    second.call("Monitoring/ApplyPipeline", pipeline=pipeline)
+    admin.start_pipeline("kept")
+    assert admin.wait_for_pipeline("kept")["stage"] == "written"
 
 
 def test_a_batch_prediction_does_not_copy_pii_to_an_unmarked_column(callers: Callers, tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use crate::dependencies::{self, Dependencies};
 use crate::dry_run::{self, DryRun, Mode};
 use crate::impact::{Impact, may_discard_data};
+use crate::monitoring::stored_declarer;
 use crate::projects::fill_namespaces;
 use crate::settings::Audit;
 
@@ -48,7 +49,15 @@ impl DefinitionsApi {
         } else {
             Mode::Sequential
         };
-        let commands = commands(request, self.context.control.current().version());
+        let catalog = self.context.control.current();
+        let mut commands = commands(request, catalog.version());
+        for command in commands.iter_mut().flatten() {
+            if let Command::PutPipeline(pipeline) = command
+                && let Some(predict) = &mut pipeline.predict
+            {
+                predict.declared_by = stored_declarer(&catalog, &pipeline.name, predict);
+            }
+        }
         let valid: Vec<Command> = commands.iter().flatten().cloned().collect();
         let dependencies = match valid.iter().any(needs_graph) {
             true => Dependencies::read(&self.context, &caller).await?,

@@ -13,10 +13,11 @@ use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::monitor::Monitor;
-use covey_state::pipeline::Pipeline;
+use covey_state::pipeline::{Declarer, Pipeline, Predict};
 use covey_state::{ClusterVersion, GroupId, Key, Record, Timestamp};
 use covey_training::{custom_jobs, pipelines};
 use futures::{Stream, TryStreamExt};
@@ -87,6 +88,16 @@ impl MonitoringApi {
         let control = self.context.control.current();
         control.deployments.keys().filter(is_writable).cloned().collect()
     }
+}
+
+/// The user that a pipeline runs as, if `predict` is unchanged. That user's permissions must not apply to another user's choices.
+pub(crate) fn stored_declarer(catalog: &ControlState, pipeline: &str, predict: &Predict) -> Option<Declarer> {
+    let stored = catalog.pipelines.get(pipeline)?.predict.as_ref()?;
+    let declared = Predict {
+        declared_by: stored.declared_by.clone(),
+        ..predict.clone()
+    };
+    (declared == *stored).then_some(declared.declared_by).flatten()
 }
 
 impl Monitoring for MonitoringApi {
@@ -247,7 +258,10 @@ impl Monitoring for MonitoringApi {
         let pipeline = request.into_inner().pipeline.unwrap_or_default();
         let mut pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
         if let Some((predict, guard)) = pipeline.predict.as_mut().zip(guard.as_ref()) {
-            predict.declared_by = covey_state::pipeline::Declarer::of(&guard.requester().principal);
+            let catalog = self.context.groups.sync_catalog(&caller).await?;
+            predict.declared_by = stored_declarer(&catalog, &pipeline.name, predict)
+                .filter(|stored| guard.own_visibility().is_still_valid(stored.principal()))
+                .or_else(|| Declarer::of(&guard.requester().principal));
         }
         if let Some(program) = &mut pipeline.run {
             let guard = guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;

@@ -171,6 +171,11 @@ impl Visibility {
         })
     }
 
+    /// Whether background work can still run as a user who declared it. It cannot if that was a token that has ended.
+    pub fn is_still_valid(&self, declarer: Principal) -> bool {
+        self.authorizer.stored_requester(declarer).is_ok()
+    }
+
     /// The caller; `None` while authentication is off.
     pub(super) fn principal(&self) -> Option<&Principal> {
         self.requester
