@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 from test_changes import cli
 from test_project_scope import Caller
 
 import covey
+from covey.node import find_binary
 
 KEY = {"name": "card_id", "dataType": "DATA_TYPE_STRING"}
 AMOUNT = {"name": "amount", "dataType": "DATA_TYPE_FLOAT64"}
@@ -74,3 +77,30 @@ def test_a_plan_covers_new_projects_and_their_shares(root: Caller) -> None:
     changes = root.call("Definitions/PlanDefinitions", **definitions)["changes"]
     assert [change.get("action") for change in changes] == ["create"] * 6
     assert "risk" not in names(root)
+
+
+def test_only_experiments_with_runs_keep_a_project_and_one_error_names_all_kinds(root: Caller) -> None:
+    root.call("Projects/ApplyProject", project={"name": "lab"})
+    lab = replace(root, project="lab")
+    for name in ("Covey", "empty", "used"):
+        lab.call("Tracking/CreateExperiment", name=name)
+    for name in ("Covey", "used"):
+        lab.call("Tracking/CreateRun", experiment=name)
+    lab.call("Registry/CreateModel", name="churn")
+    error = root.fails(400, "Projects/DeleteProject", name="lab")
+    assert "model `lab.churn`; it is also used by experiment `lab.used`;" in error
+    listed = lab.call("Tracking/ListExperiments")["experiments"]
+    assert {"Covey", "empty", "used"} <= {each["name"] for each in listed}
+    lab.call("Definitions/DeleteModel", name="churn")
+    root.run("experiment", "delete", "used", "--project", "lab")
+    root.call("Projects/DeleteProject", name="lab")
+    assert "lab" not in names(root)
+
+
+def test_the_name_of_a_revoked_token_is_reported_as_such(root: Caller) -> None:
+    root.create_token("old", "viewer")
+    root.call("Access/RevokeToken", name="old")
+    words = ["token", "create", "old", "--role", "viewer", "--endpoint", root.endpoint, "--token", root.token]
+    result = subprocess.run([find_binary(), *words], capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 1
+    assert "token `old` exists already, and is revoked" in result.stderr

@@ -241,6 +241,9 @@ def test_sources_and_alert_rules_stay_within_the_project(teams: Teams) -> None:
     assert [each["source"]["name"] for each in teams.risk.call("Sources/ListSources")["sources"]] == ["drop"]
     assert teams.other.call("Sources/ListSources") == {}
     teams.other.fails(403, "Sources/RemoveSource", name="risk.drop")
+    assert "source `risk.drop`" in teams.root.fails(400, "Projects/ApplyProject", project={"name": "risk"})
+    for locations in ([teams.lake], [teams.lake / "risk"]):
+        teams.root.call("Projects/ApplyProject", project={"name": "risk", "locations": [*map(str, locations)]})
     teams.risk.call("Sources/RemoveSource", name="drop")
     teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"receivers": ["oncall"]})
     teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"name": "default.slow"})
@@ -304,6 +307,8 @@ def test_a_shared_view_is_in_the_catalog_and_its_dependents_stay_hidden(teams: T
     assert status != 200
     assert "(hidden)" in text
     assert "borrowed" not in text
+    text = teams.risk.fails(400, "Projects/ShareView", share={"view": "caps"})
+    assert f"is shared with `{MARKER}`, where it is used by service `(hidden)`" in text
 
 
 def test_cluster_wide_scraping_role_gets_the_default_project_only(teams: Teams) -> None:

@@ -1,6 +1,7 @@
 //! The `Projects` service: projects, and the views that they share.
 
 mod contents;
+mod deletion;
 
 use covey_auth::Visibility;
 use covey_cluster::Consistency;
@@ -13,11 +14,11 @@ use covey_runtime::catalog_sync::commit;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::stored_rows::project_rows;
-use covey_state::Command;
 use covey_state::access::{Action, Object, ObjectKind, Rules};
 use covey_state::graph::Kind;
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::project::{DEFAULT_PROJECT, Project, ProjectCommand, Share, project_of};
+use covey_state::{Command, Rejection};
 use tonic::{Request, Response, Status};
 
 use crate::dependencies::Dependencies;
@@ -50,8 +51,11 @@ impl ProjectsApi {
         if existing.map(|it| it.quota).unwrap_or_default() != project.quota {
             visibility.require(Action::Alter, Object::all(ObjectKind::Cluster))?;
         }
-        if existing.is_none() {
-            contents::check_name_is_free(&self.context, caller, &name).await?;
+        match existing {
+            Some(existing) => {
+                contents::check_removed_locations(&self.context, caller, existing, &project).await?
+            }
+            None => contents::check_name_is_free(&self.context, caller, &name).await?,
         }
         let command = Command::Project(ProjectCommand::Put(Box::new(project)));
         commit(&self.context, caller, command).await?;
@@ -93,9 +97,13 @@ impl ProjectsApi {
         removed.retain(|project| !share.projects.contains(project));
         if !removed.is_empty() {
             let graph = Dependencies::read(&self.context, caller).await?.graph;
-            graph.check_unused_in(&Kind::View.named(&share.view), &|project| {
-                removed.contains(project)
-            })?;
+            for receiver in &removed {
+                graph
+                    .check_unused_in(&Kind::View.named(&share.view), &|project| {
+                        project == receiver.as_str()
+                    })
+                    .map_err(|rejection| naming_receiver(rejection, receiver))?;
+            }
         }
         commit(&self.context, caller, Command::Project(share.into())).await
     }
@@ -138,13 +146,7 @@ impl Projects for ProjectsApi {
         request: Request<v1::DeleteProjectRequest>,
     ) -> Result<Response<v1::DeleteProjectReply>, Status> {
         let (caller, name) = (Caller::of(&request), request.into_inner().name);
-        contents::check_is_empty(&self.context, &caller, &name).await?;
-        commit(
-            &self.context,
-            &caller,
-            Command::Project(ProjectCommand::Delete(name)),
-        )
-        .await?;
+        deletion::delete(&self.context, &caller, name).await?;
         Ok(Response::new(v1::DeleteProjectReply {}))
     }
 
@@ -171,6 +173,16 @@ impl Projects for ProjectsApi {
             .collect();
         Ok(Response::new(v1::ListSharesReply { shares }))
     }
+}
+
+/// Adds the project whose objects keep a share from ending. The owner has chosen that project, so its name does not follow the
+/// word `project`, which would hide it.
+fn naming_receiver(mut rejection: Rejection, receiver: &str) -> Rejection {
+    if let Rejection::WrongState { state, hint, .. } = &mut rejection {
+        *state = format!("shared with `{receiver}`, where it is {state}");
+        "that project must delete or change those first".clone_into(hint);
+    }
+    rejection
 }
 
 /// A share as a list shows it, if it does. Only the owning project sees all receivers.

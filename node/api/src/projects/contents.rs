@@ -6,13 +6,15 @@
 use std::collections::BTreeSet;
 
 use covey_cluster::Consistency;
+use covey_files::address::Address;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::graph::used_by;
 use covey_state::plan::check_name;
-use covey_state::project::{DEFAULT_PROJECT, SEPARATOR, qualify};
+use covey_state::project::{DEFAULT_PROJECT, Project, SEPARATOR, qualify};
+use covey_state::source::{Source, SourceRecord};
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::try_join_all;
 
@@ -43,18 +45,70 @@ const HISTORY: &[RecordKind] = &[
     }),
 ];
 
-/// Rejects the deletion of a project that has objects in its home. The control group checks its own.
-pub(super) async fn check_is_empty(context: &Context, caller: &Caller, project: &str) -> Result<(), Failure> {
-    let catalog = context.groups.sync_catalog(caller).await?;
-    if catalog.access.rules.project(project).is_none() {
+/// Names the objects in a project's home. The control group checks its own.
+pub(super) async fn objects(
+    context: &Context,
+    caller: &Caller,
+    project: &str,
+) -> Result<Vec<String>, Failure> {
+    let home: Vec<GroupId> = context.groups.home(&qualify(project, "")).roots().collect();
+    search(context, caller, project, (&home, OBJECTS)).await
+}
+
+/// Rejects the removal of a location that a source of the project uses, because the source would continue to read it.
+pub(super) async fn check_removed_locations(
+    context: &Context,
+    caller: &Caller,
+    before: &Project,
+    after: &Project,
+) -> Result<(), Failure> {
+    if before.locations.iter().all(|it| after.locations.contains(it)) {
         return Ok(());
     }
-    let home: Vec<GroupId> = context.groups.home(&qualify(project, "")).roots().collect();
-    let found = search(context, caller, project, (&home, OBJECTS)).await?;
-    match found.is_empty() {
-        true => Ok(()),
-        false => Err(used_by("project", project, found, "delete those first").into()),
+    let prefix = qualify(&before.name, "");
+    let home: Vec<GroupId> = context.groups.home(&prefix).roots().collect();
+    let mut found = Vec::new();
+    for group in home {
+        let (from, fresh) = (Key::Source(prefix.clone()), Consistency::Linearizable);
+        for (_, record) in context
+            .groups
+            .scan_all(caller, group, from, has_prefix, fresh)
+            .await?
+        {
+            if let Ok(SourceRecord { source, .. }) = SourceRecord::try_from(record)
+                && addresses(&source).any(|it| covers(before, &it) && !covers(after, &it))
+            {
+                found.push(format!("source `{}`", source.name));
+            }
+        }
     }
+    if found.is_empty() {
+        return Ok(());
+    }
+    let hint = "remove those first, or keep the `locations` that they read";
+    Err(used_by("project", &before.name, found, hint).into())
+}
+
+/// Every address that a source reads.
+fn addresses(source: &Source) -> impl Iterator<Item = Address> {
+    let catalog = source.options.catalog.as_ref().map(|it| &it.url);
+    [
+        Some(&source.from),
+        catalog,
+        source.options.schema_registry.as_ref(),
+    ]
+    .into_iter()
+    .flatten()
+    .filter_map(|text| text.parse().ok())
+}
+
+/// Whether an address is written within a project's locations.
+fn covers(project: &Project, address: &Address) -> bool {
+    let mut roots = project
+        .locations
+        .iter()
+        .filter_map(|it| it.parse::<Address>().ok());
+    roots.any(|root| address.is_written_within(&root))
 }
 
 /// Rejects a new project to which existing records would pass.
