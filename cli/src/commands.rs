@@ -165,7 +165,7 @@ pub enum ClientCommand {
             covey job cancel 0198c1d2"
     )]
     Job(job::Job),
-    /// List experiments
+    /// List and delete experiments
     #[command(subcommand, after_help = "Examples:\n  covey experiment list")]
     Experiment(experiment::Experiment),
     /// Inspect and compare experiment runs

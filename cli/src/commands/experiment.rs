@@ -1,8 +1,9 @@
 //! `covey experiment`: named sets of runs.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, timestamp_json};
+use covey_cli_core::output::{Listing, print_notice, timestamp_json};
 use covey_proto::v1;
+use covey_proto::v1::change_experiment_request::Change;
 
 use crate::access::Access;
 
@@ -16,15 +17,32 @@ pub enum Experiment {
         #[arg(long)]
         deleted: bool,
     },
+    /// Delete an experiment and its runs. An MLflow client can restore them for 30 days
+    #[command(after_help = "Examples:\n  covey experiment delete churn")]
+    Delete {
+        /// Name of the experiment
+        name: String,
+    },
 }
 
 impl Experiment {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
-        let Self::List { deleted } = self;
         let client = access.connect().await?;
-        let request = v1::ListExperimentsRequest { deleted };
-        let reply = client.tracking().list_experiments(request).await?.into_inner();
-        listing(reply.experiments).print(access.output);
+        match self {
+            Self::List { deleted } => {
+                let request = v1::ListExperimentsRequest { deleted };
+                let reply = client.tracking().list_experiments(request).await?.into_inner();
+                listing(reply.experiments).print(access.output);
+            }
+            Self::Delete { name } => {
+                let request = v1::ChangeExperimentRequest {
+                    name: name.clone(),
+                    change: Some(Change::Deleted(true)),
+                };
+                client.tracking().change_experiment(request).await?;
+                print_notice(&format!("deleted `{name}`"));
+            }
+        }
         Ok(())
     }
 }

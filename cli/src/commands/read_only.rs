@@ -3,8 +3,8 @@
 //! Invariant: a subcommand that changes the cluster, waits for a state or writes a copy of data is never one of them.
 
 use super::{
-    ClientCommand, alert, audit, auth, dataset, drift, feature, group, job, model, namespace, node, pipeline,
-    project, rollout, run, source, token, upgrade,
+    ClientCommand, alert, audit, auth, dataset, drift, experiment, feature, group, job, model, namespace,
+    node, pipeline, project, rollout, run, source, token, upgrade,
 };
 
 impl ClientCommand {
@@ -16,7 +16,6 @@ impl ClientCommand {
             | Self::Cost(_)
             | Self::Doctor(_)
             | Self::Debug(_)
-            | Self::Experiment(_)
             | Self::Lineage(_)
             | Self::Recommend(_)
             | Self::Login(_) => true,
@@ -27,6 +26,7 @@ impl ClientCommand {
                 matches!(it, namespace::Namespace::List | namespace::Namespace::Show { .. })
             }
             Self::Project(it) => !matches!(it, project::Project::Delete { .. }),
+            Self::Experiment(it) => matches!(it, experiment::Experiment::List { .. }),
             Self::Feature(it) => feature_is_read_only(it),
             Self::Source(it) => matches!(it, source::Source::List | source::Source::Show { .. }),
             Self::Dataset(it) => matches!(it, dataset::Dataset::List { .. } | dataset::Dataset::Show { .. }),

@@ -3,6 +3,7 @@
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, print_notice, timestamp_json};
+use covey_client::Client;
 use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 use covey_state::TimeSpan;
@@ -67,7 +68,11 @@ impl Token {
                     ..v1::CreateTokenRequest::default()
                 };
                 crate::access::require_projects(&client, &request.project).await?;
-                let token = client.access().create_token(request).await?.into_inner();
+                let created = client.access().create_token(request).await;
+                let token = match created {
+                    Ok(reply) => reply.into_inner(),
+                    Err(status) => return Err(creation_error(&client, status).await),
+                };
                 card(&token).with("token", secret.reveal()).print(access.output);
                 print_notice("save the token now: it is not shown again");
             }
@@ -103,6 +108,25 @@ impl Token {
             }
         }
         Ok(())
+    }
+}
+
+/// Explains a name that is taken, possibly by a token that has ended.
+async fn creation_error(client: &Client, status: tonic::Status) -> CliError {
+    if status.code() != tonic::Code::AlreadyExists {
+        return status.into();
+    }
+    let listed = client.access().list_tokens(v1::ListTokensRequest {}).await;
+    let tokens = listed.map(|reply| reply.into_inner().tokens).unwrap_or_default();
+    let message = status.message();
+    let is_ended =
+        |token: &&v1::Token| token.state != "good" && message.contains(&format!("`{}`", token.name));
+    match tokens.iter().find(is_ended) {
+        Some(token) => CliError::rejected(
+            format!("{message}, and is {}", token.state),
+            "choose another name; a name cannot be reused until 30 days after its token has ended",
+        ),
+        None => CliError::rejected(message, "choose another name; see `covey token list`"),
     }
 }
 

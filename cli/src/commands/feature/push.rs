@@ -22,7 +22,8 @@ use covey_files::{
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::Timestamp;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::FutureExt as _;
+use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use indicatif::ProgressBar;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -160,7 +161,7 @@ impl Push {
         let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
         // The slots of each in-flight request, and the page that waits for them.
         let (mut lanes, mut waiting) = (Vec::<Option<SlotClass>>::new(), None::<Page>);
-        let (mut supports_bulk, mut is_read) = (None, false);
+        let (mut supports_bulk, mut is_read, mut number) = (None, false, 0_u64);
         loop {
             let is_ready = |page: &mut Page| {
                 lanes.len() < IN_FLIGHT_MAX && !lanes.iter().any(|earlier| page.follows(*earlier))
@@ -172,10 +173,15 @@ impl Push {
                 lanes.push(page.sent.lane);
                 let bulk = page.sent.lane.is_some() && supports_bulk == Some(true);
                 let (request, sent) = self.request(page, load, bulk);
-                in_flight.push(send(client, request, sent));
+                number += 1;
+                in_flight.push(send(client, request, sent).map(move |result| (number, result)));
             }
             tokio::select! {
-                Some(result) = in_flight.next() => {
+                Some((batch, result)) = in_flight.next() => {
+                    let result = match result {
+                        Ok(response) => Ok(response),
+                        Err(error) => Err(earliest_failure((batch, error), &mut in_flight, &mut tally).await),
+                    };
                     let lane = result.as_ref().ok().map(|(_, sent)| sent.lane);
                     if let Some(position) = lanes.iter().position(|known| Some(*known) == lane) {
                         lanes.swap_remove(position);
@@ -295,6 +301,24 @@ fn crash_error() -> CliError {
 /// A node's response paired with the batch's rows, or an error.
 type BatchResult = Result<(v1::PushReply, InFlightBatch), CliError>;
 
+/// Waits for the other numbered batches after one has failed, counts those that succeed, and returns the error of the first one sent.
+async fn earliest_failure(
+    mut earliest: (u64, CliError),
+    mut others: impl Stream<Item = (u64, BatchResult)> + Unpin,
+    tally: &mut Tally,
+) -> CliError {
+    while let Some((number, result)) = others.next().await {
+        match result {
+            Ok((reply, sent)) => {
+                tally.add(reply, sent);
+            }
+            Err(error) if number < earliest.0 => earliest = (number, error),
+            Err(_) => {}
+        }
+    }
+    earliest.1
+}
+
 async fn send(client: &Client, push: v1::PushRequest, sent: InFlightBatch) -> BatchResult {
     match call(client, push).await {
         Ok(reply) => Ok((reply, sent)),
@@ -315,5 +339,18 @@ async fn call(client: &Client, push: v1::PushRequest) -> Result<v1::PushReply, C
         }
         // sleep: the cluster may be electing a leader; an immediate retry would only add load.
         sleep(RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_failed_batch_is_reported_whichever_responds_first() {
+        let error = |number: u64| CliError::rejected(format!("batch {number}"), "retry");
+        let others = futures::stream::iter([1, 3].map(|number| (number, Err(error(number)))));
+        let reported = earliest_failure((2, error(2)), others, &mut Tally::default()).await;
+        assert_eq!(reported, error(1));
     }
 }

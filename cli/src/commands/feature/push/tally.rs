@@ -183,7 +183,8 @@ impl Tally {
         }
     }
 
-    fn add(&mut self, reply: v1::PushReply, mut sent: InFlightBatch) -> u64 {
+    /// Counts a node's response, and returns the batch's number of rows.
+    pub(super) fn add(&mut self, reply: v1::PushReply, mut sent: InFlightBatch) -> u64 {
         self.accepted += reply.accepted;
         self.present += reply.present;
         self.compared = reply.compared;
