@@ -162,8 +162,8 @@ impl Access {
         }
     }
 
-    /// Connects to a cluster. The client does not retry: errors are reported immediately, and the user decides whether to rerun
-    /// the command.
+    /// Connects to a cluster. The client waits for a busy node or a rate limit. Other errors are reported immediately, and the user
+    /// decides whether to rerun the command.
     pub(crate) async fn connect_to(&self, context: &Context) -> Result<Client, CliError> {
         let account = || std::env::var("USER").ok().filter(|name| !name.is_empty());
         let user = self.user.clone().or_else(account);
@@ -171,7 +171,7 @@ impl Access {
             .timeout(self.timeout.duration())
             .user(user.as_deref().unwrap_or("cli"))
             .project(self.selected_project().unwrap_or_default())
-            .without_retries();
+            .retry_only_while_busy();
         if self.allows_stale {
             client = client.allow_stale_reads().on_stale_response(warn_stale);
         }

@@ -146,6 +146,17 @@ def test_callers_share_the_request_rate_in_every_scope(cluster: Cluster) -> None
     assert not is_rejected_after_first()
 
 
+def test_the_cli_waits_for_a_rate_quota(cluster: Cluster) -> None:
+    member = cluster.add_project("paced")
+    with member.connect() as team:
+        team.apply(CARD, CARDS)
+        push(team, range(5))
+    cluster.set_quota("paced", covey.Quota(requests_per_second=1))
+    query = "select count(*) as n from cards"
+    wait_until(lambda: member.send("covey.v1.Features/GetCatalog", {})[0] != 200)
+    assert json.loads(member.run("sql", query, "--output", "json")) == [{"n": 5}]
+
+
 def test_a_request_counts_for_the_project_that_it_addresses_unless_through_a_share(cluster: Cluster) -> None:
     owner, borrower = cluster.add_project("busy"), cluster.add_project("borrower")
     with owner.connect() as team:

@@ -8,11 +8,12 @@ use std::path::Path;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::progress;
-use covey_client::Client;
+use covey_client::{Client, code_of};
 use covey_proto::v1;
 use covey_state::Digest;
 use covey_state::plan::FILE_PARTS_MAX;
 use sha2::{Digest as _, Sha256};
+use tokio::time::{Duration, Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 
 /// File bytes per message.
@@ -21,6 +22,8 @@ const PART_BYTES: usize = 256 << 10;
 const QUEUED_PARTS_MAX: usize = 4;
 /// The largest file that every release accepts. Larger batch inputs are uploaded in parts of this size.
 const FILE_BYTES_MAX: u64 = 1 << 30;
+/// The delay before repeating an upload that a busy node or a rate limit has rejected.
+const BUSY_DELAY: Duration = Duration::from_millis(200);
 
 /// Uploads a local file and returns its manifest.
 pub(crate) async fn upload(client: &Client, path: &Path) -> Result<v1::Artifact, CliError> {
@@ -99,7 +102,25 @@ pub(crate) fn name(path: &Path) -> String {
     name.chars().map(printable).collect()
 }
 
+/// Uploads a part of a file. The client cannot repeat a streamed request, so this waits while the node is busy.
 async fn upload_range(client: &Client, path: &Path, part: Range<u64>) -> Result<v1::Artifact, CliError> {
+    let deadline = Instant::now() + client.timeout();
+    loop {
+        match upload_once(client, path, part.clone()).await? {
+            Err(status) if code_of(&status) == "busy" && Instant::now() + BUSY_DELAY < deadline => {}
+            reply => return Ok(reply?),
+        }
+        // sleep: the node or a rate limit has asked for a delay.
+        sleep(BUSY_DELAY).await;
+    }
+}
+
+/// The node's response to one attempt. Fails if the file cannot be read.
+async fn upload_once(
+    client: &Client,
+    path: &Path,
+    part: Range<u64>,
+) -> Result<Result<v1::Artifact, tonic::Status>, CliError> {
     let read_error = |error: std::io::Error| CliError::file(path, &error);
     let mut file = File::open(path).map_err(read_error)?;
     file.seek(SeekFrom::Start(part.start)).map_err(read_error)?;
@@ -134,7 +155,7 @@ async fn upload_range(client: &Client, path: &Path, part: Range<u64>) -> Result<
     reader
         .await
         .map_err(|error| CliError::rejected(format!("reading stopped: {error}"), "retry the command"))??;
-    Ok(reply?.into_inner())
+    Ok(reply.map(tonic::Response::into_inner))
 }
 
 /// Fails with an explanation if PII columns prevent the caller from downloading a training set or model version.

@@ -60,6 +60,7 @@ pub struct Builder {
     token_source: Option<TokenSource>,
     tls: Option<Identity>,
     retries: bool,
+    waits_while_busy: bool,
     allows_stale: bool,
     on_stale: Option<fn(Option<Duration>)>,
 }
@@ -75,6 +76,7 @@ impl Builder {
             token_source: None,
             tls: None,
             retries: true,
+            waits_while_busy: false,
             allows_stale: false,
             on_stale: None,
         }
@@ -193,6 +195,12 @@ impl Builder {
         }
     }
 
+    /// Like [`Self::without_retries`], but a request that a busy node or a rate limit rejects is retried within the client's timeout.
+    pub fn retry_only_while_busy(mut self) -> Self {
+        self.waits_while_busy = true;
+        self.without_retries()
+    }
+
     fn client(self, nodes: Vec<Channel>, preferred: usize) -> Client {
         let settings = Settings {
             timeout: self.timeout,
@@ -200,6 +208,7 @@ impl Builder {
             token: self.token,
             token_source: self.token_source,
             retries: self.retries,
+            waits_while_busy: self.waits_while_busy,
             allows_stale: self.allows_stale,
             on_stale: self.on_stale,
         };

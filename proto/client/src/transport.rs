@@ -45,6 +45,8 @@ pub(crate) struct Settings {
     /// Takes precedence over `token`.
     pub(crate) token_source: Option<TokenSource>,
     pub(crate) retries: bool,
+    /// Whether `busy` errors are retried even without `retries`.
+    pub(crate) waits_while_busy: bool,
     pub(crate) allows_stale: bool,
     pub(crate) on_stale: Option<fn(Option<Duration>)>,
 }
@@ -133,18 +135,18 @@ impl Shared {
         let path = request.uri().path();
         let (sends, receives) = (CLIENT_STREAMS.contains(&path), SERVER_STREAMS.contains(&path));
         self.complete(request.headers_mut(), sends || receives);
-        if sends || !self.settings.retries {
+        if sends || !(self.settings.retries || self.settings.waits_while_busy) {
             let node = self.preferred.load(Ordering::Relaxed);
             return ask(&self.nodes[node], request).await;
         }
         let deadline = timeout_of(request.headers()).map(|timeout| Instant::now() + timeout);
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        let mut attempts = 0;
+        let (started, mut attempts) = (Instant::now(), 0);
         loop {
             let node = self.preferred.load(Ordering::Relaxed);
             let result = ask(&self.nodes[node], again(&head, body.clone(), deadline)).await;
-            let Some(retry) = advice(&result) else {
+            let Some(retry) = advice(&result).filter(|retry| self.allows(*retry, &result, started)) else {
                 return result;
             };
             attempts += 1;
@@ -155,6 +157,16 @@ impl Shared {
             // sleep: the node requested this delay, or every node has just failed.
             tokio::time::sleep(delay).await;
         }
+    }
+
+    /// Whether the settings allow this retry of a request that was first sent at `started`.
+    fn allows(&self, retry: Advice, result: &Result<Response<Body>, StdError>, started: Instant) -> bool {
+        if self.settings.retries {
+            return true;
+        }
+        let code = result.as_ref().ok().and_then(|it| it.headers().get(STATUS));
+        let is_busy = code.is_some_and(|code| Code::from_bytes(code.as_bytes()) == Code::ResourceExhausted);
+        is_busy && matches!(retry, Advice::Wait(delay) if started.elapsed() + delay < self.settings.timeout)
     }
 
     fn report_staleness(&self, headers: &HeaderMap) {
