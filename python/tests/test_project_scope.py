@@ -243,7 +243,9 @@ def test_sources_and_alert_rules_stay_within_the_project(teams: Teams) -> None:
     teams.other.fails(403, "Sources/RemoveSource", name="risk.drop")
     assert "source `risk.drop`" in teams.root.fails(400, "Projects/ApplyProject", project={"name": "risk"})
     for locations in ([teams.lake], [teams.lake / "risk"]):
-        teams.root.call("Projects/ApplyProject", project={"name": "risk", "locations": [*map(str, locations)]})
+        teams.root.call(
+            "Projects/ApplyProject", project={"name": "risk", "locations": [*map(str, locations)]}
+        )
     teams.risk.call("Sources/RemoveSource", name="drop")
     teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"receivers": ["oncall"]})
     teams.risk.fails(403, "Alerting/ApplyAlertRule", rule=RULE | {"name": "default.slow"})

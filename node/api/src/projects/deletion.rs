@@ -19,9 +19,9 @@ pub(super) async fn delete(context: &Context, caller: &Caller, project: String) 
     let catalog = context.groups.sync_catalog(caller).await?;
     if catalog.access.rules.project(&project).is_some() {
         let experiments = disposable_experiments(context, caller, &project).await?;
-        check(context, caller, &project, &experiments).await?;
         // A retry has fewer experiments to delete, so these commands must not use the request's IDs.
         let internal = Caller::internal("project deletion");
+        check(context, &internal, &project, &experiments).await?;
         for id in experiments {
             covey_tracking::change_experiment(context, &internal, id, ExperimentChange::Delete).await?;
         }
