@@ -53,7 +53,7 @@ enum IssueReason {
 /// Whether the rows of a file count as stored if the view already has them. An interrupted attempt may have written them.
 #[derive(Clone, Copy)]
 pub(super) enum Counting<'a> {
-    /// Always: nothing shows where the rows of a plain file come from.
+    /// Unless the same version was read before, as after a restore: nothing shows where the rows of a plain file come from.
     All,
     /// In a file that was not read before, and for which this function says that its rows are new to the table.
     Once(&'a (dyn Fn(&DataFile) -> bool + Sync)),
@@ -153,7 +153,10 @@ impl<'a> FileMarks<'a> {
                     .get(&file.path)
                     .is_some_and(|mark| mark.issue.is_none());
                 let counts_all = match counting {
-                    Counting::All => true,
+                    Counting::All => !self
+                        .marks
+                        .get(&file.path)
+                        .is_some_and(|mark| has_counted(mark, &file.version)),
                     Counting::Once(has_new_rows) => has_new_rows(file) && !was_counted,
                 };
                 self.ingest_file(file, counts_all).await?;
@@ -306,6 +309,11 @@ impl<'a> FileMarks<'a> {
     }
 }
 
+/// Whether the source's counters include this version of a file. The mark may be from the cluster that this one was restored from.
+fn has_counted(mark: &Mark, version: &str) -> bool {
+    mark.issue.is_none() && matches!(&mark.reached, IngestPosition::File(read) if read == version)
+}
+
 enum Outcome {
     /// The counts include `present` rows that the view already had.
     Read {
@@ -344,4 +352,18 @@ async fn read_file(
         present += written.present;
     }
     Ok(Outcome::Read { counts, present })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_was_counted_only_if_the_same_version_was_read() {
+        let mut mark = Mark::new(7, IngestPosition::File("v1".to_owned()));
+        assert!(has_counted(&mark, "v1"));
+        assert!(!has_counted(&mark, "v2"));
+        mark.issue = Some(MarkIssue::Failed("unreadable".to_owned()));
+        assert!(!has_counted(&mark, "v1"));
+    }
 }
