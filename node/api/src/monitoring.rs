@@ -92,7 +92,7 @@ impl MonitoringApi {
 
 /// The user that a pipeline runs as, if `predict` is unchanged. That user's permissions must not apply to another user's choices.
 pub(crate) fn stored_declarer(catalog: &ControlState, pipeline: &str, predict: &Predict) -> Option<Declarer> {
-    let stored = catalog.pipelines.get(pipeline)?.predict.as_ref()?;
+    let stored = catalog.pipelines.get(pipeline)?.predict.as_deref()?;
     let declared = Predict {
         declared_by: stored.declared_by.clone(),
         ..predict.clone()
