@@ -72,7 +72,7 @@ EFFECTIVE = {
     "Spine.FileSpine": "artifact timestamp",
     "Spine.ServedSpine": "deployment from_micros until_micros",
     "JobSpec": "dataset dataset_version algorithm seed exclude model alias batch text_parameters search run",
-    "BatchPrediction": "deployment file raw as_of_column as_of_micros version rows piece_rows",
+    "BatchPrediction": "deployment file raw as_of_column as_of_micros version rows piece_rows to_view",
     "Search": "method trials folds metric ranges group_column",
     "Program": "command image environment files memory_bytes processors time_micros network role",
     "Pipeline": (
