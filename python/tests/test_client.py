@@ -138,7 +138,7 @@ def test_objects_are_listed_described_and_deleted(client: covey.Client) -> None:
         client.list("model", "nb_absent")
     kind: Any
     for kind in get_args(Kind):
-        assert client.list(kind).to_pandas().columns[0] in ("name", "id")
+        assert client.list(kind).to_pandas().columns[0] == {"job": "id", "share": "view"}.get(kind, "name")
         with pytest.raises(covey.NotFoundError, match="nb_absent"):
             client.get(kind, "nb_absent")
     for kind in ("role_binding", "role", "monitor", "deployment", "pipeline", "model", "dataset", "service"):
