@@ -88,7 +88,7 @@ def test_only_experiments_with_runs_keep_a_project_and_one_error_names_all_kinds
         lab.call("Tracking/CreateRun", experiment=name)
     lab.call("Registry/CreateModel", name="churn")
     error = root.fails(400, "Projects/DeleteProject", name="lab")
-    assert "model `lab.churn`; it is also used by experiment `lab.used`;" in error
+    assert "model `lab.churn`: it is also used by experiment `lab.used`;" in error
     listed = lab.call("Tracking/ListExperiments")["experiments"]
     assert {"Covey", "empty", "used"} <= {each["name"] for each in listed}
     lab.call("Definitions/DeleteModel", name="churn")

@@ -65,14 +65,20 @@ fn authorize(visibility: &Visibility, rule: &str) -> Result<(), Failure> {
     }
 }
 
-/// The rules that the request lists, without the alerts about objects that the caller may not describe.
+/// The rules that the request lists, without the alerts about objects that the caller may not know of. Drift and quality alerts
+/// name features and segments, so they need `describe` on their object.
 fn listed(
     visibility: &Visibility,
     mut rules: Vec<v1::list_alert_rules_reply::Listed>,
 ) -> Vec<v1::list_alert_rules_reply::Listed> {
     rules.retain_mut(|listed| {
+        let watch = listed.rule.as_ref().map_or("", |rule| rule.watch.as_str());
+        let quotes_data = matches!(watch, "drift" | "quality");
         listed.raised.retain(|alert| {
-            references::of_subject(&alert.subject).is_none_or(|(kind, name)| visibility.describes(kind, name))
+            references::of_subject(&alert.subject).is_none_or(|(kind, name)| match quotes_data {
+                true => visibility.describes(kind, name),
+                false => visibility.knows(kind, name),
+            })
         });
         let name = listed.rule.as_ref().map_or("", |rule| rule.name.as_str());
         visibility.covers(ObjectKind::Deployment, name) && may_describe(visibility, name)
