@@ -83,7 +83,8 @@ impl Scope {
     /// The job ID or experiment name in a response: the inverse of [`Self::resolve_label`].
     pub fn display_label<'a>(&self, stored: &'a str) -> &'a str {
         let own = self.0.as_deref().and_then(|project| stored.strip_prefix(project));
-        own.and_then(|rest| rest.strip_prefix(SEPARATOR)).unwrap_or(stored)
+        own.and_then(|rest| rest.strip_prefix(SEPARATOR))
+            .unwrap_or(stored)
     }
 }
 
@@ -116,6 +117,9 @@ mod tests {
 
     #[test]
     fn default_qualifier_cannot_hide_another_one() {
-        assert_eq!(Scope::new("risk").resolve("default.ads.cards"), "default.ads.cards");
+        assert_eq!(
+            Scope::new("risk").resolve("default.ads.cards"),
+            "default.ads.cards"
+        );
     }
 }
