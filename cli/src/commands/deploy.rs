@@ -1,6 +1,7 @@
 //! `covey deploy`: serves a model, and shows the deployments.
 
 pub(super) mod approval;
+mod display;
 mod ensemble;
 mod outputs;
 mod rollout;
@@ -9,21 +10,19 @@ mod scaling;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice};
+use covey_cli_core::output::{Output, print_notice};
 use covey_cli_core::waiting::{PollOutcome, wait_for};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::get_version_request::Which;
 use covey_state::TimeSpan;
-use covey_state::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
-use covey_state::window::format_time_span;
-use serde_json::Value as Json;
 
 use super::apply::Apply;
 use super::model::version_of;
 use crate::access::Access;
-use crate::definition::labels::{LabelOptions, policy_json};
+use crate::definition::labels::LabelOptions;
+use display::{listing, show};
 use ensemble::EnsembleOptions;
 
 /// The value of `--max-staleness` in microseconds; `None` removes the limit.
@@ -412,113 +411,4 @@ pub(crate) async fn find(client: &Client, name: &str) -> Result<v1::Deployment, 
 pub(super) fn desired_replicas(deployment: &v1::Deployment) -> u32 {
     let fixed = deployment.spec.as_ref().map_or(0, |spec| spec.replicas);
     deployment.scaled.as_ref().map_or(fixed, |scaled| scaled.replicas)
-}
-
-fn target_text(spec: &v1::DeploymentSpec) -> String {
-    match &spec.target {
-        Some(Target::Alias(alias)) => format!("alias {alias}"),
-        Some(Target::Version(version)) => format!("version {version}"),
-        None => String::new(),
-    }
-}
-
-fn listing(deployments: &[v1::Deployment]) -> Listing {
-    let mut listing = Listing::new(&[
-        "deployment",
-        "model",
-        "serves",
-        "ready",
-        "replicas",
-        "versions",
-        "predictions",
-        "revision",
-    ]);
-    for deployment in deployments {
-        let spec = deployment.spec.clone().unwrap_or_default();
-        let ready: Vec<&v1::Replica> = deployment
-            .replicas
-            .iter()
-            .filter(|replica| replica.state == "ready")
-            .collect();
-        let mut versions: Vec<u64> = ready.iter().map(|replica| replica.version).collect();
-        versions.sort_unstable();
-        versions.dedup();
-        listing.row([
-            spec.name.clone().into(),
-            spec.model.clone().into(),
-            target_text(&spec).into(),
-            ready.len().into(),
-            desired_replicas(deployment).into(),
-            versions.into(),
-            deployment
-                .replicas
-                .iter()
-                .map(|replica| replica.predictions)
-                .sum::<u64>()
-                .into(),
-            deployment.revision.into(),
-        ]);
-    }
-    listing
-}
-
-/// How long logged predictions are kept; null if the deployment does not log them.
-fn log_retention(spec: &v1::DeploymentSpec) -> Json {
-    let retention = spec
-        .log_retention_micros
-        .unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
-    match spec.log_predictions {
-        true => format_time_span(retention).into(),
-        false => Json::Null,
-    }
-}
-
-fn show(deployment: &v1::Deployment, output: Output) {
-    let spec = deployment.spec.clone().unwrap_or_default();
-    let mut replicas = Listing::new(&["node", "state", "version", "predictions", "restarts", "error"]);
-    for replica in &deployment.replicas {
-        replicas.row([
-            replica.node.clone().into(),
-            replica.state.clone().into(),
-            covey_cli_core::output::version(replica.version),
-            replica.predictions.into(),
-            replica.restarts.into(),
-            replica.error.clone().into(),
-        ]);
-    }
-    let card = Card::default()
-        .with("deployment", spec.name.clone())
-        .with("model", spec.model.clone())
-        .with("serves", target_text(&spec))
-        .with("replicas wanted", desired_replicas(deployment))
-        .with("queue limit", spec.queue_limit)
-        .with("log predictions", spec.log_predictions)
-        .with("log retention", log_retention(&spec))
-        .with("label policy", policy_json(spec.labels.as_ref()))
-        .with("revision", deployment.revision);
-    let card = match deployment.rollout.as_ref().filter(|status| status.refused > 0) {
-        Some(status) => card.with("rolled back version", status.refused),
-        None => card,
-    };
-    let card = match spec.max_staleness_micros {
-        Some(micros) => card.with("max staleness", format_time_span(micros)),
-        None => card,
-    };
-    let card = match spec.log_sample {
-        Some(share) => card.with("log sample", share),
-        None => card,
-    };
-    let card = approval::add_to_card(card, deployment.approval.as_ref());
-    let card = outputs::add_to_card(card, &spec.outputs);
-    let card = ensemble::add_to_card(card, spec.ensemble.as_ref());
-    let card = rollout::add_to_card(card, spec.rollout.as_ref());
-    let card = scaling::add_to_card(card, spec.scaling.as_ref(), deployment.scaled.as_ref());
-    match output {
-        Output::Table => {
-            card.print(output);
-            print_line("");
-            replicas.print(output);
-        }
-        Output::Json => card.with("replicas", replicas.json()).print(output),
-    }
 }

@@ -1,6 +1,7 @@
 //! `covey feature`: shows the catalog, writes rows, reads feature vectors.
 
 mod dead_letters;
+mod entities;
 mod erase;
 mod get;
 mod index;

@@ -1,22 +1,21 @@
 //! Request authentication and authorization.
 
+mod authentication;
+mod single_use;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
-use covey_runtime::caller::{Caller, Sender};
+use covey_runtime::caller::Sender;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::access::{
-    AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, ObjectKind, Principal, Rules, Verdict,
-};
+use covey_state::access::{Action, ApiToken, Limits, Method, Object, ObjectKind, Principal, Rules, Verdict};
 use covey_state::project::Scope;
-use covey_state::{Command, Digest, GroupId, RequestId, stream};
-use covey_tls::{Holder, Subject};
+use covey_state::{Digest, RequestId, stream};
+use covey_tls::Subject;
 
-use super::credentials::{Credentials, parse_credentials};
 use super::files::OwnerCache;
 use super::owner_charge::rates_of;
 use super::{AuditBuffer, RateLimiter, RatePermit};
@@ -111,103 +110,6 @@ impl Authorizer {
         let was_on = self.0.was_auth_enabled && !control.is_caught_up();
         let is_on = was_on || control.current().access.settings.authentication;
         is_on && !self.0.context.config.without_authentication
-    }
-
-    /// Identifies the sender of a request. `claimed` is its self-reported name, used only while authentication is off.
-    pub fn identify(
-        &self,
-        headers: &HeaderMap,
-        claimed: &str,
-        connection: ConnectionInfo,
-    ) -> Result<Requester, Failure> {
-        if self.is_auth_enabled() {
-            return self.authenticate(headers, connection);
-        }
-        let requester = Requester::from_principal(principal(claimed, Method::Claimed, None));
-        let source = connection.source;
-        Ok(Requester { source, ..requester })
-    }
-
-    /// Authenticates a request by its headers and connection, even if authentication is off.
-    pub fn authenticate(
-        &self,
-        headers: &HeaderMap,
-        connection: ConnectionInfo,
-    ) -> Result<Requester, Failure> {
-        let ConnectionInfo { source, certificate } = connection;
-        let secret = match parse_credentials(headers)? {
-            Some(Credentials::Secret(secret)) => secret,
-            Some(Credentials::Jwt(token)) => {
-                let requester = self.authenticate_jwt(&token)?;
-                return Ok(Requester { source, ..requester });
-            }
-            None => {
-                let requester = self.authenticate_certificate(certificate.as_deref())?;
-                return Ok(Requester { source, ..requester });
-            }
-        };
-        let (control, secret) = (self.0.context.control.current(), secret.digest());
-        let token = self.token(&control, &secret)?;
-        Ok(Requester {
-            principal: Principal {
-                project: token.spec.project.clone(),
-                ..principal(&token.spec.name, token.method(), Some(&token.spec.role))
-            },
-            source,
-            secret: Some(secret),
-            is_single_use: token.spec.once,
-            has_group_overage: false,
-        })
-    }
-
-    /// Authenticates by client certificate, which may have expired since the connection was opened.
-    fn authenticate_certificate(&self, certificate: Option<&Subject>) -> Result<Requester, Failure> {
-        let subject = certificate.ok_or_else(|| Failure::Unauthenticated {
-            reason: "the request has no credentials: add `authorization: Bearer TOKEN`, or connect with a certificate"
-                .to_owned(),
-        })?;
-        if subject.expires_at <= self.0.context.clock.now().micros() / 1_000_000 {
-            let reason = format!("the certificate of {subject} has expired");
-            return Err(Failure::Unauthenticated { reason });
-        }
-        Ok(Requester::from_principal(match &subject.holder {
-            Holder::Node(name) => principal(name, Method::Node, Some(&NODE.to_owned())),
-            Holder::User { name, groups } => Principal {
-                groups: groups.iter().cloned().collect(),
-                ..principal(name, Method::Certificate, None)
-            },
-        }))
-    }
-
-    /// Authenticates by a JWT from the identity provider.
-    fn authenticate_jwt(&self, token: &str) -> Result<Requester, Failure> {
-        let reject = |reason: String| Failure::Unauthenticated {
-            reason: format!("invalid JSON Web Token: {reason}"),
-        };
-        let claims = self.0.context.config.issuers.verify(token).map_err(reject)?;
-        let user = Principal {
-            groups: claims.groups.clone(),
-            ..principal(&claims.user, Method::Jwt, None)
-        };
-        Ok(Requester {
-            has_group_overage: claims.has_group_overage,
-            ..Requester::from_principal(user)
-        })
-    }
-
-    /// Waits for the identity provider's keys if a request has a JWT with an unknown one. Call it before authenticating.
-    pub async fn await_keys(&self, headers: &HeaderMap) -> Result<(), Failure> {
-        let issuers = &self.0.context.config.issuers;
-        if issuers.all().is_empty() {
-            return Ok(());
-        }
-        let Ok(Some(Credentials::Jwt(token))) = parse_credentials(headers) else {
-            return Ok(());
-        };
-        match issuers.await_keys(&token).await {
-            Err(failure) if self.is_auth_enabled() => Err(failure),
-            Ok(()) | Err(_) => Ok(()),
-        }
     }
 
     /// Looks up a valid token by digest. A retry may present a single-use token again, so the state machine validates those.
@@ -400,49 +302,6 @@ impl Authorizer {
             .audit_buffer
             .record_denial(requester, (Action::Read, object), request);
     }
-
-    /// Consumes a new node's join token and returns its certificate bundle.
-    pub async fn claim(&self, requester: &Requester, caller: &Caller) -> Result<Vec<u8>, Failure> {
-        let control = self.control_state();
-        let token = requester
-            .secret
-            .as_ref()
-            .map(|secret| self.token(&control, secret))
-            .transpose()?;
-        let Some((token, parcel)) = token.and_then(|token| Some((token, token.spec.parcel.clone()?))) else {
-            let reason =
-                "these credentials have no certificate to claim; create a join token with `covey node add`";
-            return Err(Failure::invalid("authorization", reason));
-        };
-        // Deduplication would otherwise accept a retry of the first use for a day.
-        if token.spec.expires_at <= self.0.context.clock.now() {
-            let reason = format!("token `{}` is expired", token.spec.name);
-            return Err(Failure::Unauthenticated { reason });
-        }
-        self.consume_token(requester, caller).await?;
-        Ok(parcel)
-    }
-
-    /// Consumes a single-use token. A retry of the request counts as the same use.
-    pub async fn consume_token(&self, requester: &Requester, caller: &Caller) -> Result<(), Failure> {
-        let Some(secret) = requester.secret.filter(|_| requester.is_single_use) else {
-            return Ok(());
-        };
-        let name = requester.principal.name.clone();
-        let command = Command::Access(AccessCommand::SpendToken(name));
-        let id = token_use_id(secret, caller.request_id);
-        // Audit the request itself, not its authentication.
-        let unaudited = Caller::new(caller.request_id, caller.by.clone(), caller.deadline);
-        let groups = &self.0.context.groups;
-        // Boxed, because the future of every request would otherwise be as large as that of a proposal.
-        match Box::pin(groups.propose(&unaudited, GroupId::CONTROL, id, command)).await {
-            Ok(_) => Ok(()),
-            Err(Failure::Rejected(rejection)) => Err(Failure::Unauthenticated {
-                reason: rejection.to_string(),
-            }),
-            Err(failure) => Err(failure),
-        }
-    }
 }
 
 /// Removes the custom roles from a denial for a project's member. Their names and patterns may belong to other projects.
@@ -499,17 +358,6 @@ fn expand_streams<'a>(
         }
     }
     Cow::Owned(expanded)
-}
-
-/// The request id for consuming a token. Requests are deduplicated by client-chosen id alone, so this id also depends on the
-/// token. Otherwise the cached response for one token would apply to another.
-fn token_use_id(secret: Digest, request: u128) -> RequestId {
-    let both = Digest::of(&[secret.as_bytes(), &request.to_be_bytes()[..]].concat());
-    let (first, _) = both
-        .as_bytes()
-        .split_first_chunk()
-        .expect("a digest has 32 bytes");
-    RequestId::Unique(u128::from_be_bytes(*first), 0)
 }
 
 fn principal(name: &str, method: Method, role: Option<&String>) -> Principal {

@@ -7,11 +7,10 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, print_json, print_notice};
 use covey_client::Client;
 use covey_client::with_long_timeout;
-use covey_proto::convert::table;
 use covey_proto::v1;
 use serde_json::json;
 
-use super::{Rows, catalog, join_key_types};
+use super::entities::read_entities;
 use crate::cell;
 use crate::commands::backup::Replacement;
 use crate::commands::input::FormatFlags;
@@ -57,15 +56,7 @@ impl Erase {
             .replace_backups
             .map(|directory| Replacement::new(directory, &self.key));
         let backups = backups.transpose()?;
-        let rows = Rows {
-            row: self.entity,
-            file: self.file,
-            as_of: None,
-            consistency: None,
-            format: self.format,
-        };
-        let batch = rows.read(join_key_types(&catalog(client).await?))?;
-        let entities = Some(table::to_wire(batch.names, batch.columns));
+        let entities = Some(read_entities(client, self.entity, self.file, self.format).await?);
         if self.dry_run {
             let request = with_long_timeout(v1::PlanErasureRequest {
                 entities,

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_client::{Client, with_long_timeout};
-use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::suppression::ListFile;
 
-use super::{Rows, catalog, join_key_types};
+use super::entities::read_entities;
 use crate::commands::input::FormatFlags;
 use crate::{cell, suppression_list};
 
@@ -71,15 +70,7 @@ impl Suppression {
 
 impl Remove {
     async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
-        let rows = Rows {
-            row: self.entity,
-            file: self.file,
-            as_of: None,
-            consistency: None,
-            format: self.format,
-        };
-        let batch = rows.read(join_key_types(&catalog(client).await?))?;
-        let entities = Some(table::to_wire(batch.names, batch.columns));
+        let entities = Some(read_entities(client, self.entity, self.file, self.format).await?);
         let request = with_long_timeout(v1::RemoveSuppressionsRequest { entities });
         let reply = client.features().remove_suppressions(request).await?.into_inner();
         Card::default().with("removed", reply.removed).print(output);
