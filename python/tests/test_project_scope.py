@@ -15,11 +15,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 from test_changes import CAPS, cli, deploy_first_version, wait_until
 
 import covey
+from covey import api
 from covey.node import find_binary
+from covey.wire import common_pb2 as common
+from covey.wire import features_pb2 as features
 
 # The other project. Its name must not reach a member of `risk`.
 MARKER = "marker"
@@ -311,6 +315,44 @@ def test_a_shared_view_is_in_the_catalog_and_its_dependents_stay_hidden(teams: T
     assert "borrowed" not in text
     text = teams.risk.fails(400, "Projects/ShareView", share={"view": "caps"})
     assert f"is shared with `{MARKER}`, where it is used by service `(hidden)`" in text
+
+
+def exchange(caller: Caller, path: str, request: bytes) -> list[bytes]:
+    """Sends a request twice on one stream, and returns the responses."""
+    with grpc.insecure_channel(caller.endpoint) as channel:
+        call: grpc.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(path)
+        metadata = (("authorization", f"Bearer {caller.token}"),)
+        return list(call(iter([request] * 2), timeout=60, metadata=metadata))
+
+
+def test_errors_in_a_read_stream_are_filtered_like_unary_ones(teams: Teams) -> None:
+    # The error repeats this name, and so mentions a service of the default project.
+    name = "a` service `legacy"
+    column = common.TableColumn(name="id", values=[common.Value(int64_value=1)])
+    request = features.GetOnlineFeaturesRequest(service=name, entities=common.Table(columns=[column]))
+    method = api.STREAM_ONLINE_FEATURES
+    for caller, shown in ((teams.risk, "(hidden)"), (teams.root, "legacy")):
+        responses = exchange(caller, method.path, request.SerializeToString())
+        assert len(responses) == 2
+        for response in responses:
+            error = method.decode(response).error
+            assert error.name == "not_found"
+            assert f"service `{shown}` does not exist" in error.message
+            assert (b"legacy" in response) == (shown == "legacy")
+
+
+def test_errors_in_an_inference_stream_are_filtered_like_unary_ones(teams: Teams) -> None:
+    def field(number: int, content: bytes) -> bytes:
+        return bytes([number << 3 | 2, len(content)]) + content
+
+    # A `ModelInferRequest` with one raw input of shape [1, 1]. The error repeats its model name.
+    tensor = field(1, b"id") + field(2, b"INT64") + field(3, bytes([1, 1]))
+    request = field(1, b"a service `legacy`") + field(5, tensor) + field(7, bytes(8))
+    for caller, shown in ((teams.risk, "(hidden)"), (teams.root, "legacy")):
+        responses = exchange(caller, "/inference.GRPCInferenceService/ModelStreamInfer", request)
+        assert len(responses) == 2
+        for response in responses:
+            assert f"a service `{shown}`' is not found".encode() in response
 
 
 def test_cluster_wide_scraping_role_gets_the_default_project_only(teams: Teams) -> None:

@@ -12,7 +12,7 @@ use covey_features::catalog;
 use covey_features::push;
 use covey_features::scan::{Scan, ScanScope};
 use covey_features::{dataset, dead_letters, load, nearest, profile, vector_index};
-use covey_http::admission::Guard;
+use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::{self, TableFormat};
 use covey_http::masking;
 use covey_ops::erasure;
@@ -142,11 +142,11 @@ impl Features for FeaturesApi {
 
     async fn push(&self, request: Request<v1::PushRequest>) -> Result<Response<v1::PushReply>, Status> {
         let caller = Caller::of(&request);
-        let mut request = request.into_inner();
+        let (_, extensions, mut request) = request.into_parts();
         self.unpack(&caller, "rows", &mut request.rows)?;
         let batch = parse_push(request, &caller, caller.request_id)?;
         let outcome = push::push(&self.ctx, &caller, batch).await?;
-        Ok(Response::new(push_reply(outcome)))
+        Ok(Response::new(push_reply(outcome, &extensions)))
     }
 
     async fn push_stream(
@@ -155,14 +155,15 @@ impl Features for FeaturesApi {
     ) -> Result<Response<v1::PushReply>, Status> {
         let caller = Caller::of(&request);
         let memory = (&self.ctx.memory.requests, &caller);
-        let batches = request.into_inner().then(move |batch| async move {
+        let (_, extensions, batches) = request.into_parts();
+        let batches = batches.then(move |batch| async move {
             let mut batch = batch.map_err(broken_stream)?;
             arrow_table::unpack_queued(memory, "rows", &mut batch.rows).await?;
             // Each batch is a separate request. If the client gave it no id, it gets a new one.
             parse_push(batch, memory.1, Uuid::new_v4().as_u128())
         });
         let outcome = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
-        Ok(Response::new(push_reply(outcome)))
+        Ok(Response::new(push_reply(outcome, &extensions)))
     }
 
     async fn begin_load(
@@ -193,7 +194,9 @@ impl Features for FeaturesApi {
         request: Request<v1::ListDeadLettersRequest>,
     ) -> Result<Response<v1::ListDeadLettersReply>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
-        let reply = letters::list(&self.ctx, &caller, request.into_inner(), &pii_policy).await?;
+        let (_, extensions, request) = request.into_parts();
+        let mut reply = letters::list(&self.ctx, &caller, request, &pii_policy).await?;
+        ErrorFilter::apply_to_all(&extensions, reply.letters.iter_mut().map(|it| &mut it.reason));
         Ok(Response::new(reply))
     }
 

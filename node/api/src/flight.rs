@@ -23,7 +23,7 @@ use bytes::Bytes;
 use covey_auth::{FileAccess, PiiPolicy};
 use covey_features::push::{self, PushSummary};
 use covey_features::{catalog, schema};
-use covey_http::admission::Guard;
+use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table::MessageDecoder;
 use covey_proto::metadata::ALLOW_STALE;
 use covey_proto::v1;
@@ -58,6 +58,7 @@ struct Session {
     ctx: Context,
     caller: Caller,
     pii_policy: PiiPolicy,
+    errors: ErrorFilter,
     /// Checks the permissions that the authorization table cannot derive from the request.
     access: FileAccess,
     /// Whether the request has the header that allows stale state.
@@ -86,6 +87,7 @@ impl FlightApi {
             ctx: self.ctx.clone(),
             caller: Caller::of(request),
             pii_policy: Guard::pii_policy(request.extensions()),
+            errors: ErrorFilter::of(request.extensions()),
             access: Guard::files(request.extensions())?,
             accepts_stale: request
                 .metadata()
@@ -241,7 +243,9 @@ impl FlightService for FlightApi {
         request: Request<Streaming<FlightData>>,
     ) -> Result<Response<Self::DoPutStream>, Status> {
         let scope = Caller::of(&request).scope().clone();
-        let app_metadata = totals(&scope, push_reply(self.put(request).await?));
+        let extensions = request.extensions().clone();
+        let outcome = self.put(request).await?;
+        let app_metadata = totals(&scope, push_reply(outcome, &extensions));
         Ok(Response::new(Box::pin(stream::iter([Ok(flight::PutResult {
             app_metadata,
         })]))))

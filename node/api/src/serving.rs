@@ -1,6 +1,6 @@
 //! The gRPC service `covey.v1.Serving`: converts requests and replies for serving.
 
-use covey_http::admission::Guard;
+use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::arrow_table;
 use covey_http::masking;
 use covey_proto::v1;
@@ -58,12 +58,15 @@ impl Serving for ServingApi {
         request: Request<v1::ListDeploymentsRequest>,
     ) -> Result<Response<v1::ListDeploymentsReply>, Status> {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
-        let name = request.into_inner().name;
+        let (_, extensions, request) = request.into_parts();
+        let name = request.name;
         let mut deployments = covey_serving::list(&self.context, &caller, &name).await?;
         let is_listed = |spec: &v1::DeploymentSpec| {
             !name.is_empty() || visibility.lists(ObjectKind::Deployment, &spec.name)
         };
         deployments.retain(|deployment| deployment.spec.as_ref().is_some_and(is_listed));
+        let replicas = deployments.iter_mut().flat_map(|it| &mut it.replicas);
+        ErrorFilter::apply_to_all(&extensions, replicas.map(|it| &mut it.error));
         Ok(Response::new(v1::ListDeploymentsReply { deployments }))
     }
 
@@ -76,12 +79,13 @@ impl Serving for ServingApi {
             .replica_table
             .get_or_try_init(|| covey_serving::replica_table(&self.context))
             .await?;
-        let mut request = request.into_inner();
+        let (_, extensions, mut request) = request.into_parts();
         let memory = (&self.context.memory.requests, &caller);
         let format = arrow_table::unpack(memory, "rows", &mut request.rows)?;
         let query = PredictQuery::from_wire(request)?;
         let reply = covey_serving::predict(&self.context, replica_table, &caller, &query).await?;
         let mut reply = masking::prediction(reply, &pii_policy);
+        ErrorFilter::apply_to_all(&extensions, &mut reply.reasons);
         reply.features = format.encode(reply.features)?;
         if let Some(outputs) = &mut reply.output_values {
             outputs.table = format.encode(outputs.table.take())?;

@@ -2,7 +2,7 @@
 
 use covey_auth::Visibility;
 use covey_features::sources;
-use covey_http::admission::Guard;
+use covey_http::admission::{ErrorFilter, Guard};
 use covey_proto::convert::required;
 use covey_proto::v1;
 use covey_proto::v1::sources_server::Sources;
@@ -107,6 +107,7 @@ impl Sources for SourcesApi {
                 .as_ref()
                 .is_some_and(|it| is_listed(&visibility, it))
         });
+        ErrorFilter::apply_to_all(request.extensions(), sources.iter_mut().map(|it| &mut it.trouble));
         Ok(Response::new(v1::ListSourcesReply { sources }))
     }
 
@@ -115,7 +116,10 @@ impl Sources for SourcesApi {
         request: Request<v1::GetSourceRequest>,
     ) -> Result<Response<v1::GetSourceReply>, Status> {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
-        let source = self.find(&caller, &visibility, &request.get_ref().name).await?;
+        let mut source = self.find(&caller, &visibility, &request.get_ref().name).await?;
+        let trouble = source.source.as_mut().map(|it| &mut it.trouble);
+        let errors = source.parts.iter_mut().map(|it| &mut it.error);
+        ErrorFilter::apply_to_all(request.extensions(), errors.chain(trouble));
         Ok(Response::new(source))
     }
 

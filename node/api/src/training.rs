@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use covey_auth::PiiPolicy;
 use covey_features::dataset;
-use covey_http::admission::Guard;
+use covey_http::admission::{ErrorFilter, Guard};
 use covey_http::masking::{self, HiddenInJob};
 use covey_proto::v1;
 use covey_proto::v1::training_server::Training;
@@ -100,9 +100,10 @@ impl TrainingApi {
         caller: &Caller,
         job: Job,
         pii_policy: &PiiPolicy,
+        errors: &ErrorFilter,
     ) -> Result<v1::Job, Failure> {
         let hidden = self.hidden_in(caller, &job, pii_policy).await?;
-        Ok(masking::job(job.into(), hidden))
+        Ok(mask(job.into(), hidden, errors))
     }
 
     async fn hidden_in(
@@ -123,11 +124,19 @@ impl TrainingApi {
     }
 }
 
+/// Removes from a job the PII and the names that the caller may not see.
+fn mask(job: v1::Job, hidden: HiddenInJob, errors: &ErrorFilter) -> v1::Job {
+    let mut job = masking::job(job, hidden);
+    errors.apply(&mut job.reason);
+    job
+}
+
 impl Training for TrainingApi {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let files = Guard::files(request.extensions())?;
+        let errors = ErrorFilter::of(request.extensions());
         let id = job_id(&request)?;
         let spec = request.into_inner().spec.unwrap_or_default();
         let to_view = spec.batch.as_ref().map(|batch| batch.to_view.clone());
@@ -164,15 +173,16 @@ impl Training for TrainingApi {
         };
         let warnings = self.warnings(&caller, &job.spec).await;
         // A repeated submission returns the existing job with its results.
-        let visible = self.masked_job(&caller, job, &pii_policy).await?;
+        let visible = self.masked_job(&caller, job, &pii_policy, &errors).await?;
         Ok(Response::new(v1::Job { warnings, ..visible }))
     }
 
     async fn get_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let errors = ErrorFilter::of(request.extensions());
         let job = covey_training::job(&self.context, &caller, &request.into_inner().id).await?;
         let progress = covey_training::progress(&self.context, &job).await;
-        let visible = self.masked_job(&caller, job, &pii_policy).await?;
+        let visible = self.masked_job(&caller, job, &pii_policy, &errors).await?;
         Ok(Response::new(v1::Job { progress, ..visible }))
     }
 
@@ -183,6 +193,7 @@ impl Training for TrainingApi {
         request: Request<v1::GetJobRequest>,
     ) -> Result<Response<Self::WatchJobStream>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let errors = ErrorFilter::of(request.extensions());
         let id = request.into_inner().id;
         let first = covey_training::job(&self.context, &Caller::internal("watch"), &id).await?;
         let hidden = self.hidden_in(&caller, &first, &pii_policy).await?;
@@ -193,10 +204,10 @@ impl Training for TrainingApi {
             last: None,
             polls: 0,
         };
-        let updates = futures::stream::unfold(watch, move |mut watch| async move {
+        let updates = futures::stream::unfold((watch, errors), move |(mut watch, errors)| async move {
             let job = watch.next_update().await?;
-            let job = job.map(|job| masking::job(job, hidden));
-            Some((job.map_err(Status::from), watch))
+            let job = job.map(|job| mask(job, hidden, &errors));
+            Some((job.map_err(Status::from), (watch, errors)))
         });
         Ok(Response::new(Box::pin(updates)))
     }
@@ -211,6 +222,7 @@ impl Training for TrainingApi {
         );
         let (mut jobs, include_builds) = (Vec::new(), request.get_ref().include_builds);
         let visibility = Guard::visibility(request.extensions())?;
+        let errors = ErrorFilter::of(request.extensions());
         let mut all = covey_training::jobs(&self.context, &caller).await?;
         all.retain(|job| visibility.lists(ObjectKind::Job, &job.id));
         for job in all
@@ -221,7 +233,7 @@ impl Training for TrainingApi {
                 true => covey_training::progress(&self.context, &job).await,
                 false => None,
             };
-            let visible = without_chunks(self.masked_job(&caller, job, &pii_policy).await?);
+            let visible = without_chunks(self.masked_job(&caller, job, &pii_policy, &errors).await?);
             jobs.push(v1::Job { progress, ..visible });
         }
         Ok(Response::new(v1::ListJobsReply { jobs }))
@@ -229,12 +241,15 @@ impl Training for TrainingApi {
 
     async fn cancel_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let errors = ErrorFilter::of(request.extensions());
         let job = covey_training::cancel(&self.context, &caller, &request.into_inner().id).await?;
         if job.spec.run.is_some() && job.epoch > 0 {
             // The job's node also revokes them, unless it has died.
             custom_jobs::revoke_tokens(&self.context, &job).await?;
         }
-        Ok(Response::new(self.masked_job(&caller, job, &pii_policy).await?))
+        Ok(Response::new(
+            self.masked_job(&caller, job, &pii_policy, &errors).await?,
+        ))
     }
 
     async fn get_job_log(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::JobLog>, Status> {

@@ -43,7 +43,7 @@ pub(crate) use audit::page_rejected;
 use call::{Call, METHODS, Streams};
 use guard::PortKind;
 pub(crate) use guard::check_page;
-pub use guard::{Guard, connection_info};
+pub use guard::{ErrorFilter, Guard, connection_info};
 use outcomes::{Outcomes, code_of};
 pub(crate) use outgoing::deliver;
 use read_stream::StreamAdmission;
@@ -262,7 +262,11 @@ async fn handle(
     if call.is_read_stream() {
         let stream = StreamAdmission::new(admission, call, caller);
         request.extensions_mut().insert(stream);
-        return next.run(request).await;
+        let response = next.run(request).await;
+        return match &guard {
+            Some(guard) => guard.conceal_errors(call, response).await,
+            None => response,
+        };
     }
     if let Some(charge) = guard.as_deref().and_then(Guard::charge) {
         request = request.map(|body| slot::charged(body, charge, call.streams.request));

@@ -1,6 +1,7 @@
 //! Wire conversions for push requests and responses.
 
 use covey_features::push::{Push, PushId, PushSummary};
+use covey_http::admission::ErrorFilter;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::{Failure, format_timestamps};
@@ -8,7 +9,7 @@ use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
 use covey_state::producer::{SOURCE_PREFIX, is_upload};
 use covey_state::project::{DEFAULT_PROJECT, project_of};
-use tonic::{Code, Status};
+use tonic::{Code, Extensions, Status};
 
 /// The prefix under which the producers of a project's views are stored, so that each project has its own sequence numbers.
 const PROJECT_PREFIX: &str = "covey:project/";
@@ -88,7 +89,8 @@ pub(crate) fn parse_push(request: v1::PushRequest, caller: &Caller, fallback: u1
     })
 }
 
-pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
+pub(crate) fn push_reply(mut outcome: PushSummary, extensions: &Extensions) -> v1::PushReply {
+    ErrorFilter::apply_to_all(extensions, outcome.rejected.iter_mut().map(|(_, reason)| reason));
     let suppressed = outcome.suppressed();
     let rejected = outcome.rejected.into_iter().map(|(row, reason)| v1::RefusedRow {
         row,

@@ -202,7 +202,11 @@ impl Scoring {
         }
         let version = self.ticket.snapshot.as_ref().map_or(0, |it| it.version);
         columns.push(vec![Value::Int64(version.cast_signed()); rows]);
-        let reasons = (0..rows).map(|row| reason(row).cloned().map_or(Value::Null, Value::String));
+        let filtered = |mut reason: String| {
+            session.errors.apply(&mut reason);
+            Value::String(reason)
+        };
+        let reasons = (0..rows).map(|row| reason(row).cloned().map_or(Value::Null, filtered));
         columns.push(reasons.collect());
         columns
     }

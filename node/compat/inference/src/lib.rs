@@ -11,7 +11,7 @@ mod settings;
 
 use std::sync::Arc;
 
-use covey_http::admission::Guard;
+use covey_http::admission::{ErrorFilter, Guard};
 use covey_proto::convert::inference::repository;
 use covey_proto::inference::grpc_inference_service_server::GrpcInferenceService;
 use covey_proto::inference::{
@@ -30,7 +30,7 @@ use covey_proto::inference::{
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_serving::ReplicaTable;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, TryStreamExt as _};
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -140,9 +140,15 @@ impl GrpcInferenceService for InferenceApi {
     ) -> Result<Response<Self::ModelStreamInferStream>, Status> {
         let caller = Caller::of(&request);
         let pii_policy = Guard::pii_policy(request.extensions()).into();
+        let errors = ErrorFilter::of(request.extensions());
         let responses = self
             .clone()
-            .infer_each((caller, pii_policy), request.into_inner());
+            .infer_each((caller, pii_policy), request.into_inner())
+            .map_ok(move |mut response: ModelStreamInferResponse| {
+                errors.apply(&mut response.error_message);
+                response
+            });
+        let responses: Self::ModelStreamInferStream = Box::pin(responses);
         Ok(Response::new(responses))
     }
 

@@ -117,6 +117,9 @@ impl InferenceApi {
         index
             .models
             .retain(|model| visibility.lists(ObjectKind::Deployment, &model.name));
+        for model in &mut index.models {
+            model.reason = visibility.conceal(&model.reason);
+        }
         Ok(index)
     }
 

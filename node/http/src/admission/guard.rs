@@ -20,6 +20,7 @@ use covey_state::project::Scope;
 use covey_tls::TlsConnectInfo;
 use tonic::transport::server::TcpConnectInfo;
 
+pub use self::concealment::ErrorFilter;
 use super::Call;
 
 /// Calls that nodes make on the peer port before they belong to a group.

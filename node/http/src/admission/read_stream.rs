@@ -125,9 +125,13 @@ impl Session {
         let traced = (call.method.as_str(), Protocol::Grpc);
         let (hop, trace) = control.tracer.start_request(traced, id, &self.headers).unzip();
         caller.trace = trace;
-        let result = timeout_at(deadline, self.admit_and_read(&mut caller, message)).await;
+        let mut guard = None;
+        let result = timeout_at(deadline, self.admit_and_read(&mut caller, &mut guard, message)).await;
         let result = result.unwrap_or_else(|_| Err(deadline_error(&call.method)));
-        let result = result.map_err(Status::from);
+        let mut result = result.map_err(Status::from);
+        if let (Err(status), Some(guard)) = (&mut result, guard) {
+            guard.error_filter().apply_to_status(status);
+        }
         if let Err(status) = &result {
             // The stream's credentials may have become invalid since it was opened.
             let sender = if caller.sender().is_some() {
@@ -150,13 +154,20 @@ impl Session {
         (result, caller)
     }
 
-    async fn admit_and_read(&self, caller: &mut Caller, message: StreamMessage) -> Result<Vec<u8>, Failure> {
+    /// Leaves the guard of an authenticated request in `admitted`.
+    async fn admit_and_read(
+        &self,
+        caller: &mut Caller,
+        admitted: &mut Option<Guard>,
+        message: StreamMessage,
+    ) -> Result<Vec<u8>, Failure> {
         let StreamAdmission { control, call, .. } = &self.admission;
         let slot = control.acquire_slot(call)?;
         control.context.groups.check_serving().await?;
         let credentials = (&self.headers, self.connection.clone());
         let guard = Guard::for_stream_request(&control.authorizer, call, credentials, caller)?;
-        let slot = control.apply_rate_limit(slot, call, Some(&guard))?;
+        let guard: &Guard = admitted.insert(guard);
+        let slot = control.apply_rate_limit(slot, call, Some(guard))?;
         // As with unary requests, an overdraft delays the caller's next request.
         let meter = slot.meter();
         if let Some(meter) = &meter {
@@ -165,7 +176,7 @@ impl Session {
         if let Some(charge) = guard.charge() {
             charge.count(message.wire_bytes());
         }
-        let request = v1::GetOnlineFeaturesRequest::decode(message.open(&guard, caller)?);
+        let request = v1::GetOnlineFeaturesRequest::decode(message.open(guard, caller)?);
         let request = request.map_err(|error| Failure::invalid("the request", error.to_string()))?;
         guard.consume_token().await?;
         let pii_policy = guard.own_pii_policy();

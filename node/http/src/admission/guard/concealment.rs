@@ -1,22 +1,75 @@
 //! Hides the objects that a caller may not know of in the errors of every protocol. Other names in an error stay as they are stored.
 
+use std::sync::Arc;
+
 use axum::body::{Body, to_bytes};
-use axum::http::HeaderMap;
 use axum::http::header::CONTENT_LENGTH;
+use axum::http::{Extensions, HeaderMap};
 use axum::response::Response;
+use covey_auth::Visibility;
 use http_body_util::BodyExt as _;
 use serde_json::Value as Json;
 use tonic::{Code, Status};
 
 use super::{Call, Guard};
 
+/// Filters the errors that a service puts inside its response messages, such as those of single rows or requests.
+pub struct ErrorFilter(Option<Visibility>);
+
+impl ErrorFilter {
+    /// The filter of a request, by the current rules.
+    pub fn of(extensions: &Extensions) -> Self {
+        // Only node-to-node calls on the peer port have no guard.
+        let guard = extensions.get::<Arc<Guard>>();
+        guard.map_or(Self(None), |guard| guard.error_filter())
+    }
+
+    /// Filters the errors of one response. If there are none, it does not look up the request's filter.
+    pub fn apply_to_all<'a>(extensions: &Extensions, errors: impl IntoIterator<Item = &'a mut String>) {
+        let mut filter = None;
+        for error in errors.into_iter().filter(|error| !error.is_empty()) {
+            filter.get_or_insert_with(|| Self::of(extensions)).apply(error);
+        }
+    }
+
+    /// Filters an error message, which is empty on success.
+    pub fn apply(&self, error: &mut String) {
+        if !error.is_empty()
+            && let Some(visibility) = &self.0
+        {
+            *error = visibility.conceal(error);
+        }
+    }
+
+    /// Filters a status, and keeps its code and metadata.
+    pub(in crate::admission) fn apply_to_status(&self, status: &mut Status) {
+        let mut message = status.message().to_owned();
+        self.apply(&mut message);
+        if message != status.message() {
+            // The details are dropped, because they repeat the message.
+            *status = Status::with_metadata(status.code(), message, status.metadata().clone());
+        }
+    }
+}
+
 impl Guard {
+    /// Whether any object can be hidden from the caller.
+    fn conceals(&self) -> bool {
+        self.requester.is_authenticated() && self.authorizer.has_projects()
+    }
+
+    /// The filter of this guard's request, by the current rules.
+    pub(in crate::admission) fn error_filter(&self) -> ErrorFilter {
+        let visibility = || Visibility::new(&self.authorizer, &self.requester, &self.caller);
+        ErrorFilter(self.conceals().then(visibility))
+    }
+
     /// Filters the error of a service's response, or the one that may end its stream.
     pub(in crate::admission) async fn conceal_errors(&self, call: &Call, mut response: Response) -> Response {
         let is_grpc_error = response.headers().contains_key("grpc-status");
         let is_http_error = call.is_http && response.extensions().get::<Code>().is_some();
         let may_fail = is_grpc_error || is_http_error || call.streams.reply;
-        if !may_fail || !self.requester.is_authenticated() || !self.authorizer.has_projects() {
+        if !may_fail || !self.conceals() {
             return response;
         }
         let visibility = self.own_visibility();
