@@ -259,7 +259,7 @@ impl Frame {
     }
 
     /// A copy in which every value of the named columns is missing.
-    pub(crate) fn with_nulls(&self, names: &BTreeSet<String>) -> Frame {
+    pub fn with_nulls(&self, names: &BTreeSet<String>) -> Frame {
         let copy = |column: &Column| match (names.contains(&column.name), &column.values) {
             (false, _) => column.clone(),
             (true, ColumnValues::Float(_)) => Column::float(column.name.clone(), vec![f64::NAN; self.rows]),

@@ -13,6 +13,9 @@ from typing import Any
 import pandas as pd
 import pytest
 from card_payments import read
+from sklearn.impute import SimpleImputer
+from sklearn.linear_model import LinearRegression
+from sklearn.pipeline import make_pipeline
 from test_changes import cli, wait_until
 from test_project_scope import Caller
 from test_security import enable_auth
@@ -196,6 +199,35 @@ def test_a_model_is_served_nulls_for_the_inputs_that_were_masked_in_training(cal
         admin.predict_all("blind", {"card_id": ["c3"]}, progress=False),
     ]
     assert len({each.to_pandas()["prediction"][0] for each in results}) == 1
+
+
+def test_an_import_is_served_nulls_only_for_the_inputs_that_it_declares_masked(callers: Callers) -> None:
+    admin, scientist = callers.admin, callers.scientist
+    assert "cards__salary" in scientist.dataset("full", scientist.rebuild_dataset("full")).masked
+    # The model returns the sum of its inputs, so a prediction shows what it has received.
+    rows = pd.DataFrame({"cards__salary": [0.0, 1.0, 0.0, 2.0], "cards__amount": [0.0, 0.0, 1.0, 3.0]})
+    model = make_pipeline(SimpleImputer(strategy="constant", fill_value=0.0), LinearRegression())
+    model.fit(rows, rows.sum(axis=1))
+
+    def log(*masked: str) -> int:
+        logged = scientist.log_model(model, name="local", service="full", example=rows, masked_inputs=masked)
+        return logged.version
+
+    with pytest.raises(covey.InvalidError, match="`salary` is not a feature that the model reads"):
+        log("salary")
+    with pytest.warns(UserWarning, match="receives the real values.*cards__salary"):
+        undeclared = log()
+    for name, version, expected in [
+        ("seeing", undeclared, 50_006.5),
+        ("unseeing", log("cards__salary"), 3.5),
+    ]:
+        admin.apply(covey.Deployment(name=name, model="local", version=version))
+        for result in (
+            admin.predict(name, {"card_id": "c3"}),
+            admin.predict(name, {"cards__salary": 50_003.0, "cards__amount": 3.5}, raw=True),
+            admin.predict_all(name, {"card_id": ["c3"]}, progress=False),
+        ):
+            assert result.to_pandas()["prediction"][0] == pytest.approx(expected, rel=1e-4)
 
 
 def test_the_run_of_a_job_has_no_metrics_of_pii_classes(callers: Callers) -> None:

@@ -68,6 +68,7 @@ impl ModelDefinition {
             service: self.service,
             service_revision: None,
             inputs: self.inputs,
+            masked_inputs: Vec::new(),
             reference: self
                 .reference
                 .map(|path| resolve_file(directory, &path))

@@ -140,6 +140,7 @@ impl Registry for RegistryApi {
     ) -> Result<Response<v1::ModelVersion>, Status> {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
+        let pii_policy = Guard::pii_policy(request.extensions());
         let model_import = Import::from_wire(request.into_inner())?;
         if model_import.file.name == python::DESCRIPTION_FILE {
             files.check_run_python(&model_import.model)?;
@@ -147,7 +148,9 @@ impl Registry for RegistryApi {
         let inputs: Vec<Artifact> = model_import.artifacts().map(|(_, file)| file.clone()).collect();
         files.check_inputs(&inputs).await?;
         let version = import::import(&self.context, &caller, model_import).await?;
-        Ok(Response::new(version.into()))
+        let personal = pii_policy.hidden_in_import(&version);
+        let reply = v1::ModelVersion::from(version);
+        Ok(Response::new(v1::ModelVersion { personal, ..reply }))
     }
 
     async fn get_version(

@@ -155,8 +155,25 @@ impl PiiPolicy {
 
     /// The hidden inputs whose example values are in a version's verification rows or imported drift reference.
     pub fn hidden_in_examples(&self, version: &ModelVersion) -> Vec<String> {
+        if version.spec.example_files().is_empty() {
+            return Vec::new();
+        }
+        self.hidden_inputs(version)
+    }
+
+    /// The hidden features whose real values an imported version receives. The caller's training data may have lacked them.
+    pub fn hidden_in_import(&self, version: &ModelVersion) -> Vec<String> {
+        let training = version.spec.lineage.training.as_deref();
+        let masked = training.map(|it| it.masked.as_slice()).unwrap_or_default();
+        let inputs = self.hidden_inputs(version);
+        let served = inputs.iter().filter(|input| !is_masked(masked, input));
+        let features: BTreeSet<&str> = served.map(|input| component::feature(input)).collect();
+        features.into_iter().map(str::to_owned).collect()
+    }
+
+    fn hidden_inputs(&self, version: &ModelVersion) -> Vec<String> {
         let spec = &version.spec;
-        if spec.example_files().is_empty() || !self.can_hide() {
+        if !self.can_hide() {
             return Vec::new();
         }
         let mut provenance = Provenance::of_version(&version.model, spec);

@@ -15,6 +15,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::lineage::TrainingLineage;
 use covey_state::plan::{check_name, check_object_name};
 use covey_state::registry::{
     Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec, component,
@@ -58,6 +59,8 @@ pub struct Import {
     pub files: Vec<Artifact>,
     /// The outputs that the model must reproduce.
     pub expected: Option<ExpectedOutputs>,
+    /// The features that were masked in the model's training data.
+    pub masked_inputs: Vec<String>,
 }
 
 impl Import {
@@ -73,6 +76,7 @@ impl Import {
             alias: None,
             files: Vec::new(),
             expected: None,
+            masked_inputs: Vec::new(),
         }
     }
 
@@ -97,6 +101,7 @@ impl Import {
             service: non_empty(wire.service),
             service_revision: Some(wire.service_revision).filter(|number| *number > 0),
             inputs: wire.inputs,
+            masked_inputs: wire.masked_inputs,
             reference: wire.reference.map(Artifact::try_from).transpose()?,
             alias: non_empty(wire.alias),
             expected: wire.expected.map(ExpectedOutputs::from_wire).transpose()?,
@@ -138,13 +143,7 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
         .iter()
         .try_for_each(|alias| check_name("alias", alias))?;
     check_uploaded(context, &import).await?;
-    let budget = &context.memory.requests;
-    caller.reserve(budget, IMPORTING, import.file.bytes.saturating_mul(READ_FACTOR))?;
-    let bytes = context.artifacts.load(&import.file).await?;
-    let name = format!("reading model file {}", import.file.digest);
-    let read = move || Scorer::import(&bytes);
-    let limit = caller.remaining().min(READ_TIMEOUT);
-    let scorer = context.background.run(&name, limit, read).await??;
+    let scorer = read_file(context, caller, &import.file).await?;
     if scorer.is_python() && import.file.name != python::DESCRIPTION_FILE {
         let reason = format!(
             "`{}` describes a Python model, so it must be named `{}`",
@@ -164,6 +163,7 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
         ..VersionSpec::default()
     };
     bind_service(context, caller, &mut spec).await?;
+    record_masked(context, &import.masked_inputs, &mut spec)?;
     let algorithm = scorer.algorithm().to_owned();
     let classes = scorer.class_names().to_vec();
     let mut scorer = start_scorer(context, caller, &import, scorer).await?;
@@ -178,6 +178,7 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
             files.push(expected.file);
         }
     }
+    scorer.mask(&signature, &import.masked_inputs);
     let mut artifacts = vec![import.file];
     if let Some(reference) = &import.reference {
         let files = (artifacts[0].digest, reference);
@@ -194,6 +195,39 @@ pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Resu
         classes,
         ..spec
     })
+}
+
+/// Reads the model in an uploaded file.
+async fn read_file(context: &Context, caller: &Caller, file: &Artifact) -> Result<Scorer, Failure> {
+    let budget = &context.memory.requests;
+    caller.reserve(budget, IMPORTING, file.bytes.saturating_mul(READ_FACTOR))?;
+    let bytes = context.artifacts.load(file).await?;
+    let name = format!("reading model file {}", file.digest);
+    let read = move || Scorer::import(&bytes);
+    let limit = caller.remaining().min(READ_TIMEOUT);
+    context.background.run(&name, limit, read).await?
+}
+
+/// Records the masked inputs where a training job does, so that every load of the version applies them.
+fn record_masked(context: &Context, names: &[String], spec: &mut VersionSpec) -> Result<(), Failure> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    if context.control.current().version() < ClusterVersion::V3 {
+        let reason = "requires cluster version 3; finish the upgrade with `covey upgrade finalize`";
+        return Err(Failure::invalid("masked_inputs", reason));
+    }
+    let features: BTreeSet<&str> = spec.signature.iter().map(SignatureField::feature).collect();
+    if let Some(name) = names.iter().find(|name| !features.contains(name.as_str())) {
+        let reason = format!("`{name}` is not a feature that the model reads");
+        return Err(Failure::invalid("masked_inputs", reason));
+    }
+    let masked: BTreeSet<String> = names.iter().cloned().collect();
+    spec.lineage.training = Some(Box::new(TrainingLineage {
+        masked: masked.into_iter().collect(),
+        ..TrainingLineage::default()
+    }));
+    Ok(())
 }
 
 /// Pins a version's feature service, checks that it provides the inputs, and records its views.
@@ -250,7 +284,7 @@ async fn start_scorer(
     import: &Import,
     scorer: Scorer,
 ) -> Result<Scorer, Failure> {
-    if !import.files.is_empty() && !matches!(scorer, Scorer::External(_)) {
+    if !import.files.is_empty() && !matches!(scorer, Scorer::External(..)) {
         let reason = "only an external model can have additional files";
         return Err(Failure::invalid("files", reason));
     }
@@ -270,7 +304,7 @@ async fn start_scorer(
             }
             failure => failure,
         })?;
-        if let (Scorer::External(model), None) = (&started, &import.expected) {
+        if let (Scorer::External(model, _), None) = (&started, &import.expected) {
             model.check_outputs().await?;
         }
         Ok(started)
@@ -357,7 +391,7 @@ async fn profile(
     let vectors = component::vectors_of(signature).into_keys();
     let mut vectors: BTreeSet<String> = vectors.filter(|_| has_vectors).collect();
     let build = move || {
-        let frame = select(&file.read_all()?, &specs)?;
+        let frame = scorer.as_read(select(&file.read_all()?, &specs)?);
         let scores = scorer.predict(&frame)?;
         let (specs, frame) = match scorer.text_embeddings(&scores.outputs) {
             Some(components) => {

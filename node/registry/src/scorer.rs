@@ -1,5 +1,7 @@
 //! A registered model that can score rows, whichever library trained it.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use covey_ml::feature::FeatureKind as MlKind;
 use covey_ml::profile::ReferenceProfile;
 use covey_ml::{Frame, Model, Output};
 use covey_runtime::error::Failure;
-use covey_state::registry::{FeatureKind, SignatureField};
+use covey_state::registry::{FeatureKind, SignatureField, component};
 use tokio::time::Instant;
 
 use crate::external::{self, Description, ExternalModel};
@@ -25,10 +27,10 @@ pub const FILES_ONLY_ALGORITHM: &str = "kept_files";
 pub enum Scorer {
     /// Trained by Covey.
     Native(Box<Model>),
-    /// Read from the file of another library.
-    Imported(Box<ImportedModel>),
-    /// A process that implements the Open Inference Protocol.
-    External(Box<ExternalModel>),
+    /// Read from the file of another library, with the positions of its masked inputs.
+    Imported(Box<ImportedModel>, Vec<usize>),
+    /// A process that implements the Open Inference Protocol, with the positions of its masked inputs.
+    External(Box<ExternalModel>, Vec<usize>),
 }
 
 /// The outputs of a model for a batch of rows.
@@ -137,7 +139,21 @@ impl Scorer {
     pub fn as_read(&self, inputs: Frame) -> Frame {
         match self {
             Self::Native(model) => model.masked_frame(&inputs).unwrap_or(inputs),
-            Self::Imported(_) | Self::External(_) => inputs,
+            Self::Imported(_, masked) | Self::External(_, masked) if masked.is_empty() => inputs,
+            Self::Imported(_, masked) | Self::External(_, masked) => with_nulls(&inputs, masked).into_owned(),
+        }
+    }
+
+    /// Makes the model read these features as null. `signature` has the names of its inputs.
+    pub(crate) fn mask(&mut self, signature: &[SignatureField], features: &[String]) {
+        let is_masked = |input: &str| features.iter().any(|name| name == component::feature(input));
+        match self {
+            Self::Native(model) => model.mask_inputs(is_masked),
+            Self::Imported(_, masked) | Self::External(_, masked) => {
+                let fields = signature.iter().enumerate();
+                let fields = fields.filter(|(_, field)| is_masked(&field.name));
+                *masked = fields.map(|(position, _)| position).collect();
+            }
         }
     }
 
@@ -154,7 +170,7 @@ impl Scorer {
 
     fn read_as(algorithm: &str, bytes: &[u8]) -> Result<Self, Failure> {
         if [external::ALGORITHM, python::ALGORITHM].contains(&algorithm) {
-            return Ok(Self::External(Box::new(ExternalModel::read(bytes)?)));
+            return Ok(Self::External(Box::new(ExternalModel::read(bytes)?), Vec::new()));
         }
         if algorithm == FILES_ONLY_ALGORITHM {
             return Err(Failure::invalid("model", String::from_utf8_lossy(bytes)));
@@ -170,7 +186,7 @@ impl Scorer {
     /// Reads another library's model file, or an external model's description without starting its process.
     pub fn import(bytes: &[u8]) -> Result<Self, Failure> {
         match ImportedModel::read(bytes) {
-            Ok(model) => Ok(Self::Imported(Box::new(model))),
+            Ok(model) => Ok(Self::Imported(Box::new(model), Vec::new())),
             Err(ImportError::UnknownFormat(_)) if Description::detect(bytes) => {
                 Self::read_as(external::ALGORITHM, bytes)
             }
@@ -182,9 +198,9 @@ impl Scorer {
     pub fn algorithm(&self) -> &str {
         match self {
             Self::Native(model) => model.artifact().algorithm.info().name,
-            Self::Imported(model) => model.format.name(),
-            Self::External(_) if self.is_python() => python::ALGORITHM,
-            Self::External(_) => external::ALGORITHM,
+            Self::Imported(model, _) => model.format.name(),
+            Self::External(..) if self.is_python() => python::ALGORITHM,
+            Self::External(..) => external::ALGORITHM,
         }
     }
 
@@ -201,7 +217,7 @@ impl Scorer {
                     .map(|feature| (Some(feature.name.as_str()), input(feature)))
                     .collect()
             }
-            Self::Imported(model) => {
+            Self::Imported(model, _) => {
                 let inputs = model.inputs.iter();
                 let kind = |kind: &InputKind| match kind {
                     InputKind::Number => FeatureKind::Numeric,
@@ -211,7 +227,7 @@ impl Scorer {
                     .map(|input| (input.name.as_deref(), kind(&input.kind)))
                     .collect()
             }
-            Self::External(model) => {
+            Self::External(model, _) => {
                 let inputs = model.description().inputs();
                 inputs.map(|(name, kind)| (Some(name), kind)).collect()
             }
@@ -247,8 +263,8 @@ impl Scorer {
                 let classes = model.classes();
                 (!classes.is_empty()).then_some((OutputSemantics::Classes, classes))
             }
-            Self::Imported(model) => Some((model.meaning, model.outputs.as_slice())),
-            Self::External(model) => Some(model.description().output_schema()),
+            Self::Imported(model, _) => Some((model.meaning, model.outputs.as_slice())),
+            Self::External(model, _) => Some(model.description().output_schema()),
         }
     }
 
@@ -285,7 +301,7 @@ impl Scorer {
 
     /// Whether the model is known to be deterministic.
     pub fn is_deterministic(&self) -> bool {
-        !matches!(self, Self::External(_))
+        !matches!(self, Self::External(..))
     }
 
     /// The names of a row's margins, which explanations apply to.
@@ -297,8 +313,8 @@ impl Scorer {
                 [_, positive] => vec![positive.clone()],
                 classes => classes.to_vec(),
             },
-            Self::Imported(model) => model.margin_names().to_vec(),
-            Self::External(model) => model.description().output_schema().1.to_vec(),
+            Self::Imported(model, _) => model.margin_names().to_vec(),
+            Self::External(model, _) => model.description().output_schema().1.to_vec(),
         }
     }
 
@@ -312,9 +328,9 @@ impl Scorer {
             }
             (Self::Native(_), None) => Err("the version has no reference profile".to_owned()),
             _ if self.is_python() => Err("the Python runtime has no exact explanations".to_owned()),
-            (Self::External(_), _) => Err("an external model has no exact explanations".to_owned()),
-            (Self::Imported(model), _) => {
-                let explained = model.explain(inputs);
+            (Self::External(..), _) => Err("an external model has no exact explanations".to_owned()),
+            (Self::Imported(model, masked), _) => {
+                let explained = model.explain(&with_nulls(inputs, masked));
                 explained
                     .map(|explained| explained.values)
                     .map_err(|error| error.to_string())
@@ -347,13 +363,13 @@ impl Scorer {
                     outputs: scores.probabilities,
                 })
             }
-            Self::Imported(model) => {
-                let scores = model.predict(inputs);
+            Self::Imported(model, masked) => {
+                let scores = model.predict(&with_nulls(inputs, masked));
                 let scores = scores.map_err(|error| invalid(error.to_string()))?;
                 Ok(ModelScores::new(model.meaning, scores))
             }
-            Self::External(model) => {
-                let scores = model.predict_blocking(inputs)?;
+            Self::External(model, masked) => {
+                let scores = model.predict_blocking(&with_nulls(inputs, masked))?;
                 Ok(ModelScores::new(model.description().output_schema().0, scores))
             }
         }
@@ -365,11 +381,12 @@ impl Scorer {
         inputs: &Frame,
         deadline: Instant,
     ) -> Option<Result<ModelScores, Failure>> {
-        let Self::External(model) = self else {
+        let Self::External(model, masked) = self else {
             return None;
         };
+        let inputs = with_nulls(inputs, masked);
         // Boxed, so that it does not enlarge the future for other models.
-        let scores = Box::pin(model.predict(inputs, deadline)).await;
+        let scores = Box::pin(model.predict(&inputs, deadline)).await;
         let (meaning, _) = model.description().output_schema();
         Some(scores.map(|scores| ModelScores::new(meaning, scores)))
     }
@@ -383,17 +400,29 @@ impl Scorer {
     /// The external model, if it is one.
     pub fn external(&self) -> Option<&ExternalModel> {
         match self {
-            Self::External(model) => Some(model),
-            Self::Native(_) | Self::Imported(_) => None,
+            Self::External(model, _) => Some(model),
+            Self::Native(_) | Self::Imported(..) => None,
         }
     }
 
     /// Waits until an external model's exited process is available again, or until the deadline.
     pub async fn wait_for_recovery(&self, deadline: Instant) {
-        if let Self::External(model) = self {
+        if let Self::External(model, _) = self {
             Box::pin(model.wait_for_recovery(deadline)).await;
         }
     }
+}
+
+/// A frame in which the columns at these positions are null.
+fn with_nulls<'a>(inputs: &'a Frame, positions: &[usize]) -> Cow<'a, Frame> {
+    if positions.is_empty() {
+        return Cow::Borrowed(inputs);
+    }
+    let columns = positions
+        .iter()
+        .filter_map(|position| inputs.columns().get(*position));
+    let names: BTreeSet<String> = columns.map(|column| column.name.clone()).collect();
+    Cow::Owned(inputs.with_nulls(&names))
 }
 
 /// The index of the first maximum; NaN if any value is missing.

@@ -250,7 +250,7 @@ pub(super) fn invalid(error: covey_ml::Error) -> Failure {
 fn native(scorer: &Scorer) -> Option<&Artifact> {
     match scorer {
         Scorer::Native(model) => Some(model.artifact()),
-        Scorer::Imported(_) | Scorer::External(_) => None,
+        Scorer::Imported(..) | Scorer::External(..) => None,
     }
 }
 
@@ -277,7 +277,7 @@ fn labels(frame: &Frame, label: &str, scorer: &Scorer) -> Result<Vec<f64>, Failu
             }
             known
         }
-        Scorer::Imported(_) | Scorer::External(_) => scorer.class_names(),
+        Scorer::Imported(..) | Scorer::External(..) => scorer.class_names(),
     };
     let index = |name: &str| {
         names

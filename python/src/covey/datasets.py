@@ -43,6 +43,8 @@ class TrainingSet(Frame):
         self.service_revision = manifest.service_revision or 1
         # The features that were added, removed or redefined since the build.
         self.stale_features = list(manifest.stale_features)
+        # The features that are null because its builder may not read them; see `Client.log_model`.
+        self.masked = list(manifest.masked)
         self.label = manifest.spec.label or None
         # With negative sampling, the column with the row weights.
         self.weight_column = manifest.weight_column or None

@@ -67,6 +67,7 @@ def log_model(
     service: str | None = None,
     service_revision: int | None = None,
     inputs: arguments.Names = (),
+    masked_inputs: arguments.Names = (),
     example: Rows | None = None,
     method: str | None = None,
     classes: Iterable[object] = (),
@@ -88,6 +89,8 @@ def log_model(
         service_revision: The revision that the model was trained on, from `TrainingSet.service_revision`.
             Defaults to the current definitions.
         inputs: Input names in model order. Defaults to the names used in training.
+        masked_inputs: The inputs that were masked in the training data, from `TrainingSet.masked`.
+            The version always receives null for them.
         example: Example inputs, such as the training set. They provide the input types and the drift
             reference, and up to 2,000 of them are stored with the version.
         method: The method to serve. Defaults to `predict_proba`, or else `predict`.
@@ -108,6 +111,7 @@ def log_model(
     options = original.Options(example, names, method, labels, tolerance, types, vector)
     recorded = original.record(model, options)
     request = _request(name, (service, service_revision), recorded.names, alias)
+    request.masked_inputs.extend(arguments.names("masked_inputs", masked_inputs))
     yield from _upload_expected(recorded, request)
     if (reference := recorded.example or recorded.texts) is not None:
         data = to_parquet(to_arrow(reference, recorded.names))
@@ -239,6 +243,11 @@ def _import_python(
 def _import(request: registry.ImportModelRequest, file: registry.Artifact) -> Plan[Logged]:
     request.file.CopyFrom(file)
     version = yield from effects.call(api.IMPORT_MODEL, request, is_long=True)
+    if version.personal:
+        warn(
+            "the version receives the real values of PII that you may not read; if it was trained on masked "
+            f"values, register it again with log_model(..., masked_inputs={list(version.personal)})"
+        )
     spec, inputs = version.spec, [each.name for each in version.spec.signature]
     is_python = spec.algorithm == "python"
     return Logged(

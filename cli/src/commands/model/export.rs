@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::print_notice;
+use covey_cli_core::output::{print_notice, warn};
 use covey_client::Client;
 use covey_formats::{write_lightgbm, write_onnx};
 use covey_ml::Artifact;
@@ -49,6 +49,13 @@ impl Export {
         print_notice(&format!("{} bytes in {}", bytes.len(), self.to.display()));
         if let (Library::Lightgbm, [_, ..]) = (self.format, model.algorithm.classes()) {
             print_notice(&class_mapping(model.algorithm.classes()));
+        }
+        let training = spec.lineage.and_then(|lineage| lineage.training);
+        if let Some(training) = training.filter(|it| !it.masked.is_empty()) {
+            warn(&format!(
+                "the file does not record its masked inputs; pass null for them, or import it with `--masked-inputs {}`",
+                training.masked.join(",")
+            ));
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
+use covey_cli_core::output::warn;
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{ColumnSelection, ColumnTypes};
@@ -35,6 +36,9 @@ pub struct Import {
     /// [default: the names in the model file]
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) inputs: Vec<String>,
+    /// Comma-separated inputs that were masked in the model's training data. The version always receives null for them
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    pub(crate) masked_inputs: Vec<String>,
     /// File of model inputs to use as the drift baseline, such as the training set
     #[arg(long, value_name = "FILE")]
     pub(crate) reference: Option<PathBuf>,
@@ -58,10 +62,21 @@ impl Import {
             alias: self.alias.clone().unwrap_or_default(),
             files: self.external.upload(client).await?,
             expected: None,
+            masked_inputs: self.masked_inputs.clone(),
         };
         // Importing a large model or starting an external one can be slow.
         let registered = client.registry().import_model(with_long_timeout(request)).await?;
-        Ok(registered.into_inner())
+        let mut version = registered.into_inner();
+        // No files of an import are withheld for these.
+        let hidden = std::mem::take(&mut version.personal);
+        if !hidden.is_empty() {
+            warn(&format!(
+                "the version receives the real values of PII that you may not read; if it was trained on masked values, \
+                 import it again with `covey model import --masked-inputs {}`",
+                hidden.join(",")
+            ));
+        }
+        Ok(version)
     }
 
     /// Uploads the reference rows, if there are any.
@@ -168,6 +183,7 @@ mod tests {
             external: External::default(),
             service: service.map(str::to_owned),
             inputs: inputs.iter().map(|&name| name.to_owned()).collect(),
+            masked_inputs: Vec::new(),
             reference: None,
             alias: None,
         };

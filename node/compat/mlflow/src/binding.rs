@@ -19,7 +19,8 @@ const SERVICE: &str = "covey.service";
 const SERVICE_REVISION: &str = "covey.service_revision";
 const INPUTS: &str = "covey.inputs";
 const REFERENCE: &str = "covey.reference";
-const TAGS: [&str; 4] = [SERVICE, SERVICE_REVISION, INPUTS, REFERENCE];
+const MASKED_INPUTS: &str = "covey.masked_inputs";
+const TAGS: [&str; 5] = [SERVICE, SERVICE_REVISION, INPUTS, REFERENCE, MASKED_INPUTS];
 
 /// The import options of a new version.
 pub(super) struct Binding {
@@ -30,6 +31,7 @@ pub(super) struct Binding {
     service: Option<String>,
     revision: Option<u64>,
     inputs: Vec<String>,
+    masked_inputs: Vec<String>,
     reference: Option<Artifact>,
 }
 
@@ -46,7 +48,8 @@ impl Binding {
             None => None,
         };
         let runs: Vec<&RunContent> = std::iter::once(source).chain(&parent).collect();
-        let (own, mut tags) = (request.fields.tags()?, BTreeMap::new());
+        let own = request.fields.tags()?;
+        let mut tags: BTreeMap<&'static str, String> = BTreeMap::new();
         for key in TAGS {
             let value = own
                 .get(key)
@@ -77,7 +80,8 @@ impl Binding {
                 failure => invalid(SERVICE, name, &failure.to_string()),
             })?;
         }
-        let inputs = tags.get(INPUTS).map(|text| parse_inputs(text)).transpose()?;
+        let names = |tag: &str| tags.get(tag).map(|text| parse_inputs(tag, text)).transpose();
+        let (inputs, masked_inputs) = (names(INPUTS)?, names(MASKED_INPUTS)?);
         let reference = match tags.get(REFERENCE) {
             Some(path) => Some(find_reference(request, &runs, path).await?),
             None => None,
@@ -88,6 +92,7 @@ impl Binding {
             service,
             revision,
             inputs: inputs.unwrap_or_default(),
+            masked_inputs: masked_inputs.unwrap_or_default(),
             reference,
         })
     }
@@ -98,6 +103,7 @@ impl Binding {
         import.service.clone_from(&self.service);
         import.service_revision = self.revision;
         import.inputs.clone_from(&self.inputs);
+        import.masked_inputs.clone_from(&self.masked_inputs);
         import.reference.clone_from(&self.reference);
         import
     }
@@ -131,7 +137,7 @@ pub(super) fn check_unchanged(version: Version<'_>, key: &str, value: &str) -> R
 }
 
 /// Parses a JSON list, or names separated by commas. The client formats a Python list as `['a', 'b']`.
-fn parse_inputs(text: &str) -> Result<Vec<String>, MlflowError> {
+fn parse_inputs(tag: &str, text: &str) -> Result<Vec<String>, MlflowError> {
     let names: Vec<String> = match text.starts_with('[') {
         true => serde_json::from_str(text)
             .or_else(|_| serde_json::from_str(&text.replace('\'', "\"")))
@@ -140,7 +146,7 @@ fn parse_inputs(text: &str) -> Result<Vec<String>, MlflowError> {
     };
     match names.is_empty() || names.iter().any(String::is_empty) {
         true => Err(invalid(
-            INPUTS,
+            tag,
             text,
             "expected names separated by commas, or a JSON list",
         )),
@@ -201,10 +207,10 @@ mod tests {
     #[test]
     fn inputs_are_a_list_or_separated_by_commas() {
         for text in ["a, b c", r#"["a", "b c"]"#, "['a', 'b c']"] {
-            assert_eq!(parse_inputs(text).unwrap(), ["a", "b c"], "{text}");
+            assert_eq!(parse_inputs(INPUTS, text).unwrap(), ["a", "b c"], "{text}");
         }
         for text in ["a,,b", "[a", "[]", "[1]"] {
-            assert!(parse_inputs(text).is_err(), "{text}");
+            assert!(parse_inputs(INPUTS, text).is_err(), "{text}");
         }
     }
 }

@@ -33,7 +33,7 @@ pub(super) async fn files(
         }
     }
     let name = format!("model file {}", model.digest);
-    let scorer = super::load::read(context, (&name, model_name), spec).await?;
+    let scorer = super::load::read_unmasked(context, (&name, model_name), spec).await?;
     if !matches!(scorer, Scorer::Native(_)) {
         check_cluster(context)?;
     }

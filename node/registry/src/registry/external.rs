@@ -17,7 +17,7 @@ const NODE: &str = "node";
 
 /// Rejects an external model if the operator has not allowed them on this node, or a required container engine is missing.
 pub fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failure> {
-    let Scorer::External(model) = scorer else {
+    let Scorer::External(model, _) = scorer else {
         return Ok(());
     };
     if scorer.is_python() {
@@ -81,7 +81,7 @@ pub async fn start(
     files: &[&Artifact],
 ) -> Result<Scorer, Failure> {
     check_node(context, &scorer)?;
-    let Scorer::External(external) = scorer else {
+    let Scorer::External(external, masked) = scorer else {
         return Ok(scorer);
     };
     let invocation = match external.description().is_python() {
@@ -91,7 +91,7 @@ pub async fn start(
     let started = external
         .start((name, model), invocation, workdir(context, model, files).await?)
         .await?;
-    Ok(Scorer::External(Box::new(started)))
+    Ok(Scorer::External(Box::new(started), masked))
 }
 
 /// Creates a working directory with these files of a model, if this node is in the model's regions.

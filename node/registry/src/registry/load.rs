@@ -2,7 +2,7 @@
 
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::registry::{ModelVersion, VersionSpec, component};
+use covey_state::registry::{ModelVersion, VersionSpec};
 
 use super::external::{process_files, start};
 use crate::scorer::{READ_TIMEOUT, Scorer};
@@ -14,7 +14,7 @@ pub async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, F
         &version.spec,
         format!("version {} of model `{}`", version.number, version.model),
     );
-    let scorer = read(context, (&name, &version.model), spec).await?;
+    let scorer = read_unmasked(context, (&name, &version.model), spec).await?;
     let scorer = start(
         context,
         (name.clone(), &version.model),
@@ -23,10 +23,11 @@ pub async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, F
     )
     .await?;
     let Some(expected) = ExpectedOutputs::of(spec)? else {
-        return Ok(scorer);
+        return mask(context, spec, scorer).await;
     };
+    // The expected outputs are those of the original model, which reads every input.
     match expected.verify(context, &name, scorer).await {
-        Ok((scorer, _)) => Ok(scorer),
+        Ok((scorer, _)) => mask(context, spec, scorer).await,
         // It passed at registration, so the cause is on this node and not in the request.
         Err(Failure::Invalid { reason, .. }) => Err(Failure::internal(format!("verifying {name}"), reason)),
         Err(failure) => Err(failure),
@@ -39,6 +40,16 @@ pub async fn read(
     (name, model): (&str, &str),
     spec: &VersionSpec,
 ) -> Result<Scorer, Failure> {
+    let scorer = read_unmasked(context, (name, model), spec).await?;
+    mask(context, spec, scorer).await
+}
+
+/// Like [`read`], but the model reads every input, as verification requires.
+pub(super) async fn read_unmasked(
+    context: &Context,
+    (name, model): (&str, &str),
+    spec: &VersionSpec,
+) -> Result<Scorer, Failure> {
     let file = spec
         .artifacts
         .first()
@@ -47,10 +58,14 @@ pub async fn read(
     let (bytes, algorithm) = (artifacts.load(file).await?, spec.algorithm.clone());
     let read = move || Scorer::read(&algorithm, &bytes);
     let what = format!("reading {name}");
-    let mut scorer = context.background.run(&what, READ_TIMEOUT, read).await??;
-    if let Scorer::Native(model) = &mut scorer {
+    context.background.run(&what, READ_TIMEOUT, read).await?
+}
+
+async fn mask(context: &Context, spec: &VersionSpec, mut scorer: Scorer) -> Result<Scorer, Failure> {
+    // Only a native model can have masked inputs without a record of them.
+    if spec.lineage.training.is_some() || matches!(scorer, Scorer::Native(_)) {
         let masked = super::masked::features(context, spec).await?;
-        model.mask_inputs(|input| masked.iter().any(|name| name == component::feature(input)));
+        scorer.mask(&spec.signature, &masked);
     }
     Ok(scorer)
 }

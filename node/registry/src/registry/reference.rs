@@ -132,7 +132,7 @@ pub async fn in_process_model(context: &Context, version: &ModelVersion) -> Resu
         version.number, version.model
     );
     let model = super::load::read(context, (&name, &version.model), &version.spec).await?;
-    Ok(Some(model).filter(|model| !matches!(model, Scorer::External(_))))
+    Ok(Some(model).filter(|model| !matches!(model, Scorer::External(..))))
 }
 
 /// Counts one part of a training set. A profile of an earlier release does not say which rows it describes, so all are counted.
