@@ -18,16 +18,17 @@ use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::rollout::RolloutChange;
 use covey_state::{ClusterVersion, Key, Record, Timestamp};
+use futures::future::OptionFuture;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::loaded;
 use super::outputs;
 use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::{default_service, ensemble, health, rollback, takeover};
 
-/// How often the log of the model's group is checked for new entries; without any, a check costs only one comparison.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The minimum time between two checks of the target, which bounds their cost while the model's group is busy.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The target is resolved again after this time, even if this node has seen no new log entries.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The initial backoff after a version fails to load.
@@ -109,8 +110,13 @@ impl Actor for Follower {
         state: &mut FollowerState,
     ) -> Result<(), ActorProcessingErr> {
         state.check().await;
-        // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
-        myself.send_after(POLL_INTERVAL, || CheckTarget);
+        // The wait is outside the actor, so that it does not delay stopping.
+        let due = state.next_check();
+        tokio::spawn(async move {
+            due.await;
+            // An error means that the follower has stopped.
+            drop(myself.cast(CheckTarget));
+        });
         Ok(())
     }
 }
@@ -147,6 +153,33 @@ impl FailedVersion {
 }
 
 impl FollowerState {
+    /// Completes when the target may have changed. Polling instead would let idle deployments delay the requests of others.
+    fn next_check(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (now, groups) = (Instant::now(), &self.args.context.groups);
+        let spec_changed = Arc::clone(&self.args.local.spec_changed);
+        let (latest, log) = match &self.last_check {
+            Some((spec, index, at)) => {
+                let applied = groups.applied(groups.group_of_name(&spec.model));
+                (*at + RESOLVE_INTERVAL, applied.map(|applied| (applied, *index)))
+            }
+            None => (now, None),
+        };
+        async move {
+            let has_entries = OptionFuture::from(log.map(|(mut applied, seen)| async move {
+                // An error means that the replica was closed, which is a change too.
+                drop(applied.wait_for(|index| Some(*index) != seen).await);
+            }));
+            tokio::select! {
+                Some(()) = has_entries => {}
+                () = spec_changed.notified() => {}
+                // sleep: the model's group may have no replica on this node, or one that lags.
+                () = sleep_until(latest) => {}
+            }
+            // sleep: limits the rate of checks.
+            sleep_until(now + CHECK_INTERVAL_MIN).await;
+        }
+    }
+
     async fn check(&mut self) {
         let now = Instant::now();
         let (spec, service) = self.args.local.spec_and_service();

@@ -16,6 +16,7 @@ use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
 use covey_state::deployment::{DefaultService, Deployment};
 use covey_state::registry::ModelVersion;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ensemble::{ModelRouting, deployment_of};
@@ -66,6 +67,8 @@ pub(super) struct ServedDeployment {
     pub(super) outputs: OutputCache,
     /// What a new version must be able to serve.
     pub(super) recent: RecentRequests,
+    /// Wakes the follower when the specification or its default service changes.
+    pub(super) spec_changed: Arc<Notify>,
     retired: Retired,
     state: Mutex<DeploymentState>,
     next: AtomicUsize,
@@ -222,6 +225,7 @@ impl ServedDeployment {
             counters: Counters::default(),
             outputs: OutputCache::default(),
             recent: RecentRequests::default(),
+            spec_changed: Arc::default(),
             retired,
             state: Mutex::new(state),
             next: AtomicUsize::new(0),
@@ -245,6 +249,9 @@ impl ServedDeployment {
 
     pub(super) fn set_spec(&self, spec: Deployment, service: Option<DefaultService>, revision: u64) {
         let mut state = lock(&self.state);
+        if state.spec != spec || state.service != service {
+            self.spec_changed.notify_one();
+        }
         state.service = service;
         state.spec = spec;
         state.revision = revision;
