@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
+use futures::future::LocalBoxFuture;
 
 use super::{DemoOptions, run};
 
@@ -16,6 +17,9 @@ pub struct Demo {
     /// Replay all of 2013 instead of January to May
     #[arg(long)]
     full: bool,
+    /// Replay only the evening flights of January to May, about a fifth, with the same steps and checks
+    #[arg(long, conflicts_with = "full")]
+    sample: bool,
     /// Directory for node data and the report. Any previous demo in it is deleted
     #[arg(long, default_value = "covey-demo")]
     dir: PathBuf,
@@ -26,19 +30,39 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Runs the demo.
-    pub async fn run(self) -> Result<(), CliError> {
+    /// Runs the demo. The future is boxed so that its code is compiled in this crate, not in the caller's.
+    pub fn run(self) -> LocalBoxFuture<'static, Result<(), CliError>> {
         let options = DemoOptions {
             keep: self.keep,
             full: self.full,
+            sample: self.sample,
             dir: self.dir,
             definitions: self.definitions,
         };
-        run(options).await.map_err(|error| {
-            CliError::rejected(
-                format!("{error:#}"),
-                "fix the error and run the demo again; node logs are in its directory",
-            )
+        Box::pin(async move {
+            run(options).await.map_err(|error| {
+                CliError::rejected(
+                    format!("{error:#}"),
+                    "fix the error and run the demo again; node logs are in its directory",
+                )
+            })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::error::ErrorKind;
+    use clap::{Args, Command};
+
+    use super::*;
+
+    #[test]
+    fn sample_is_off_by_default_and_conflicts_with_full() {
+        let parse = |args: &[&str]| Demo::augment_args(Command::new("demo")).try_get_matches_from(args);
+        assert!(!parse(&["demo"]).unwrap().get_flag("sample"));
+        assert!(parse(&["demo", "--sample"]).unwrap().get_flag("sample"));
+        let error = parse(&["demo", "--sample", "--full"]).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ArgumentConflict);
     }
 }

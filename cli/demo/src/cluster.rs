@@ -12,9 +12,9 @@ use super::processes::NodeProcess;
 use super::security::Security;
 
 /// Data groups of the demo's cluster.
-const GROUPS: u64 = 8;
+pub(super) const GROUPS: u64 = 8;
 /// Time limit for a membership change.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often the cluster is polled while its membership changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

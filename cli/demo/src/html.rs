@@ -8,7 +8,9 @@ use super::chaos::DemoEventKind;
 use super::chart::{Chart, Line};
 use super::frame::{Frame, days, escape};
 use super::heatmap;
+use super::period::Period;
 use super::report::{Latency, Report, mean};
+use super::summary::notes;
 use super::timeline::{day, mid_month, month_name};
 
 const STYLE: &str = include_str!("page.css");
@@ -17,14 +19,22 @@ const STYLE: &str = include_str!("page.css");
 pub(super) fn render(report: &Report) -> String {
     let frame = Frame::new(&report.events, report.period);
     let live_months = report.period.live_months();
+    let flight = match report.period {
+        Period::Sample => "sampled flight",
+        Period::Short | Period::Full => "flight",
+    };
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width,initial-scale=1\"><meta name=\"color-scheme\" content=\"light dark\">\
          <title>Covey: flight delay demo</title><style>{STYLE}</style></head><body><header><h1>Flight delay prediction with \
-         Covey</h1><p>Every flight that left New York from {live_months} 2013, predicted at its scheduled departure and \
+         Covey</h1><p>Every {flight} that left New York from {live_months} 2013, predicted at its scheduled departure and \
          before it landed, by a model trained on January to March, on a cluster that lost its busiest leader, got it \
-         back, added a fourth node and removed its first.</p></header><main>"
+         back, added a fourth node and removed its first.</p>"
     );
+    for note in notes(report.period) {
+        let _ = write!(page, "<p>{}</p>", escape(note));
+    }
+    page.push_str("</header><main>");
     page.push_str(&tiles(report));
     for chart in [
         quality(report, &frame),

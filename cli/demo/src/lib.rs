@@ -25,6 +25,7 @@ mod recount;
 mod replay;
 mod report;
 mod rows;
+mod sample;
 mod scenario;
 mod security;
 mod skew;
@@ -54,6 +55,8 @@ pub struct DemoOptions {
     pub keep: bool,
     /// Whether to replay the full year.
     pub full: bool,
+    /// Whether to replay only a fixed sample of the flights. `full` takes precedence.
+    pub sample: bool,
     /// The directory for the nodes' data and for the report.
     pub dir: PathBuf,
     /// The directory with the definitions and the `data` and `models` subdirectories. Defaults to the flights example.
@@ -68,7 +71,14 @@ pub async fn run(options: DemoOptions) -> Result<()> {
         Some(named) => named,
         None => example::locate_or_extract(&root)?,
     };
-    let period = if options.full { Period::Full } else { Period::Short };
+    let period = match (options.full, options.sample) {
+        (true, _) => Period::Full,
+        (false, true) => Period::Sample,
+        (false, false) => Period::Short,
+    };
+    for note in summary::notes(period) {
+        println!("{note}");
+    }
     let year = scenario::read(&definitions, period).await?;
     let mut story = DemoScenario::begin(&root, &definitions, period).await?;
     let outcome = story.run(&year).await;

@@ -10,22 +10,18 @@ use covey_proto::v1;
 use futures::future::try_join;
 
 use super::chaos::{Chaos, DemoEventKind, Event, millis};
-use super::cluster::DemoCluster;
+use super::cluster::{DemoCluster, SETTLE_TIMEOUT};
 use super::failover::Failover;
 use super::fleet::Fleet;
-use super::flights::{DAY, HOUR, Year};
+use super::flights::{DAY, Year};
 use super::period::Period;
 use super::progress::DemoPhase;
 use super::replay::{self, PushAck, Replay};
 use super::report::{Findings, Report};
 use super::tally::{FIRST_MONTH, Model, Tally};
 use super::timeline::{Timeline, month_start};
-use super::{command, imported, recount, rows, skew, training};
+use super::{command, imported, recount, rows, sample, skew, training};
 
-/// The length of an interval of the replay before any model is served.
-const HISTORY_INTERVAL: i64 = 2 * DAY;
-/// The longest interval of the replay while the models serve. An interval ends earlier if a flight that is due in it lands.
-const LIVE_INTERVAL: i64 = 8 * HOUR;
 /// How often drift is checked and labels are sent; equal to the monitor's window.
 const DRIFT_INTERVAL: i64 = 7 * DAY;
 
@@ -58,7 +54,7 @@ impl DemoScenario {
     /// Forms the cluster.
     pub(crate) async fn begin(root: &Path, definitions: &Path, period: Period) -> Result<Self> {
         let phase = DemoPhase::begin("Forming a cluster", 0);
-        let cluster = DemoCluster::form(root).await?;
+        let cluster = DemoCluster::form_with(root, period.groups(), SETTLE_TIMEOUT).await?;
         phase.end("3 nodes, 3 voters in every group");
         Ok(Self {
             root: root.to_owned(),
@@ -100,7 +96,11 @@ impl DemoScenario {
     }
 
     async fn apply(&self, file: &str) -> Result<()> {
-        command::apply(&self.endpoint()?, &self.definitions.join(file)).await
+        let path = match self.findings.period {
+            Period::Sample => sample::definition_file(&self.definitions, file, &self.root)?,
+            Period::Short | Period::Full => self.definitions.join(file),
+        };
+        command::apply(&self.endpoint()?, &path).await
     }
 
     fn endpoint(&self) -> Result<String> {
@@ -130,9 +130,10 @@ impl DemoScenario {
     /// January to March: pushes rows only.
     async fn history<'y>(&mut self, timeline: &mut Timeline<'y>, replay: &mut Replay<'y>) -> Result<()> {
         let (mut at, end) = (month_start(1), month_start(FIRST_MONTH));
-        let phase = DemoPhase::begin("January to March: history", steps(end - at, HISTORY_INTERVAL));
+        let interval = self.findings.period.history_interval();
+        let phase = DemoPhase::begin("January to March: history", steps(end - at, interval));
         while at < end {
-            at = (at + HISTORY_INTERVAL).min(end);
+            at = (at + interval).min(end);
             let mut batches = replay.features(&timeline.next(at));
             batches.extend(replay.all_outcomes());
             let pushed = replay.push(&batches).await?;
@@ -188,7 +189,7 @@ impl DemoScenario {
             if let Some(killed_at) = chaos.take_kill_time() {
                 self.failover = Some(Failover::new(replay.groups(), killed_at));
             }
-            at = timeline.until_landing(at + LIVE_INTERVAL);
+            at = timeline.until_landing(at + period.live_interval());
             self.replay_interval(timeline, replay, at, &phase).await?;
             if at >= drift_at {
                 drift_at += DRIFT_INTERVAL;

@@ -5,8 +5,20 @@ use std::time::Duration;
 
 use comfy_table::Table;
 
+use super::period::Period;
 use super::report::{Report, mean};
+use super::sample;
 use super::timeline::month_name;
+
+const DEVELOPMENT_BUILD_NOTE: &str =
+    "Latencies and durations are those of a development build. A release build is several times faster.";
+
+/// The caveats that apply to the results of this period and build.
+pub(super) fn notes(period: Period) -> impl Iterator<Item = &'static str> {
+    let sample = (period == Period::Sample).then_some(sample::NOTE);
+    let build = cfg!(debug_assertions).then_some(DEVELOPMENT_BUILD_NOTE);
+    sample.into_iter().chain(build)
+}
 
 impl Report {
     /// Prints the results by month and the totals.
@@ -53,6 +65,9 @@ impl Report {
         println!("\n{months}\n");
         for (name, value) in self.summary(elapsed) {
             println!("{name:28} {value}");
+        }
+        for note in notes(self.period) {
+            println!("\n{note}");
         }
     }
 
@@ -143,5 +158,26 @@ impl Report {
                 ),
             ),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_samples_and_development_builds_are_labeled() {
+        for (period, is_sample) in [
+            (Period::Sample, true),
+            (Period::Short, false),
+            (Period::Full, false),
+        ] {
+            let mut report = crate::report::tests::report();
+            report.period = period;
+            for text in [notes(period).collect::<String>(), crate::html::render(&report)] {
+                assert_eq!(text.contains("fixed sample"), is_sample);
+                assert_eq!(text.contains("development build"), cfg!(debug_assertions));
+            }
+        }
     }
 }
