@@ -11,14 +11,14 @@ use std::time::Duration;
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
+use covey_runtime::control::{ControlState, ControlWatch};
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::memory::resident_memory;
 use covey_state::topology::{Node, NodeState};
 use covey_state::{Command, GroupId, NodeId, Rejection};
 use futures::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Reports;
 use super::placement::{self, Eligible, PlacementCost};
@@ -26,6 +26,8 @@ use super::scaling::Autoscaler;
 
 /// How often the driver checks whether the nodes respond, and whether placements must change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum time between two checks, which bounds their cost while many deployments are created.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Time limit for the response of a node.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node that has not responded for this long loses its replicas.
@@ -71,11 +73,33 @@ impl Actor for Driver {
         _message: CheckPlacements,
         state: &mut DriverState,
     ) -> Result<(), ActorProcessingErr> {
+        let control = state.context.control.clone();
+        let checked = control.current();
         state.check().await;
         // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
-        myself.send_after(POLL_INTERVAL, || CheckPlacements);
+        // The wait is outside the actor, so that it does not delay stopping.
+        tokio::spawn(async move {
+            next_check(&control, &checked).await;
+            // An error means that the driver has stopped.
+            drop(myself.cast(CheckPlacements));
+        });
         Ok(())
     }
+}
+
+/// Completes after [`POLL_INTERVAL`], or earlier if there is a deployment that `checked` does not have.
+async fn next_check(control: &ControlWatch, checked: &ControlState) {
+    let deadline = Instant::now() + POLL_INTERVAL;
+    // sleep: limits the rate of checks.
+    sleep(CHECK_INTERVAL_MIN).await;
+    let has_new = |catalog: &ControlState| {
+        catalog
+            .deployments
+            .keys()
+            .any(|name| !checked.deployments.contains_key(name))
+    };
+    // An error means that the interval has passed, or that the node is stopping.
+    drop(control.wait_for(has_new, deadline).await);
 }
 
 impl DriverState {
