@@ -40,6 +40,18 @@ const NATIVE_ASYNC: &str = "#[trait_variant::make(Send)]";
 /// The methods of `Features` that a node serves without the generated service.
 const ONLINE_READS: [&str; 2] = ["GetOnlineFeatures", "StreamOnlineFeatures"];
 
+/// The unary methods on hot paths, in any service. All others share the type-erased code in `src/unary.rs`.
+const HOT_METHODS: [&str; 8] = [
+    "FindNearest",
+    "GetOnlineFeatures",
+    "ModelInfer",
+    "Predict",
+    "Push",
+    "ReadFeatures",
+    "ReadFeaturesBatch",
+    "Recommend",
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={ROOT}");
     let mut files = Vec::new();
@@ -64,7 +76,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         .trait_attribute(".", NATIVE_ASYNC)
         .bytes(".")
         .btree_map(".")
-        .compile_fds(descriptors)?;
+        .compile_fds(descriptors.clone())?;
+    for file in descriptors.file.iter().filter(|file| file.package() != FOREIGN) {
+        erase_unary_methods(file, &out, &[erase_client, erase_server])?;
+    }
     Ok(())
 }
 
@@ -89,8 +104,72 @@ fn generate_other_features(served: &FileDescriptorSet, out: &Path) -> Result<(),
         .out_dir(out)
         .extern_path(".covey.v1", "crate::v1")
         .trait_attribute(".", NATIVE_ASYNC)
-        .compile_fds(FileDescriptorSet { file: vec![file] })?;
+        .compile_fds(FileDescriptorSet {
+            file: vec![file.clone()],
+        })?;
+    erase_unary_methods(&file, out, &[erase_server])
+}
+
+/// Edits the generated code of one method, given the qualified service name and the method name. Returns `None` if the code
+/// does not have the expected form.
+type Edit = fn(&mut String, &str, &str) -> Option<()>;
+
+/// Applies `edits` to the unary methods of `file` that are not hot. tonic's generator has no option to replace their bodies.
+fn erase_unary_methods(file: &FileDescriptorProto, out: &Path, edits: &[Edit]) -> Result<(), Box<dyn Error>> {
+    let path = out.join(format!("{}.rs", file.package()));
+    for service in &file.service {
+        let mut code = fs::read_to_string(&path)?;
+        let service_name = format!("{}.{}", file.package(), service.name());
+        for method in &service.method {
+            let name = method.name();
+            if method.client_streaming() || method.server_streaming() || HOT_METHODS.contains(&name) {
+                continue;
+            }
+            for edit in edits {
+                edit(&mut code, &service_name, name)
+                    .ok_or_else(|| format!("unexpected generated code for {service_name}/{name}"))?;
+            }
+        }
+        fs::write(&path, code)?;
+    }
     Ok(())
+}
+
+/// Replaces the body of a client method with a call to `unary::call`.
+fn erase_client(code: &mut String, service: &str, name: &str) -> Option<()> {
+    let path = format!("\"/{service}/{name}\"");
+    let mut uses = code.match_indices(&path).map(|(position, _)| position);
+    let position = uses.find(|&position| code[..position].trim_end().ends_with("from_static("))?;
+    let start = code[..position].rfind("self.inner")?;
+    let end = end_of(code, position, "self.inner.unary(req, path, codec).await")?;
+    let body = format!(
+        "let method = crate::unary::Method {{ path: {path}, service: {service:?}, name: {name:?} }};
+            let request = request.into_request().map(crate::unary::Erased::new);
+            let (codec, into_message) = crate::unary::ErasedCodec::decoding();
+            Ok(crate::unary::call(&mut self.inner, method, request, codec).await?.map(into_message))"
+    );
+    code.replace_range(start..end, &body);
+    Some(())
+}
+
+/// Replaces the request handling in a server's match arm with a call to `unary::serve`.
+fn erase_server(code: &mut String, service: &str, name: &str) -> Option<()> {
+    let arm = code.find(&format!("\"/{service}/{name}\" =>"))?;
+    let start = arm + code[arm..].find("let accept_compression_encodings")?;
+    let end = end_of(code, start, "Box::pin(fut)")?;
+    let body = format!(
+        "crate::unary::serve({name}Svc(self.inner.clone()), req, crate::unary::Settings {{
+            compression: (self.accept_compression_encodings, self.send_compression_encodings),
+            bytes_max: (self.max_decoding_message_size, self.max_encoding_message_size),
+        }})"
+    );
+    code.replace_range(start..end, &body);
+    Some(())
+}
+
+/// The position after the first occurrence of `text` at or after `start`.
+fn end_of(code: &str, start: usize, text: &str) -> Option<usize> {
+    Some(start + code[start..].find(text)? + text.len())
 }
 
 /// Generates the list of boxed values.
