@@ -11,6 +11,7 @@ use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::project::DEFAULT_PROJECT;
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::contexts::{Context, Contexts, unknown};
@@ -95,8 +96,8 @@ pub struct Access {
 
 impl Access {
     /// Connects to the cluster specified by the options or the context.
-    pub async fn connect(&self) -> Result<Client, CliError> {
-        self.connect_to(&self.selected_context()?).await
+    pub fn connect(&self) -> BoxFuture<'_, Result<Client, CliError>> {
+        Box::pin(async move { self.connect_to(&self.selected_context()?).await })
     }
 
     /// The endpoint and credentials that the options and the saved contexts select.

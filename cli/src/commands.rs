@@ -53,6 +53,7 @@ pub(crate) mod version;
 
 use clap::Subcommand;
 use covey_cli_core::error::CliError;
+use futures::future::LocalBoxFuture;
 
 use crate::access::Access;
 
@@ -300,55 +301,57 @@ pub enum ClientCommand {
 
 impl ClientCommand {
     /// Runs the subcommand and prints its result.
-    pub async fn run(self, access: &Access) -> Result<(), CliError> {
-        let access = &self.access(access);
-        match self {
-            Self::Status(command) => command.run(access).await,
-            Self::Top(command) => command.run(access).await,
-            Self::Cost(command) => command.run(access).await,
-            Self::Doctor(command) => command.run(access).await,
-            Self::Debug(command) => command.run(access).await,
-            Self::Node(command) => command.run(access).await,
-            Self::Group(command) => command.run(access).await,
-            Self::Rebalance(command) => command.run(access).await,
-            Self::ReplicationFactor(command) => command.run(access).await,
-            Self::Upgrade(command) => command.run(access).await,
-            Self::Verify(command) => command.run(access).await,
-            Self::Backup(command) => command.run(access).await,
-            Self::Namespace(command) => command.run(access).await,
-            Self::Project(command) => command.run(access).await,
-            Self::Feature(command) => command.run(access).await,
-            Self::Source(command) => command.run(access).await,
-            Self::Sql(command) => command.run(access).await,
-            Self::Feast(command) => command.run(),
-            Self::Dataset(command) => command.run(access).await,
-            Self::Train(command) => command.run(access).await,
-            Self::Job(command) => command.run(access).await,
-            Self::Experiment(command) => command.run(access).await,
-            Self::Run(command) => command.run(access).await,
-            Self::Model(command) => command.run(access).await,
-            Self::Deploy(command) => command.run(access).await,
-            Self::Rollout(command) => command.run(access).await,
-            Self::Predict(command) => command.run(access).await,
-            Self::Recommend(command) => command.run(access).await,
-            Self::Label(command) => command.run(access).await,
-            Self::Drift(command) => command.run(access).await,
-            Self::Alert(command) => command.run(access).await,
-            Self::Predictions(command) => command.run(access).await,
-            Self::Pipeline(command) => command.run(access).await,
-            Self::Apply(command) => command.run(access).await,
-            Self::Plan(definitions) => definitions.plan(access).await,
-            Self::Lineage(command) => command.run(access).await,
-            Self::Delete(command) => command.run(access).await,
-            Self::Rollback(command) => command.run(access).await,
-            Self::Login(command) => command.run(access).await,
-            Self::Logout(command) => command.run(access).await,
-            Self::Context(command) => command.run(access),
-            Self::Cert(command) => command.run(access.output),
-            Self::Token(command) => command.run(access).await,
-            Self::Auth(command) => command.run(access).await,
-            Self::Audit(command) => command.run(access).await,
-            Self::Version(command) => command.run(access.output),
-        }
+    pub fn run(self, access: &Access) -> LocalBoxFuture<'_, Result<(), CliError>> {
+        Box::pin(async move {
+            let access = &self.access(access);
+            match self {
+                Self::Status(command) => command.run(access).await,
+                Self::Top(command) => command.run(access).await,
+                Self::Cost(command) => command.run(access).await,
+                Self::Doctor(command) => command.run(access).await,
+                Self::Debug(command) => command.run(access).await,
+                Self::Node(command) => command.run(access).await,
+                Self::Group(command) => command.run(access).await,
+                Self::Rebalance(command) => command.run(access).await,
+                Self::ReplicationFactor(command) => command.run(access).await,
+                Self::Upgrade(command) => command.run(access).await,
+                Self::Verify(command) => command.run(access).await,
+                Self::Backup(command) => command.run(access).await,
+                Self::Namespace(command) => command.run(access).await,
+                Self::Project(command) => command.run(access).await,
+                Self::Feature(command) => command.run(access).await,
+                Self::Source(command) => command.run(access).await,
+                Self::Sql(command) => command.run(access).await,
+                Self::Feast(command) => command.run(),
+                Self::Dataset(command) => command.run(access).await,
+                Self::Train(command) => command.run(access).await,
+                Self::Job(command) => command.run(access).await,
+                Self::Experiment(command) => command.run(access).await,
+                Self::Run(command) => command.run(access).await,
+                Self::Model(command) => command.run(access).await,
+                Self::Deploy(command) => command.run(access).await,
+                Self::Rollout(command) => command.run(access).await,
+                Self::Predict(command) => command.run(access).await,
+                Self::Recommend(command) => command.run(access).await,
+                Self::Label(command) => command.run(access).await,
+                Self::Drift(command) => command.run(access).await,
+                Self::Alert(command) => command.run(access).await,
+                Self::Predictions(command) => command.run(access).await,
+                Self::Pipeline(command) => command.run(access).await,
+                Self::Apply(command) => command.run(access).await,
+                Self::Plan(definitions) => definitions.plan(access).await,
+                Self::Lineage(command) => command.run(access).await,
+                Self::Delete(command) => command.run(access).await,
+                Self::Rollback(command) => command.run(access).await,
+                Self::Login(command) => command.run(access).await,
+                Self::Logout(command) => command.run(access).await,
+                Self::Context(command) => command.run(access),
+                Self::Cert(command) => command.run(access.output),
+                Self::Token(command) => command.run(access).await,
+                Self::Auth(command) => command.run(access).await,
+                Self::Audit(command) => command.run(access).await,
+                Self::Version(command) => command.run(access.output),
+            }
+        })
     }
 }

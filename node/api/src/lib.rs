@@ -18,6 +18,7 @@ mod quality;
 mod recommend;
 mod references;
 pub mod registry;
+pub mod routes;
 mod schemas;
 pub mod serving;
 mod settings;

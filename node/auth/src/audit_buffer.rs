@@ -16,9 +16,10 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::{AccessCommand, Action, Object, ObjectKind};
 use covey_state::audit::{AGGREGATION_WINDOW_MICROS, Observation, Operation, Origin, Outcome, recordable};
-use covey_state::plan::OBSERVATIONS_MAX;
+use covey_state::validation::OBSERVATIONS_MAX;
 use covey_state::window::MINUTE;
 use covey_state::{ClusterVersion, Command, GroupId, RequestId, Timestamp};
+use futures::future::BoxFuture;
 use tokio::time::sleep;
 
 use super::Requester;
@@ -92,16 +93,18 @@ fn event(requester: &Requester, (action, object): (Action, Object), outcome: Out
 }
 
 /// Flushes the buffer periodically until the node stops.
-pub async fn run_audit_flusher(context: Context, buffer: AuditBuffer) {
-    loop {
-        // sleep: batches a burst of requests into one log entry.
-        sleep(FLUSH_INTERVAL).await;
-        // Cluster version 1 has no audit log.
-        if context.control.current().version() >= ClusterVersion::V2 {
-            flush_events(&context, &buffer).await;
+pub fn run_audit_flusher(context: Context, buffer: AuditBuffer) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            // sleep: batches a burst of requests into one log entry.
+            sleep(FLUSH_INTERVAL).await;
+            // Cluster version 1 has no audit log.
+            if context.control.current().version() >= ClusterVersion::V2 {
+                flush_events(&context, &buffer).await;
+            }
+            flush_token_uses(&context, &buffer).await;
         }
-        flush_token_uses(&context, &buffer).await;
-    }
+    })
 }
 
 async fn flush_events(context: &Context, buffer: &AuditBuffer) {

@@ -20,6 +20,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::{Artifact, ModelVersion};
 use covey_state::{Key, RequestId};
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt as _};
 
 use super::{Authorizer, PiiPolicy, Requester};
@@ -95,31 +96,39 @@ impl FileAccess {
     }
 
     /// Authorizes and audits a read of a file that this node has found in the record at `owner`.
-    pub async fn check_download(&self, owner: &Key, file: &Artifact) -> Result<(), Failure> {
-        if self.requester.is_authenticated() {
-            let record = self.record(owner).await?;
-            let record = record.ok_or_else(|| Failure::not_found("file", &file.name))?;
-            match self.decide(owner, &record, file).await? {
-                Decision::Allow(object) => self.audit_read(object),
-                Decision::Deny(object, reason) => return Err(self.deny(object, file, &reason)),
+    pub fn check_download<'a>(
+        &'a self,
+        owner: &'a Key,
+        file: &'a Artifact,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            if self.requester.is_authenticated() {
+                let record = self.record(owner).await?;
+                let record = record.ok_or_else(|| Failure::not_found("file", &file.name))?;
+                match self.decide(owner, &record, file).await? {
+                    Decision::Allow(object) => self.audit_read(object),
+                    Decision::Deny(object, reason) => return Err(self.deny(object, file, &reason)),
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Checks that the caller may read the files that its request attaches to an object or uses as inputs.
-    pub async fn check_inputs(&self, files: &[Artifact]) -> Result<(), Failure> {
-        if !self.requester.is_authenticated() || self.may_back_up() {
-            return Ok(());
-        }
-        for file in files {
-            let mut search = Search::new(self, file);
-            // Inputs have usually just been uploaded to this node, which saves the search.
-            self.remove_local_uploads(&mut search.pending);
-            self.authorize(&mut search, file).await?;
-            search.owners.into_iter().for_each(|owner| self.audit_read(owner));
-        }
-        Ok(())
+    pub fn check_inputs<'a>(&'a self, files: &'a [Artifact]) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            if !self.requester.is_authenticated() || self.may_back_up() {
+                return Ok(());
+            }
+            for file in files {
+                let mut search = Search::new(self, file);
+                // Inputs have usually just been uploaded to this node, which saves the search.
+                self.remove_local_uploads(&mut search.pending);
+                self.authorize(&mut search, file).await?;
+                search.owners.into_iter().for_each(|owner| self.audit_read(owner));
+            }
+            Ok(())
+        })
     }
 
     /// Checks that copying versions between two models gives the caller no new files. Copies keep their lineage, and with it their PII

@@ -15,6 +15,7 @@ use covey_state::job::{BatchPrediction, Job, JobSpec};
 use covey_state::lineage::{Owner, Provenance};
 use covey_state::pipeline::PredictInput;
 use covey_state::registry::{ModelVersion, VersionId, component};
+use futures::future::BoxFuture;
 
 use super::PiiPolicy;
 
@@ -38,39 +39,43 @@ impl HiddenInModel {
 
 impl PiiPolicy {
     /// The provenance of a deployment's prediction log; see [`lineage::of_log`]. Empty if nothing can be hidden.
-    pub async fn log_provenance(
-        &self,
-        context: &Context,
-        caller: &Caller,
-        deployment: &str,
-        logged: Option<&str>,
-    ) -> Result<Arc<Provenance>, Failure> {
-        let Some(cache) = self.log_cache().filter(|_| self.can_hide()) else {
-            return Ok(Arc::default());
-        };
-        let key = (deployment.to_owned(), logged.map(str::to_owned));
-        if let Some(known) = cache.get(&key) {
-            return Ok(known);
-        }
-        let provenance = Arc::new(lineage::of_log(context, caller, deployment, logged).await?);
-        cache.insert(key, Arc::clone(&provenance));
-        Ok(provenance)
+    pub fn log_provenance<'a>(
+        &'a self,
+        context: &'a Context,
+        caller: &'a Caller,
+        deployment: &'a str,
+        logged: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Arc<Provenance>, Failure>> {
+        Box::pin(async move {
+            let Some(cache) = self.log_cache().filter(|_| self.can_hide()) else {
+                return Ok(Arc::default());
+            };
+            let key = (deployment.to_owned(), logged.map(str::to_owned));
+            if let Some(known) = cache.get(&key) {
+                return Ok(known);
+            }
+            let provenance = Arc::new(lineage::of_log(context, caller, deployment, logged).await?);
+            cache.insert(key, Arc::clone(&provenance));
+            Ok(provenance)
+        })
     }
 
     /// The provenance of a training set, as far as it can hide anything.
-    pub async fn dataset_provenance(
-        &self,
-        context: &Context,
-        caller: &Caller,
-        spec: &DatasetSpec,
+    pub fn dataset_provenance<'a>(
+        &'a self,
+        context: &'a Context,
+        caller: &'a Caller,
+        spec: &'a DatasetSpec,
         service_revision: Option<u64>,
-    ) -> Result<Provenance, Failure> {
-        let mut provenance = Provenance::of_dataset(spec, service_revision);
-        if let Spine::Served { deployment, .. } = &spec.spine {
-            let log = self.log_provenance(context, caller, deployment, None).await?;
-            provenance.merge(Arc::unwrap_or_clone(log));
-        }
-        Ok(provenance)
+    ) -> BoxFuture<'a, Result<Provenance, Failure>> {
+        Box::pin(async move {
+            let mut provenance = Provenance::of_dataset(spec, service_revision);
+            if let Spine::Served { deployment, .. } = &spec.spine {
+                let log = self.log_provenance(context, caller, deployment, None).await?;
+                provenance.merge(Arc::unwrap_or_clone(log));
+            }
+            Ok(provenance)
+        })
     }
 
     /// The hidden columns that have values in a training set.

@@ -14,6 +14,7 @@ use covey_runtime::running_jobs::ProgressGuard;
 use covey_state::registry::Artifact;
 use covey_state::{NodeId, Record};
 use covey_training::{Claim, unfinished};
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered, SelectAll, StreamExt as _};
 use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -37,39 +38,41 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// Coordinates the jobs of the groups that this node leads, until the future is dropped.
-pub async fn run_coordinators(context: Context) {
-    let mut groups = LedGroups::new(context.groups.clone());
-    let (mut coordinators, mut jobs) = (JoinSet::new(), BTreeMap::<Id, String>::new());
-    let mut ticks = interval(JOB_POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            // The job may be stored before its group announces the new index, so all groups are checked.
-            () = context.jobs.woken() => groups = LedGroups::new(context.groups.clone()),
-        }
-        while let Some(ended) = coordinators.try_join_next_with_id() {
-            let id = match ended {
-                Ok((id, ())) => id,
-                Err(error) => {
-                    tracing::error!(%error, "batch coordinator failed");
-                    error.id()
-                }
-            };
-            jobs.remove(&id);
-        }
-        if context.jobs.is_stopped() {
-            continue;
-        }
-        for group in groups.poll_changed() {
-            for job in unfinished(&context, group, |open| matches!(open, Record::Number(_))).await {
-                if !jobs.values().any(|known| *known == job) {
-                    let coordinator = coordinators.spawn(coordinate(context.clone(), job.clone()));
-                    jobs.insert(coordinator.id(), job);
+pub fn run_coordinators(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut groups = LedGroups::new(context.groups.clone());
+        let (mut coordinators, mut jobs) = (JoinSet::new(), BTreeMap::<Id, String>::new());
+        let mut ticks = interval(JOB_POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                // The job may be stored before its group announces the new index, so all groups are checked.
+                () = context.jobs.woken() => groups = LedGroups::new(context.groups.clone()),
+            }
+            while let Some(ended) = coordinators.try_join_next_with_id() {
+                let id = match ended {
+                    Ok((id, ())) => id,
+                    Err(error) => {
+                        tracing::error!(%error, "batch coordinator failed");
+                        error.id()
+                    }
+                };
+                jobs.remove(&id);
+            }
+            if context.jobs.is_stopped() {
+                continue;
+            }
+            for group in groups.poll_changed() {
+                for job in unfinished(&context, group, |open| matches!(open, Record::Number(_))).await {
+                    if !jobs.values().any(|known| *known == job) {
+                        let coordinator = coordinators.spawn(coordinate(context.clone(), job.clone()));
+                        jobs.insert(coordinator.id(), job);
+                    }
                 }
             }
         }
-    }
+    })
 }
 
 /// Claims a job and works on it until it ends, or until another node has it.

@@ -23,6 +23,7 @@ use covey_state::labels::{EffectiveLabel, LabelRule};
 use covey_state::lineage::Owner;
 use covey_state::prediction_log::ServedColumn;
 use covey_state::{DataType, Timestamp, Value};
+use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::Instrument;
@@ -53,39 +54,41 @@ const SOURCE_COLUMN: &str = "label_source";
 type ExportChunk = Result<v1::ExportPredictionsReply, Failure>;
 
 /// Starts writing the file, masking hidden PII. A failure is sent as the last part.
-pub async fn export(
+pub fn export(
     ctx: &Context,
     caller: Caller,
     request: v1::ExportPredictionsRequest,
     pii_policy: PiiPolicy,
-) -> Result<ReceiverStream<ExportChunk>, Failure> {
-    let v1::ExportPredictionsRequest {
-        deployment,
-        from_micros,
-        until_micros,
-    } = request;
-    let rule = match ctx.control.current().deployments.get(&deployment) {
-        Some(record) => LabelRule::new(record.spec.labels.as_ref(), ctx.clock.now()),
-        None => return Err(ctx.control.missing("deployment", &deployment)),
-    };
-    let through = prediction_log::pin(ctx, &caller, &deployment).await?;
-    let range = PredictionLogRange {
-        deployment,
-        from: from_micros.map_or(Timestamp::MIN, Timestamp::from_micros),
-        until: until_micros.map_or(Timestamp::MAX, Timestamp::from_micros),
-        through,
-        rule,
-    };
-    let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
-    let ctx = ctx.clone();
-    let writing = async move {
-        if let Err(failure) = write(&ctx, &caller, (range, &pii_policy), &chunks).await {
-            // An error means that the caller has closed the stream and needs no response.
-            let _ = chunks.send(Err(failure)).await;
-        }
-    };
-    tokio::spawn(writing.in_current_span());
-    Ok(ReceiverStream::new(receiver))
+) -> BoxFuture<'_, Result<ReceiverStream<ExportChunk>, Failure>> {
+    Box::pin(async move {
+        let v1::ExportPredictionsRequest {
+            deployment,
+            from_micros,
+            until_micros,
+        } = request;
+        let rule = match ctx.control.current().deployments.get(&deployment) {
+            Some(record) => LabelRule::new(record.spec.labels.as_ref(), ctx.clock.now()),
+            None => return Err(ctx.control.missing("deployment", &deployment)),
+        };
+        let through = prediction_log::pin(ctx, &caller, &deployment).await?;
+        let range = PredictionLogRange {
+            deployment,
+            from: from_micros.map_or(Timestamp::MIN, Timestamp::from_micros),
+            until: until_micros.map_or(Timestamp::MAX, Timestamp::from_micros),
+            through,
+            rule,
+        };
+        let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
+        let ctx = ctx.clone();
+        let writing = async move {
+            if let Err(failure) = write(&ctx, &caller, (range, &pii_policy), &chunks).await {
+                // An error means that the caller has closed the stream and needs no response.
+                let _ = chunks.send(Err(failure)).await;
+            }
+        };
+        tokio::spawn(writing.in_current_span());
+        Ok(ReceiverStream::new(receiver))
+    })
 }
 
 async fn write(

@@ -42,6 +42,7 @@ use covey_state::lineage::{Owner, Provenance};
 use covey_state::registry::{FeatureKind, ModelVersion, component};
 use covey_state::residency::Flow;
 use covey_state::{ClusterVersion, Command, DataType, Rejection};
+use futures::future::BoxFuture;
 
 use inputs::InputColumns;
 use row_file::RowFile;
@@ -55,9 +56,11 @@ const NAME: &str = "batch prediction";
 const JOB_PART: u32 = 1;
 
 /// Starts the worker of this node.
-pub async fn spawn(context: &Context) -> Result<(), Failure> {
-    let start = supervisor::actor_factory(worker::name(context), || worker::Worker, context.clone());
-    supervisor::supervise(context.groups.node(), "batch", vec![start]).await
+pub fn spawn(context: &Context) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(async move {
+        let start = supervisor::actor_factory(worker::name(context), || worker::Worker, context.clone());
+        supervisor::supervise(context.groups.node(), "batch", vec![start]).await
+    })
 }
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
@@ -172,18 +175,20 @@ async fn provenance_of(
 }
 
 /// Handles `NodePeer.PredictPiece`, for either kind of job. Dropping this future stops the work soon after.
-pub async fn predict_piece(
+pub fn predict_piece(
     context: &Context,
     request: node_v1::PredictPieceRequest,
-) -> Result<node_v1::PredictPieceReply, Failure> {
-    let run = match request.run_end {
-        0 => request.piece..request.piece.saturating_add(1),
-        end => request.run_start..end,
-    };
-    let done = worker::run_partition(context, &request.job, (request.piece, run)).await?;
-    Ok(node_v1::PredictPieceReply {
-        file: Some(done.file.into()),
-        refused: done.rejected,
+) -> BoxFuture<'_, Result<node_v1::PredictPieceReply, Failure>> {
+    Box::pin(async move {
+        let run = match request.run_end {
+            0 => request.piece..request.piece.saturating_add(1),
+            end => request.run_start..end,
+        };
+        let done = worker::run_partition(context, &request.job, (request.piece, run)).await?;
+        Ok(node_v1::PredictPieceReply {
+            file: Some(done.file.into()),
+            refused: done.rejected,
+        })
     })
 }
 

@@ -14,8 +14,8 @@ use covey_runtime::error::Failure;
 use covey_state::labels::{EffectiveLabel, LabelBatch, LabelRule, LabelSource, SubmittedLabel};
 use covey_state::monitor::PredictionRecord;
 use covey_state::output::CommandOutput;
-use covey_state::plan::LABELS_MAX;
 use covey_state::prediction_log::{JoinedLabel, LogSample, ServedPrediction};
+use covey_state::validation::LABELS_MAX;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, RequestId, Timestamp};
 use futures::future::{join_all, try_join_all};
 

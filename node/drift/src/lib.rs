@@ -39,7 +39,7 @@ use covey_state::monitor::{DriftReport, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::topology::NodeState;
 use covey_state::{Command, GroupId, Key, NodeId, Record};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use ractor::{ActorRef, call, cast};
 use tokio::time::Instant;
 
@@ -67,22 +67,26 @@ const DATASET_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts the actors of drift monitoring on this node, which flush the counters in `tallies`.
-pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
-    let flusher_state = flusher::Queues::shared(context.clone(), tallies);
-    let starts = vec![
-        supervisor::actor_factory(flusher_name(context), || flusher::Flusher, flusher_state),
-        supervisor::actor_factory(scorer_name(context), || scorer::Scorer, context.clone()),
-    ];
-    supervisor::supervise(context.groups.node(), "drift", starts).await
+pub fn spawn(context: &Context, tallies: Tallies) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(async move {
+        let flusher_state = flusher::Queues::shared(context.clone(), tallies);
+        let starts = vec![
+            supervisor::actor_factory(flusher_name(context), || flusher::Flusher, flusher_state),
+            supervisor::actor_factory(scorer_name(context), || scorer::Scorer, context.clone()),
+        ];
+        supervisor::supervise(context.groups.node(), "drift", starts).await
+    })
 }
 
 /// Flushes what has been counted before the node stops.
-pub async fn flush_before_stop(context: &Context) {
-    match tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, flush(context, None)).await {
-        Ok(Ok(rows)) => tracing::info!(rows, "drift counters flushed"),
-        Ok(Err(error)) => tracing::warn!(error = chain(&error), "drift counters of this node are lost"),
-        Err(_) => tracing::warn!("drift counters were not flushed in time; they are lost"),
-    }
+pub fn flush_before_stop(context: &Context) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        match tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, flush(context, None)).await {
+            Ok(Ok(rows)) => tracing::info!(rows, "drift counters flushed"),
+            Ok(Err(error)) => tracing::warn!(error = chain(&error), "drift counters of this node are lost"),
+            Err(_) => tracing::warn!("drift counters were not flushed in time; they are lost"),
+        }
+    })
 }
 
 /// Creates or updates a monitor.
@@ -104,80 +108,96 @@ pub fn monitors(context: &Context) -> Vec<Monitor> {
 }
 
 /// The latest final verdicts on a deployment, newest first, each with the start and version of its window.
-pub async fn recent_verdicts(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-) -> Result<Vec<(covey_state::Timestamp, VersionId, DriftReport)>, Failure> {
-    let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
-    let (book, consistency) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);
-    let Some(Record::DriftBook(book)) = groups.get(caller, group, book, consistency).await? else {
-        return Ok(Vec::new());
-    };
-    let window_micros = window_micros_of(&context.control.current(), deployment);
-    let recent = book
-        .newest
-        .plus_micros(window_micros.saturating_mul(-VERDICT_LOOKBACK_WINDOWS));
-    let from = Key::DriftReport(deployment.to_owned(), recent, VersionId::default());
-    let found = groups
-        .scan(caller, group, from, same_named, VERDICTS_MAX, consistency)
-        .await?;
-    let reports = found.into_iter().rev().filter_map(|entry| match entry {
-        (Key::DriftReport(_, start, version), Record::DriftReport(report)) if !report.is_preliminary() => {
-            Some((start, version, report))
-        }
-        _ => None,
-    });
-    Ok(reports.collect())
+pub fn recent_verdicts<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    deployment: &'a str,
+) -> BoxFuture<'a, Result<Vec<(covey_state::Timestamp, VersionId, DriftReport)>, Failure>> {
+    Box::pin(async move {
+        let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
+        let (book, consistency) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);
+        let Some(Record::DriftBook(book)) = groups.get(caller, group, book, consistency).await? else {
+            return Ok(Vec::new());
+        };
+        let window_micros = window_micros_of(&context.control.current(), deployment);
+        let recent = book
+            .newest
+            .plus_micros(window_micros.saturating_mul(-VERDICT_LOOKBACK_WINDOWS));
+        let from = Key::DriftReport(deployment.to_owned(), recent, VersionId::default());
+        let found = groups
+            .scan(caller, group, from, same_named, VERDICTS_MAX, consistency)
+            .await?;
+        let reports = found.into_iter().rev().filter_map(|entry| match entry {
+            (Key::DriftReport(_, start, version), Record::DriftReport(report))
+                if !report.is_preliminary() =>
+            {
+                Some((start, version, report))
+            }
+            _ => None,
+        });
+        Ok(reports.collect())
+    })
 }
 
 /// Flushes the counters of every responsive node and then scores the windows; returns the number of flushed rows.
-pub async fn flush_cluster(context: &Context, caller: &Caller, deployment: &str) -> Result<u64, Failure> {
-    let catalog = context.control.current();
-    if !deployment.is_empty() && !catalog.deployments.contains_key(deployment) {
-        return Err(context.control.missing("deployment", deployment));
-    }
-    let nodes = catalog
-        .nodes
-        .values()
-        .filter(|node| node.state != NodeState::Removed);
-    let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
-    let flush_on_each = async |nodes: Vec<NodeId>, verdicts: ScoreWindows| {
-        let flushed = nodes
-            .into_iter()
-            .map(|node| flush_on(context, caller, node, (deployment, verdicts)));
-        join_all(flushed).await.iter().flatten().sum::<u64>()
-    };
-    let rows = flush_on_each(nodes.clone(), ScoreWindows::Later).await;
-    // Windows are scored only when all counters are in the log, by the leaders of their groups.
-    let scoring = match deployment {
-        "" => nodes,
-        name => context.groups.members(context.groups.group_of_name(name)),
-    };
-    Ok(rows + flush_on_each(scoring, ScoreWindows::Now).await)
+pub fn flush_cluster<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    deployment: &'a str,
+) -> BoxFuture<'a, Result<u64, Failure>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        if !deployment.is_empty() && !catalog.deployments.contains_key(deployment) {
+            return Err(context.control.missing("deployment", deployment));
+        }
+        let nodes = catalog
+            .nodes
+            .values()
+            .filter(|node| node.state != NodeState::Removed);
+        let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
+        let flush_on_each = async |nodes: Vec<NodeId>, verdicts: ScoreWindows| {
+            let flushed = nodes
+                .into_iter()
+                .map(|node| flush_on(context, caller, node, (deployment, verdicts)));
+            join_all(flushed).await.iter().flatten().sum::<u64>()
+        };
+        let rows = flush_on_each(nodes.clone(), ScoreWindows::Later).await;
+        // Windows are scored only when all counters are in the log, by the leaders of their groups.
+        let scoring = match deployment {
+            "" => nodes,
+            name => context.groups.members(context.groups.group_of_name(name)),
+        };
+        Ok(rows + flush_on_each(scoring, ScoreWindows::Now).await)
+    })
 }
 
 /// Makes every node write a deployment's buffered predictions to the log. Returns a warning if one does not.
-pub async fn flush_predictions(context: &Context, caller: &Caller, deployment: &str) -> Option<String> {
-    let catalog = context.control.current();
-    if !catalog.deployments.contains_key(deployment) {
-        return None;
-    }
-    let deadline = caller.deadline.min(Instant::now() + DATASET_FLUSH_TIMEOUT);
-    let caller = caller.clone().with_deadline(deadline);
-    let mut flushes = Vec::new();
-    for node in catalog.nodes.values() {
-        if node.state != NodeState::Removed {
-            flushes.push(flush_on(
-                context,
-                &caller,
-                node.id,
-                (deployment, ScoreWindows::Later),
-            ));
+pub fn flush_predictions<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    deployment: &'a str,
+) -> BoxFuture<'a, Option<String>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        if !catalog.deployments.contains_key(deployment) {
+            return None;
         }
-    }
-    join_all(flushes).await.contains(&None).then(|| {
-        format!("a node did not flush its predictions, so the latest ones of deployment `{deployment}` may be missing")
+        let deadline = caller.deadline.min(Instant::now() + DATASET_FLUSH_TIMEOUT);
+        let caller = caller.clone().with_deadline(deadline);
+        let mut flushes = Vec::new();
+        for node in catalog.nodes.values() {
+            if node.state != NodeState::Removed {
+                flushes.push(flush_on(
+                    context,
+                    &caller,
+                    node.id,
+                    (deployment, ScoreWindows::Later),
+                ));
+            }
+        }
+        join_all(flushes).await.contains(&None).then(|| {
+            format!("a node did not flush its predictions, so the latest ones of deployment `{deployment}` may be missing")
+        })
     })
 }
 

@@ -11,6 +11,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::registry::VersionId;
+use futures::future::BoxFuture;
 
 /// The task of a model version.
 #[derive(Debug, Clone, PartialEq)]
@@ -80,34 +81,36 @@ impl ModelTask {
 }
 
 /// The task of a version; `None` if it was deleted. The model file is read at most once while the result is cached.
-pub async fn model_task(
-    context: &Context,
-    caller: &Caller,
-    version: &VersionId,
-) -> Result<Option<Arc<ModelTask>>, Failure> {
-    let key = format!("task/{version}");
-    if let Some(task) = context.results.get::<ModelTask>(&key) {
-        return Ok(Some(task));
-    }
-    let spec = match registry::version(context, caller, &version.model, version.number).await {
-        Ok(stored) => stored.spec,
-        Err(Failure::NotFound { .. }) => return Ok(None),
-        Err(failure) => return Err(failure),
-    };
-    let task = if spec.classes.len() >= 2 {
-        ModelTask::classifier(spec.classes)
-    } else {
-        let name = format!("version {} of model `{}`", version.number, version.model);
-        ModelTask::of(&registry::read_model(context, (&name, &version.model), &spec).await?)
-    };
-    let bytes = task
-        .classes
-        .iter()
-        .map(|name| size_of::<String>() + name.len())
-        .sum();
-    let task = Arc::new(task);
-    context.results.insert(key, Arc::clone(&task), bytes);
-    Ok(Some(task))
+pub fn model_task<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    version: &'a VersionId,
+) -> BoxFuture<'a, Result<Option<Arc<ModelTask>>, Failure>> {
+    Box::pin(async move {
+        let key = format!("task/{version}");
+        if let Some(task) = context.results.get::<ModelTask>(&key) {
+            return Ok(Some(task));
+        }
+        let spec = match registry::version(context, caller, &version.model, version.number).await {
+            Ok(stored) => stored.spec,
+            Err(Failure::NotFound { .. }) => return Ok(None),
+            Err(failure) => return Err(failure),
+        };
+        let task = if spec.classes.len() >= 2 {
+            ModelTask::classifier(spec.classes)
+        } else {
+            let name = format!("version {} of model `{}`", version.number, version.model);
+            ModelTask::of(&registry::read_model(context, (&name, &version.model), &spec).await?)
+        };
+        let bytes = task
+            .classes
+            .iter()
+            .map(|name| size_of::<String>() + name.len())
+            .sum();
+        let task = Arc::new(task);
+        context.results.insert(key, Arc::clone(&task), bytes);
+        Ok(Some(task))
+    })
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::{GroupId, Timestamp};
+use futures::future::BoxFuture;
 use prost::Message;
 use tokio::time::Instant;
 
@@ -55,85 +56,90 @@ enum Freshness {
 }
 
 /// The quality of the windows that have labels, oldest first. PII is not masked.
-pub async fn performance(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-    query: &v1::QualityQuery,
-) -> Result<v1::GetPerformanceReply, Failure> {
-    let plan = Arc::new(Plan::new(context, deployment, query)?);
-    let from = query.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
-    let until = query.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
-    if from >= until {
-        let reason = format!(
-            "{}us is not after the start of the range, {}us",
-            until.micros(),
-            from.micros()
-        );
-        return Err(Failure::invalid("quality.until_micros", reason));
-    }
-    // Leaves the other half of the time for the span that is being read then.
-    let page_ends = Instant::now() + caller.remaining() / 2;
-    let state = LogState::read(context, caller, deployment).await?;
-    let mut spans = state.spans(context, caller, &plan).await?;
-    spans.retain(|span| span.overlaps(from, until));
-    let (mut reply, mut bytes) = (v1::GetPerformanceReply::default(), 0);
-    while let Some(span) = spans.pop() {
-        let mut windows = span_windows(context, caller, (&plan, &state), span, Freshness::Exact).await?;
-        windows.retain(|it| it.window_end_micros > from.micros() && it.window_start_micros < until.micros());
-        bytes += windows.iter().map(Message::encoded_len).sum::<usize>();
-        if bytes > RESPONSE_BYTES_MAX {
+pub fn performance<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    deployment: &'a str,
+    query: &'a v1::QualityQuery,
+) -> BoxFuture<'a, Result<v1::GetPerformanceReply, Failure>> {
+    Box::pin(async move {
+        let plan = Arc::new(Plan::new(context, deployment, query)?);
+        let from = query.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
+        let until = query.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
+        if from >= until {
             let reason = format!(
-                "the response exceeds {RESPONSE_BYTES_MAX} bytes: choose a shorter time range or a longer window"
+                "{}us is not after the start of the range, {}us",
+                until.micros(),
+                from.micros()
             );
-            return Err(Failure::invalid("quality", reason));
+            return Err(Failure::invalid("quality.until_micros", reason));
         }
-        reply.windows.extend(windows.into_iter().rev());
-        if query.paginate && !spans.is_empty() && (bytes >= PAGE_BYTES || Instant::now() >= page_ends) {
-            reply.next_until_micros = Some(span.start.micros());
-            break;
+        // Leaves the other half of the time for the span that is being read then.
+        let page_ends = Instant::now() + caller.remaining() / 2;
+        let state = LogState::read(context, caller, deployment).await?;
+        let mut spans = state.spans(context, caller, &plan).await?;
+        spans.retain(|span| span.overlaps(from, until));
+        let (mut reply, mut bytes) = (v1::GetPerformanceReply::default(), 0);
+        while let Some(span) = spans.pop() {
+            let mut windows = span_windows(context, caller, (&plan, &state), span, Freshness::Exact).await?;
+            windows
+                .retain(|it| it.window_end_micros > from.micros() && it.window_start_micros < until.micros());
+            bytes += windows.iter().map(Message::encoded_len).sum::<usize>();
+            if bytes > RESPONSE_BYTES_MAX {
+                let reason = format!(
+                    "the response exceeds {RESPONSE_BYTES_MAX} bytes: choose a shorter time range or a longer window"
+                );
+                return Err(Failure::invalid("quality", reason));
+            }
+            reply.windows.extend(windows.into_iter().rev());
+            if query.paginate && !spans.is_empty() && (bytes >= PAGE_BYTES || Instant::now() >= page_ends) {
+                reply.next_until_micros = Some(span.start.micros());
+                break;
+            }
         }
-    }
-    reply.windows.reverse();
-    Ok(reply)
+        reply.windows.reverse();
+        Ok(reply)
+    })
 }
 
 /// The quality of the two newest mature windows that have labels and start at `since` or later, oldest first. The newest may have
 /// only a few labels so far. It is meant for periodic readers, and may lag behind a busy log.
 /// `metrics` replaces the default metrics and the monitor's, unless it is empty.
-pub async fn newest_performance(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
+pub fn newest_performance<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    deployment: &'a str,
     since: Timestamp,
-    metrics: &[String],
-) -> Result<Vec<v1::Performance>, Failure> {
-    let query = v1::QualityQuery {
-        metrics: metrics.to_vec(),
-        ..v1::QualityQuery::default()
-    };
-    let plan = Arc::new(Plan::new(context, deployment, &query)?);
-    let state = LogState::read(context, caller, deployment).await?;
-    let mut spans = state.spans(context, caller, &plan).await?;
-    spans.retain(|span| span.end > since && plan.is_mature(span.start));
-    let (mut newest, mut starts) = (Vec::new(), Vec::new());
-    while starts.len() < 2
-        && let Some(span) = spans.pop()
-    {
-        let windows = span_windows(context, caller, (&plan, &state), span, Freshness::Throttled).await?;
-        for window in windows.into_iter().rev() {
-            let start = window.window_start_micros;
-            let is_wanted = window.mature && start >= since.micros();
-            if is_wanted && starts.len() < 2 && !starts.contains(&start) {
-                starts.push(start);
-            }
-            if starts.contains(&start) {
-                newest.push(window);
+    metrics: &'a [String],
+) -> BoxFuture<'a, Result<Vec<v1::Performance>, Failure>> {
+    Box::pin(async move {
+        let query = v1::QualityQuery {
+            metrics: metrics.to_vec(),
+            ..v1::QualityQuery::default()
+        };
+        let plan = Arc::new(Plan::new(context, deployment, &query)?);
+        let state = LogState::read(context, caller, deployment).await?;
+        let mut spans = state.spans(context, caller, &plan).await?;
+        spans.retain(|span| span.end > since && plan.is_mature(span.start));
+        let (mut newest, mut starts) = (Vec::new(), Vec::new());
+        while starts.len() < 2
+            && let Some(span) = spans.pop()
+        {
+            let windows = span_windows(context, caller, (&plan, &state), span, Freshness::Throttled).await?;
+            for window in windows.into_iter().rev() {
+                let start = window.window_start_micros;
+                let is_wanted = window.mature && start >= since.micros();
+                if is_wanted && starts.len() < 2 && !starts.contains(&start) {
+                    starts.push(start);
+                }
+                if starts.contains(&start) {
+                    newest.push(window);
+                }
             }
         }
-    }
-    newest.reverse();
-    Ok(newest)
+        newest.reverse();
+        Ok(newest)
+    })
 }
 
 /// The windows of a span, oldest first, from the cache if possible.

@@ -15,6 +15,7 @@ use covey_state::catalog::{InstalledView, Phase};
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::output::CommandOutput;
 use covey_state::{ClusterVersion, Command, GroupId, Key, ViewId};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 /// How long one view is backfilled before its progress is reported and the next view takes its turn. Also the retry interval.
@@ -30,34 +31,36 @@ type Checked = BTreeMap<ViewId, (u32, u64)>;
 type Walks = BTreeMap<(ViewId, u32, GroupId), GroupWalk>;
 
 /// Runs as long as the node does.
-pub async fn run(ctx: Context) {
-    let (mut changes, mut checked) = (ctx.control.changes(), Checked::new());
-    let (mut backfills, mut conversions) = (Walks::new(), Walks::new());
-    while !matches!(timeout(TURN, changes.changed()).await, Ok(Err(_))) {
-        let catalog = ctx.control.current();
-        if catalog.version() < ClusterVersion::V3 {
-            continue;
-        }
-        checked.retain(|id, _| catalog.views.values().any(|view| view.id == *id));
-        for walks in [&mut backfills, &mut conversions] {
-            walks.retain(|(id, version, _), _| {
-                let mut views = catalog.views.values();
-                views.any(|view| view.id == *id && view.schema_version == *version)
-            });
-        }
-        for (name, view) in &catalog.views {
-            if view.phase != Phase::Active || !ctx.groups.leads(GroupId::CONTROL) {
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut changes, mut checked) = (ctx.control.changes(), Checked::new());
+        let (mut backfills, mut conversions) = (Walks::new(), Walks::new());
+        while !matches!(timeout(TURN, changes.changed()).await, Ok(Err(_))) {
+            let catalog = ctx.control.current();
+            if catalog.version() < ClusterVersion::V3 {
                 continue;
             }
-            let outcome = match view.backfill() {
-                Some(progress) => take_turn(&ctx, view, progress, &mut backfills).await,
-                None => reorganize(&ctx, view, &mut checked, &mut conversions).await,
-            };
-            if let Err(failure) = outcome {
-                tracing::warn!(view = %name, %failure, "backfill interrupted; it will be resumed");
+            checked.retain(|id, _| catalog.views.values().any(|view| view.id == *id));
+            for walks in [&mut backfills, &mut conversions] {
+                walks.retain(|(id, version, _), _| {
+                    let mut views = catalog.views.values();
+                    views.any(|view| view.id == *id && view.schema_version == *version)
+                });
+            }
+            for (name, view) in &catalog.views {
+                if view.phase != Phase::Active || !ctx.groups.leads(GroupId::CONTROL) {
+                    continue;
+                }
+                let outcome = match view.backfill() {
+                    Some(progress) => take_turn(&ctx, view, progress, &mut backfills).await,
+                    None => reorganize(&ctx, view, &mut checked, &mut conversions).await,
+                };
+                if let Err(failure) = outcome {
+                    tracing::warn!(view = %name, %failure, "backfill interrupted; it will be resumed");
+                }
             }
         }
-    }
+    })
 }
 
 /// Takes a turn of a backfill that no feature waits for: a conversion, or one after the retention was shortened.

@@ -12,6 +12,7 @@ use covey_state::catalog::{Entity, FeatureService, InstalledView, Phase, Removab
 use covey_state::lifecycle::{Declarations, LifecycleCommand};
 use covey_state::output::CommandOutput;
 use covey_state::{Command, GroupId, Key, Record};
+use futures::future::BoxFuture;
 
 /// The catalog, as stored by the control group.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -135,40 +136,42 @@ async fn wait_until_active(
 }
 
 /// Reads the catalog with linearizable consistency.
-pub async fn read(ctx: &Context, caller: &Caller) -> Result<StoredCatalog, Failure> {
-    let scan = async |from: Key| {
-        let groups = &ctx.groups;
-        groups
-            .scan_all(
-                caller,
-                GroupId::CONTROL,
-                from,
-                same_kind,
-                Consistency::Linearizable,
-            )
-            .await
-    };
-    let mut declared = StoredCatalog::default();
-    for start in [
-        Key::Entity(String::new()),
-        Key::View(String::new()),
-        Key::Service(String::new()),
-    ] {
-        for (_, record) in scan(start).await? {
-            match record {
-                Record::Entity(entity) => declared.entities.push(entity),
-                Record::View(view) => declared.views.push(*view),
-                Record::Service(service) => declared.services.push(service),
-                other => {
-                    return Err(Failure::internal(
-                        "reading the catalog",
-                        format!("{other:?} is not a catalog record"),
-                    ));
+pub fn read<'a>(ctx: &'a Context, caller: &'a Caller) -> BoxFuture<'a, Result<StoredCatalog, Failure>> {
+    Box::pin(async move {
+        let scan = async |from: Key| {
+            let groups = &ctx.groups;
+            groups
+                .scan_all(
+                    caller,
+                    GroupId::CONTROL,
+                    from,
+                    same_kind,
+                    Consistency::Linearizable,
+                )
+                .await
+        };
+        let mut declared = StoredCatalog::default();
+        for start in [
+            Key::Entity(String::new()),
+            Key::View(String::new()),
+            Key::Service(String::new()),
+        ] {
+            for (_, record) in scan(start).await? {
+                match record {
+                    Record::Entity(entity) => declared.entities.push(entity),
+                    Record::View(view) => declared.views.push(*view),
+                    Record::Service(service) => declared.services.push(service),
+                    other => {
+                        return Err(Failure::internal(
+                            "reading the catalog",
+                            format!("{other:?} is not a catalog record"),
+                        ));
+                    }
                 }
             }
         }
-    }
-    Ok(declared)
+        Ok(declared)
+    })
 }
 
 /// Removes a service.

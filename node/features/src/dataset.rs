@@ -36,6 +36,7 @@ use covey_runtime::error::Failure;
 use covey_state::dataset::{DatasetManifest, DatasetSpec};
 use covey_state::lineage::Owner;
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 pub use grid_spine::grid_rows;
@@ -68,60 +69,64 @@ pub async fn build(
 }
 
 /// Builds a version as one file without a job, which the nodes of earlier releases could not read.
-async fn build_in_request(
-    ctx: &Context,
-    caller: &Caller,
+fn build_in_request<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
     mut spec: DatasetSpec,
-    hidden: MaskPredicate<'_>,
-    progress: &(impl Fn(u64, u64) + Sync),
-) -> Result<(DatasetManifest, Vec<String>), Failure> {
-    let caller = &with_step_deadline(caller);
-    let inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
-    let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
-    let [part] = plan.parts.as_slice() else {
-        // The cluster was raised to version 3 meanwhile, so a retry runs as a job.
-        return Err(Failure::unavailable(format!(
-            "a build below cluster version {}",
-            ClusterVersion::V3
-        )));
-    };
-    let mut upload = Upload::new(ctx.artifacts.clone(), &format!("{}.parquet", spec.name));
-    let report = |rows| progress(rows, plan.rows);
-    let built = assembly::build_part(ctx, caller, (&spec, &inputs, part), &mut upload, &report).await?;
-    let pinned = &inputs.pinned;
-    let draft = registration::manifest((&spec, pinned), upload.finish().await?, built);
-    let caller = &with_step_deadline(caller);
-    let version =
-        registration::propose(ctx, caller, (&spec.name, pinned), Command::PutDataset(draft)).await?;
-    registration::confirm(ctx, caller, (&spec.name, version), pinned).await?;
-    Ok((
-        manifest(ctx, caller, &spec.name, Some(version)).await?,
-        plan.warnings,
-    ))
+    hidden: MaskPredicate<'a>,
+    progress: &'a (dyn Fn(u64, u64) + Sync),
+) -> BoxFuture<'a, Result<(DatasetManifest, Vec<String>), Failure>> {
+    Box::pin(async move {
+        let caller = &with_step_deadline(caller);
+        let inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
+        let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
+        let [part] = plan.parts.as_slice() else {
+            // The cluster was raised to version 3 meanwhile, so a retry runs as a job.
+            return Err(Failure::unavailable(format!(
+                "a build below cluster version {}",
+                ClusterVersion::V3
+            )));
+        };
+        let mut upload = Upload::new(ctx.artifacts.clone(), &format!("{}.parquet", spec.name));
+        let report = |rows| progress(rows, plan.rows);
+        let built = assembly::build_part(ctx, caller, (&spec, &inputs, part), &mut upload, &report).await?;
+        let pinned = &inputs.pinned;
+        let draft = registration::manifest((&spec, pinned), upload.finish().await?, built);
+        let caller = &with_step_deadline(caller);
+        let version =
+            registration::propose(ctx, caller, (&spec.name, pinned), Command::PutDataset(draft)).await?;
+        registration::confirm(ctx, caller, (&spec.name, version), pinned).await?;
+        Ok((
+            manifest(ctx, caller, &spec.name, Some(version)).await?,
+            plan.warnings,
+        ))
+    })
 }
 
 /// The manifest of a version; without a version number, that of the newest.
-pub async fn manifest(
-    ctx: &Context,
-    caller: &Caller,
-    name: &str,
+pub fn manifest<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    name: &'a str,
     version: Option<u64>,
-) -> Result<DatasetManifest, Failure> {
-    let Some(version) = version else {
-        return check_not_erased(newest_manifest(ctx, caller, name).await?);
-    };
-    let (group, key) = (
-        ctx.groups.group_of_name(name),
-        Key::Dataset(name.to_owned(), version),
-    );
-    match ctx
-        .groups
-        .get(caller, group, key, Consistency::Linearizable)
-        .await?
-    {
-        Some(Record::Dataset(manifest)) => check_not_erased(*manifest),
-        _ => Err(Failure::not_found("dataset", format!("{name} version {version}"))),
-    }
+) -> BoxFuture<'a, Result<DatasetManifest, Failure>> {
+    Box::pin(async move {
+        let Some(version) = version else {
+            return check_not_erased(newest_manifest(ctx, caller, name).await?);
+        };
+        let (group, key) = (
+            ctx.groups.group_of_name(name),
+            Key::Dataset(name.to_owned(), version),
+        );
+        match ctx
+            .groups
+            .get(caller, group, key, Consistency::Linearizable)
+            .await?
+        {
+            Some(Record::Dataset(manifest)) => check_not_erased(*manifest),
+            _ => Err(Failure::not_found("dataset", format!("{name} version {version}"))),
+        }
+    })
 }
 
 /// The manifest of the newest version, even if its file was erased. For callers that need only the definition.
@@ -144,17 +149,23 @@ fn check_not_erased(manifest: DatasetManifest) -> Result<DatasetManifest, Failur
 }
 
 /// The manifests of all versions of a training set, oldest first; those of all training sets if the name is empty.
-pub async fn list(ctx: &Context, caller: &Caller, name: &str) -> Result<Vec<DatasetManifest>, Failure> {
-    let from = Key::Dataset(name.to_owned(), 0);
-    let found = ctx.groups.list(caller, from).await?;
-    let manifest = |record| match record {
-        Record::Dataset(manifest) => Some(*manifest),
-        _ => None,
-    };
-    Ok(found
-        .into_iter()
-        .filter_map(|(_, record)| manifest(record))
-        .collect())
+pub fn list<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Vec<DatasetManifest>, Failure>> {
+    Box::pin(async move {
+        let from = Key::Dataset(name.to_owned(), 0);
+        let found = ctx.groups.list(caller, from).await?;
+        let manifest = |record| match record {
+            Record::Dataset(manifest) => Some(*manifest),
+            _ => None,
+        };
+        Ok(found
+            .into_iter()
+            .filter_map(|(_, record)| manifest(record))
+            .collect())
+    })
 }
 
 /// The same caller with enough time for one more step.

@@ -13,6 +13,7 @@ use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
 use covey_state::dead_letter::{LetterCounts, LetterOrigin, Receipt};
 use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, Timestamp, Value, ViewId};
+use futures::future::BoxFuture;
 
 pub(crate) use self::paging::retain;
 pub use self::paging::{Selection, discard};
@@ -83,24 +84,26 @@ pub async fn list(
 }
 
 /// The totals of a view's dead letters; `None` if it has had none since cluster version 3.
-pub async fn counts(
-    ctx: &Context,
-    caller: &Caller,
-    view: &InstalledView,
-) -> Result<Option<LetterCounts>, Failure> {
-    if ctx.control.current().version() < ClusterVersion::V3 {
-        return Ok(None);
-    }
-    let (groups, keys) = (groups_of(ctx, caller, view).await?, [Key::LetterCounts(view.id)]);
-    let found = ctx
-        .groups
-        .get_in_groups(caller, &groups, &keys, Consistency::Linearizable)
-        .await?;
-    let counts = found
-        .into_iter()
-        .flatten()
-        .filter_map(|record| LetterCounts::try_from(record?).ok());
-    Ok(counts.reduce(sum))
+pub fn counts<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    view: &'a InstalledView,
+) -> BoxFuture<'a, Result<Option<LetterCounts>, Failure>> {
+    Box::pin(async move {
+        if ctx.control.current().version() < ClusterVersion::V3 {
+            return Ok(None);
+        }
+        let (groups, keys) = (groups_of(ctx, caller, view).await?, [Key::LetterCounts(view.id)]);
+        let found = ctx
+            .groups
+            .get_in_groups(caller, &groups, &keys, Consistency::Linearizable)
+            .await?;
+        let counts = found
+            .into_iter()
+            .flatten()
+            .filter_map(|record| LetterCounts::try_from(record?).ok());
+        Ok(counts.reduce(sum))
+    })
 }
 
 /// The totals of all views that have had dead letters since cluster version 3, from the nearest replicas.

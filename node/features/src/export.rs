@@ -54,7 +54,7 @@ impl Export {
         ctx.groups.require_inside(self.id.name())?;
         let location = allowed(ctx, location)?;
         let (shown, claim) = (location.to_string(), self.artifact.digest.to_string());
-        let open = tokio::task::spawn_blocking(move || Target::open(location, &claim));
+        let open = covey_runtime::blocking::spawn(move || Target::open(location, &claim));
         let target = open
             .await
             .map_err(|error| Failure::internal("opening the location", error))??;

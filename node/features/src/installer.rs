@@ -10,26 +10,29 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Command, GroupId};
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 /// How often to check for new schemas, in addition to each change of the catalog.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until `stop` is cancelled.
-pub async fn run(ctx: Context, stop: CancellationToken) {
-    let mut changes = ctx.control.changes();
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = tick.tick() => {}
-            changed = changes.changed() => if changed.is_err() { return },
+pub fn run(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut changes = ctx.control.changes();
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = tick.tick() => {}
+                changed = changes.changed() => if changed.is_err() { return },
+            }
+            if ctx.groups.leads(GroupId::CONTROL) {
+                install_all(&ctx).await;
+            }
         }
-        if ctx.groups.leads(GroupId::CONTROL) {
-            install_all(&ctx).await;
-        }
-    }
+    })
 }
 
 async fn install_all(ctx: &Context) {

@@ -17,7 +17,7 @@ use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
 use covey_state::window::DAY;
 use covey_state::{GroupId, Key, Record, Timestamp};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 
 pub use self::lookup::{fresh_layout, layout, pin, prediction_records, records_in};
 
@@ -156,33 +156,35 @@ impl Reader {
     }
 
     /// The next predictions with their labels.
-    pub async fn next_labelled(
-        &mut self,
-        ctx: &Context,
-        caller: &Caller,
-    ) -> Result<Option<LabelledRows>, Failure> {
-        let Some((rows, groups)) = self.next_located(ctx, caller).await? else {
-            return Ok(None);
-        };
-        let records = records_in(ctx, caller, &self.range.deployment, &rows.ids, &groups).await?;
-        let classes = self.classes.load(ctx, caller, &rows.version).await?;
-        let (mut labels, mut expires_at) = (Vec::with_capacity(rows.len()), Timestamp::MAX);
-        for (record, group) in records.into_iter().zip(&groups) {
-            // Without its record, the prediction has just expired or been erased, and its label is unknown.
-            let Some(PredictionRecord::Served(prediction)) = record else {
-                labels.push(None);
-                expires_at = Timestamp::MIN;
-                continue;
+    pub fn next_labelled<'a>(
+        &'a mut self,
+        ctx: &'a Context,
+        caller: &'a Caller,
+    ) -> BoxFuture<'a, Result<Option<LabelledRows>, Failure>> {
+        Box::pin(async move {
+            let Some((rows, groups)) = self.next_located(ctx, caller).await? else {
+                return Ok(None);
             };
-            let received = prediction.label_as_of(self.range.through[group]);
-            labels.push(self.range.rule.effective(received, prediction.at, classes));
-            expires_at = expires_at.min(prediction.until);
-        }
-        Ok(Some(LabelledRows {
-            rows,
-            labels,
-            expires_at,
-        }))
+            let records = records_in(ctx, caller, &self.range.deployment, &rows.ids, &groups).await?;
+            let classes = self.classes.load(ctx, caller, &rows.version).await?;
+            let (mut labels, mut expires_at) = (Vec::with_capacity(rows.len()), Timestamp::MAX);
+            for (record, group) in records.into_iter().zip(&groups) {
+                // Without its record, the prediction has just expired or been erased, and its label is unknown.
+                let Some(PredictionRecord::Served(prediction)) = record else {
+                    labels.push(None);
+                    expires_at = Timestamp::MIN;
+                    continue;
+                };
+                let received = prediction.label_as_of(self.range.through[group]);
+                labels.push(self.range.rule.effective(received, prediction.at, classes));
+                expires_at = expires_at.min(prediction.until);
+            }
+            Ok(Some(LabelledRows {
+                rows,
+                labels,
+                expires_at,
+            }))
+        })
     }
 
     /// The next predictions, with the group of each.

@@ -24,7 +24,7 @@ use std::fmt;
 use std::pin::pin;
 
 use covey_state::{GroupId, RequestId, ViewId, stream};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::{Stream, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -205,9 +205,15 @@ pub(crate) fn reserve(ctx: &Context, caller: &Caller, rows: &TableRows) -> Resul
 }
 
 /// Checks a push against each of its views and the quotas, and writes nothing.
-pub async fn prepare(ctx: &Context, caller: &Caller, push: &Push) -> Result<Prepared, Failure> {
-    caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes(ctx))?;
-    prepare_reserved(ctx, caller, push).await
+pub fn prepare<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    push: &'a Push,
+) -> BoxFuture<'a, Result<Prepared, Failure>> {
+    Box::pin(async move {
+        caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes(ctx))?;
+        prepare_reserved(ctx, caller, push).await
+    })
 }
 
 async fn prepare_reserved(ctx: &Context, caller: &Caller, push: &Push) -> Result<Prepared, Failure> {
@@ -240,35 +246,41 @@ async fn prepare_reserved(ctx: &Context, caller: &Caller, push: &Push) -> Result
 }
 
 /// Writes a prepared push. The views of a stream are written concurrently, and that continues if the caller stops waiting.
-pub async fn commit(ctx: &Context, caller: &Caller, prepared: Prepared) -> Result<PushSummary, Failure> {
-    let Prepared {
-        id,
-        mut writes,
-        stream,
-    } = prepared;
-    let Some(warnings) = stream else {
-        let write = writes.pop().expect("a push to a view has one write");
-        let (summary, failure) = write.commit(ctx, caller, &id).await;
-        return outcome(summary, failure, &id);
-    };
-    let (ctx, mut writer, deadline) = (ctx.clone(), caller.clone(), caller.deadline);
-    // A short client deadline must not stop the write between two views.
-    writer.deadline = deadline.max(Instant::now() + DEADLINE_DEFAULT);
-    let written = run_to_completion(async move {
-        let (summaries, failure) = commit_each(&ctx, &writer, &id, writes).await;
-        let mut totals = PushSummary {
-            warnings,
-            ..PushSummary::default()
+pub fn commit<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    prepared: Prepared,
+) -> BoxFuture<'a, Result<PushSummary, Failure>> {
+    Box::pin(async move {
+        let Prepared {
+            id,
+            mut writes,
+            stream,
+        } = prepared;
+        let Some(warnings) = stream else {
+            let write = writes.pop().expect("a push to a view has one write");
+            let (summary, failure) = write.commit(ctx, caller, &id).await;
+            return outcome(summary, failure, &id);
         };
-        for summary in summaries {
-            totals.add(summary, 0);
-        }
-        totals.rejected.sort_unstable();
-        outcome(totals, failure, &id)
-    });
-    timeout_at(deadline, written).await.unwrap_or_else(|_| {
-        let what = "writing to the views of a stream".to_owned();
-        Err(Failure::DeadlineExceeded { what })
+        let (ctx, mut writer, deadline) = (ctx.clone(), caller.clone(), caller.deadline);
+        // A short client deadline must not stop the write between two views.
+        writer.deadline = deadline.max(Instant::now() + DEADLINE_DEFAULT);
+        let written = run_to_completion(async move {
+            let (summaries, failure) = commit_each(&ctx, &writer, &id, writes).await;
+            let mut totals = PushSummary {
+                warnings,
+                ..PushSummary::default()
+            };
+            for summary in summaries {
+                totals.add(summary, 0);
+            }
+            totals.rejected.sort_unstable();
+            outcome(totals, failure, &id)
+        });
+        timeout_at(deadline, written).await.unwrap_or_else(|_| {
+            let what = "writing to the views of a stream".to_owned();
+            Err(Failure::DeadlineExceeded { what })
+        })
     })
 }
 

@@ -12,6 +12,7 @@ use covey_runtime::service_plan::{Schemas, ServicePlan, ViewPlan};
 use covey_state::Timestamp;
 use covey_state::dataset::Spine;
 use covey_state::window::{LIFETIME_MICROS, MINUTE};
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::lookup::ReadTimes;
@@ -151,24 +152,26 @@ fn expired_error(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Fa
 }
 
 /// Lets the groups on this node remove expired rows, until `stop` is cancelled.
-pub async fn run(ctx: Context, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(EXPIRY_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = tick.tick() => {}
+pub fn run(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut tick = tokio::time::interval(EXPIRY_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = tick.tick() => {}
+            }
+            let catalog = ctx.control.current();
+            let mut views = catalog.views.values();
+            if !views.any(|view| view.definition.retention_micros.is_some()) {
+                continue;
+            }
+            let statedb = ctx.groups.statedb().clone();
+            match covey_runtime::blocking::spawn(move || statedb.refresh_retention()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => tracing::warn!(%error, "cannot delete expired rows yet"),
+                Err(error) => tracing::error!(%error, "cannot delete expired rows yet"),
+            }
         }
-        let catalog = ctx.control.current();
-        let mut views = catalog.views.values();
-        if !views.any(|view| view.definition.retention_micros.is_some()) {
-            continue;
-        }
-        let statedb = ctx.groups.statedb().clone();
-        match tokio::task::spawn_blocking(move || statedb.refresh_retention()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "cannot delete expired rows yet"),
-            Err(error) => tracing::error!(%error, "cannot delete expired rows yet"),
-        }
-    }
+    })
 }

@@ -16,6 +16,7 @@ use covey_state::read::Cutoff;
 use covey_state::slot::Span;
 use covey_state::split::SlotTable;
 use covey_state::{GroupId, Timestamp, Value};
+use futures::future::BoxFuture;
 
 use crate::group::{self, Bounds, Query, READING, Reply};
 use crate::lookup::{self, ReadTimes, Times, Vectors};
@@ -33,28 +34,30 @@ pub async fn pin(
 }
 
 /// Like [`pin`], but the indexes are only as recent as `consistency` requires.
-pub async fn pin_with(
-    ctx: &Context,
-    caller: &Caller,
+pub fn pin_with<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
     roots: BTreeSet<GroupId>,
     consistency: Consistency,
-) -> Result<BTreeMap<GroupId, u64>, Failure> {
-    loop {
-        let (catalog, mut groups) = (ctx.control.current(), BTreeSet::new());
-        for root in &roots {
-            groups.extend(catalog.slots.family(*root));
+) -> BoxFuture<'a, Result<BTreeMap<GroupId, u64>, Failure>> {
+    Box::pin(async move {
+        loop {
+            let (catalog, mut groups) = (ctx.control.current(), BTreeSet::new());
+            for root in &roots {
+                groups.extend(catalog.slots.family(*root));
+            }
+            let mut queries = Vec::with_capacity(groups.len());
+            for group in &groups {
+                let bounds = Bounds::fresh(consistency).whole(&catalog.slots, *group);
+                queries.push((*group, bounds, Query::Point));
+            }
+            let replies = group::run_queries(ctx, caller, queries).await;
+            if let Some(replies) = ctx.groups.unless_moved(caller, &catalog.slots, replies).await? {
+                let indexes = replies.into_iter().map(|(_, point)| point.index);
+                return Ok(groups.into_iter().zip(indexes).collect());
+            }
         }
-        let mut queries = Vec::with_capacity(groups.len());
-        for group in &groups {
-            let bounds = Bounds::fresh(consistency).whole(&catalog.slots, *group);
-            queries.push((*group, bounds, Query::Point));
-        }
-        let replies = group::run_queries(ctx, caller, queries).await;
-        if let Some(replies) = ctx.groups.unless_moved(caller, &catalog.slots, replies).await? {
-            let indexes = replies.into_iter().map(|(_, point)| point.index);
-            return Ok(groups.into_iter().zip(indexes).collect());
-        }
-    }
+    })
 }
 
 /// The pinned groups of one namespace, for [`group::Pages`]. The table must know them; see `GroupClient::catalog_for`.
@@ -66,26 +69,28 @@ pub fn in_namespace(slots: &SlotTable, span: Span, indexes: &BTreeMap<GroupId, u
 }
 
 /// The feature columns for `rows`, each row as of its timestamp in `times`. The caller holds the memory.
-pub async fn read(
-    ctx: &Context,
-    caller: &Caller,
-    (plan, indexes): (&Arc<ServicePlan>, &BTreeMap<GroupId, u64>),
+pub fn read<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    (plan, indexes): (&'a Arc<ServicePlan>, &'a BTreeMap<GroupId, u64>),
     (rows, times): (TableRows, Vec<Timestamp>),
-) -> Result<Vec<Vec<Value>>, Failure> {
-    let count = rows.len();
-    let read_times = ReadTimes {
-        times: Times::Each(times),
-        cutoff: Cutoff::of(ctx.control.current().version()),
-    };
-    retention::check(plan, &read_times, 0..count, ctx.clock.now())?;
-    future::check(plan, &read_times, 0..count, ctx.clock.now())?;
-    let bytes = memory::estimate_table(count, plan.names.len() + rows.names().len());
-    caller.reserve(&ctx.memory.requests, READING, bytes)?;
-    let mut vectors = Vectors::new(plan, &rows, 0..count)?;
-    let (pinned, table) = ((&**plan, indexes), (&rows, &read_times));
-    read_stages(ctx, caller, (pinned, 0), table, &mut vectors).await?;
-    let vectors = transform::apply(ctx, caller, (plan, &read_times, count), vectors).await?;
-    Ok(vectors.columns)
+) -> BoxFuture<'a, Result<Vec<Vec<Value>>, Failure>> {
+    Box::pin(async move {
+        let count = rows.len();
+        let read_times = ReadTimes {
+            times: Times::Each(times),
+            cutoff: Cutoff::of(ctx.control.current().version()),
+        };
+        retention::check(plan, &read_times, 0..count, ctx.clock.now())?;
+        future::check(plan, &read_times, 0..count, ctx.clock.now())?;
+        let bytes = memory::estimate_table(count, plan.names.len() + rows.names().len());
+        caller.reserve(&ctx.memory.requests, READING, bytes)?;
+        let mut vectors = Vectors::new(plan, &rows, 0..count)?;
+        let (pinned, table) = ((&**plan, indexes), (&rows, &read_times));
+        read_stages(ctx, caller, (pinned, 0), table, &mut vectors).await?;
+        let vectors = transform::apply(ctx, caller, (plan, &read_times, count), vectors).await?;
+        Ok(vectors.columns)
+    })
 }
 
 /// A plan with the log index at which each group is read.

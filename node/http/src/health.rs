@@ -2,8 +2,9 @@
 //!
 //! Invariant: a stopping node reports `NOT_SERVING` before it rejects any request.
 
+use futures::future::BoxFuture;
+use tonic::service::Routes;
 use tonic_health::ServingStatus;
-use tonic_health::pb::health_server::{Health as HealthService, HealthServer};
 use tonic_health::server::HealthReporter;
 
 /// Sets the health of a node. Clones share it.
@@ -13,12 +14,14 @@ pub struct Health {
 }
 
 impl Health {
-    /// Creates the handle and the gRPC service in the `SERVING` state.
-    pub async fn serving() -> (Self, HealthServer<impl HealthService>) {
-        let (reporter, service) = tonic_health::server::health_reporter();
-        let health = Self { reporter };
-        health.set(ServingStatus::Serving).await;
-        (health, service)
+    /// Creates the handle and the routes of the gRPC service, in the `SERVING` state.
+    pub fn serving() -> BoxFuture<'static, (Self, Routes)> {
+        Box::pin(async move {
+            let (reporter, service) = tonic_health::server::health_reporter();
+            let health = Self { reporter };
+            health.set(ServingStatus::Serving).await;
+            (health, Routes::new(service))
+        })
     }
 
     /// Switches to `NOT_SERVING` and notifies watchers.

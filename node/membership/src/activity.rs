@@ -6,7 +6,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_state::NodeId;
 use covey_state::topology::NodeState;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout};
 
 use super::admin::REPORT_TIMEOUT;
@@ -15,17 +15,19 @@ use super::admin::REPORT_TIMEOUT;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The activity of every node that responds.
-pub async fn collect_all(context: &Context, caller: &Caller) -> Vec<v1::NodeActivity> {
-    let catalog = context.control.current();
-    let local_id = context.groups.node();
-    let caller = caller.clone().with_deadline(Instant::now() + REPORT_TIMEOUT);
-    let others = catalog.nodes.values();
-    let others = others.filter(|node| node.state != NodeState::Removed && node.id != local_id);
-    let pending = join_all(others.map(|node| fetch(context, &caller, node.id)));
-    let mut nodes: Vec<v1::NodeActivity> = pending.await.into_iter().flatten().collect();
-    nodes.push(collect_local(context));
-    nodes.sort_by_key(|activity| activity.node.parse::<NodeId>().ok());
-    nodes
+pub fn collect_all<'a>(context: &'a Context, caller: &'a Caller) -> BoxFuture<'a, Vec<v1::NodeActivity>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        let local_id = context.groups.node();
+        let caller = caller.clone().with_deadline(Instant::now() + REPORT_TIMEOUT);
+        let others = catalog.nodes.values();
+        let others = others.filter(|node| node.state != NodeState::Removed && node.id != local_id);
+        let pending = join_all(others.map(|node| fetch(context, &caller, node.id)));
+        let mut nodes: Vec<v1::NodeActivity> = pending.await.into_iter().flatten().collect();
+        nodes.push(collect_local(context));
+        nodes.sort_by_key(|activity| activity.node.parse::<NodeId>().ok());
+        nodes
+    })
 }
 
 async fn fetch(context: &Context, caller: &Caller, node: NodeId) -> Option<v1::NodeActivity> {

@@ -14,6 +14,7 @@ use covey_state::output::CommandOutput;
 use covey_state::topology::NodeSpec;
 use covey_state::topology::{Cluster, Node, NodeState, Placement};
 use covey_state::{Command, GroupId, NodeId};
+use futures::future::BoxFuture;
 use uuid::Uuid;
 
 use super::removal;
@@ -25,50 +26,55 @@ pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const REGISTER_PART: u32 = 0;
 
 /// The cluster status, based on a linearizable read of the catalog.
-pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterStatus, Failure> {
-    let catalog = fresh_catalog(context, caller).await?;
-    let cluster = require_cluster(&catalog)?;
-    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
-    // A joining node may take a second to respond. Groups may have been assigned to it meanwhile, but not moved yet.
-    let catalog = fresh_catalog(context, caller).await?;
-    let leaders = reports.leaders();
-    let leaderless = catalog
-        .placements
-        .keys()
-        .filter(|group| !leaders.contains_key(*group))
-        .count();
-    let (members_wanted, members_in_place) = reports.progress(&catalog.placements);
-    // Clients wait for this count to reach 0, so it includes groups whose members no leader confirms.
-    let moving = catalog
-        .placements
-        .iter()
-        .filter(|(group, placement)| {
-            let is_outdated = **group == GroupId::CONTROL && !has_all_nodes(&catalog, placement);
-            is_outdated
-                || leaders
-                    .get(*group)
-                    .is_none_or(|leader| !is_settled(leader, placement))
+pub fn status<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+) -> BoxFuture<'a, Result<v1::ClusterStatus, Failure>> {
+    Box::pin(async move {
+        let catalog = fresh_catalog(context, caller).await?;
+        let cluster = require_cluster(&catalog)?;
+        let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
+        // A joining node may take a second to respond. Groups may have been assigned to it meanwhile, but not moved yet.
+        let catalog = fresh_catalog(context, caller).await?;
+        let leaders = reports.leaders();
+        let leaderless = catalog
+            .placements
+            .keys()
+            .filter(|group| !leaders.contains_key(*group))
+            .count();
+        let (members_wanted, members_in_place) = reports.progress(&catalog.placements);
+        // Clients wait for this count to reach 0, so it includes groups whose members no leader confirms.
+        let moving = catalog
+            .placements
+            .iter()
+            .filter(|(group, placement)| {
+                let is_outdated = **group == GroupId::CONTROL && !has_all_nodes(&catalog, placement);
+                is_outdated
+                    || leaders
+                        .get(*group)
+                        .is_none_or(|leader| !is_settled(leader, placement))
+            })
+            .count();
+        Ok(v1::ClusterStatus {
+            id: Uuid::from_u128(cluster.id).to_string(),
+            name: cluster.name.clone(),
+            groups: catalog.placements.len().saturating_sub(1) as u64,
+            group_ids: catalog.placements.keys().map(|group| group.get()).collect(),
+            groups_splitting: catalog.slots.pending.len() as u64,
+            replication_factor: cluster.replication_factor,
+            version: cluster.version.get(),
+            nodes: catalog
+                .nodes
+                .values()
+                .map(|node| reports.describe(node))
+                .collect(),
+            groups_moving: moving as u64,
+            groups_without_leader: leaderless as u64,
+            members_wanted,
+            members_in_place,
+            artifacts: Some(reports.artifacts()),
+            encrypted_at_rest: context.config.key.is_some(),
         })
-        .count();
-    Ok(v1::ClusterStatus {
-        id: Uuid::from_u128(cluster.id).to_string(),
-        name: cluster.name.clone(),
-        groups: catalog.placements.len().saturating_sub(1) as u64,
-        group_ids: catalog.placements.keys().map(|group| group.get()).collect(),
-        groups_splitting: catalog.slots.pending.len() as u64,
-        replication_factor: cluster.replication_factor,
-        version: cluster.version.get(),
-        nodes: catalog
-            .nodes
-            .values()
-            .map(|node| reports.describe(node))
-            .collect(),
-        groups_moving: moving as u64,
-        groups_without_leader: leaderless as u64,
-        members_wanted,
-        members_in_place,
-        artifacts: Some(reports.artifacts()),
-        encrypted_at_rest: context.config.key.is_some(),
     })
 }
 

@@ -28,6 +28,7 @@ use covey_state::erasure::files;
 use covey_state::split::ShardState;
 use covey_state::{Digest, GroupId, Key, StateReader as _};
 use covey_storage::{GroupState, GroupView, SnapshotFile, StateDb};
+use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -53,27 +54,33 @@ type Parts = ReceiverStream<Result<v1::BackupPart, Status>>;
 type Sender = mpsc::Sender<Result<v1::BackupPart, Status>>;
 
 /// Exports a group from this node, or else from the nearest one that has it.
-pub async fn export_group(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
-    wait_until_placed(context, caller, group).await?;
-    let mut last_error = match export_local_group(context, caller, group).await {
-        Err(failure) => failure,
-        exported => return exported,
-    };
-    for node in context.groups.nearest(group, Consistency::Linearizable) {
-        let request = caller.request(v1::BackupGroupRequest { group: group.get() });
-        let response = match context.peers.transfer_peer(node) {
-            Ok(mut peer) => peer.backup_group(request).await,
-            Err(failure) => {
-                last_error = failure;
-                continue;
-            }
+pub fn export_group<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    group: GroupId,
+) -> BoxFuture<'a, Result<Parts, Failure>> {
+    Box::pin(async move {
+        wait_until_placed(context, caller, group).await?;
+        let mut last_error = match export_local_group(context, caller, group).await {
+            Err(failure) => failure,
+            exported => return exported,
         };
-        match response {
-            Ok(reply) => return Ok(forward(reply.into_inner())),
-            Err(status) => last_error = Failure::from_peer(node, status),
+        for node in context.groups.nearest(group, Consistency::Linearizable) {
+            let request = caller.request(v1::BackupGroupRequest { group: group.get() });
+            let response = match context.peers.transfer_peer(node) {
+                Ok(mut peer) => peer.backup_group(request).await,
+                Err(failure) => {
+                    last_error = failure;
+                    continue;
+                }
+            };
+            match response {
+                Ok(reply) => return Ok(forward(reply.into_inner())),
+                Err(status) => last_error = Failure::from_peer(node, status),
+            }
         }
-    }
-    Err(last_error)
+        Err(last_error)
+    })
 }
 
 fn forward(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {

@@ -12,6 +12,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::peers::{Peers, peer_of};
 use covey_state::topology::Placement;
 use covey_state::{Command, GroupId, NodeId, Rejection};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::report::may_lead;
@@ -155,24 +156,26 @@ impl PeerCalls for NodeCalls {
 }
 
 /// Asks a node that may lead a group to remove another node's corrupt replica from it.
-pub async fn request_dismissal(
+pub fn request_dismissal(
     peers: &Peers,
     leader: NodeId,
     (group, node): (GroupId, NodeId),
     deadline: Instant,
-) -> Result<(), MembershipError> {
-    let caller = Caller::internal("repair").with_deadline(deadline);
-    let request = caller.request(node_v1::DismissRequest {
-        group: group.get(),
-        node: node.to_string(),
-    });
-    let mut peer = peers.node_peer(leader).map_err(|failure| to_obstacle(&failure))?;
-    let result = timeout_at(deadline, peer.dismiss(request)).await;
-    let result =
-        result.map_err(|_| MembershipError::Unavailable(format!("a response from node {leader}")))?;
-    result
-        .map(drop)
-        .map_err(|status| to_obstacle(&Failure::from_peer(leader, status)))
+) -> BoxFuture<'_, Result<(), MembershipError>> {
+    Box::pin(async move {
+        let caller = Caller::internal("repair").with_deadline(deadline);
+        let request = caller.request(node_v1::DismissRequest {
+            group: group.get(),
+            node: node.to_string(),
+        });
+        let mut peer = peers.node_peer(leader).map_err(|failure| to_obstacle(&failure))?;
+        let result = timeout_at(deadline, peer.dismiss(request)).await;
+        let result =
+            result.map_err(|_| MembershipError::Unavailable(format!("a response from node {leader}")))?;
+        result
+            .map(drop)
+            .map_err(|status| to_obstacle(&Failure::from_peer(leader, status)))
+    })
 }
 
 pub(crate) fn to_obstacle(failure: &Failure) -> MembershipError {

@@ -19,6 +19,7 @@ use covey_state::topology::NodeSpec;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
 use covey_tls::Subject;
+use futures::future::BoxFuture;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::{Code, Request, Status};
@@ -48,39 +49,41 @@ pub fn node_spec(config: &Config) -> NodeSpec {
 }
 
 /// Sends join requests with `token` to the comma-separated `addresses`, until a node admits this one or rejects it permanently.
-pub async fn join(
-    config: &Config,
-    data: &DataDir,
-    (addresses, token): (&str, Option<&str>),
-) -> anyhow::Result<Identity> {
-    let request = data.join_request()?;
-    let mut backoff = BACKOFF_INITIAL;
-    loop {
-        for address in split_addresses(addresses) {
-            match request_join(config, (address, token), request).await {
-                Ok(reply) => {
-                    return parse_identity(reply)
-                        .with_context(|| format!("{address} returned an invalid response"));
-                }
-                Err(status) if is_permanent(&status) => {
-                    bail!("{address} does not let this node join: {}", status.message());
-                }
-                Err(status) => {
-                    let hint = match config.tls {
-                        None if hangs_up(&status) => {
-                            "; if that node uses TLS, this one needs --tls-ca, --tls-cert and --tls-key"
-                        }
-                        _ => "",
-                    };
-                    let reason = format!("{}{hint}", status.message());
-                    tracing::warn!(address, reason, "cannot join yet; trying again");
+pub fn join<'a>(
+    config: &'a Config,
+    data: &'a DataDir,
+    (addresses, token): (&'a str, Option<&'a str>),
+) -> BoxFuture<'a, anyhow::Result<Identity>> {
+    Box::pin(async move {
+        let request = data.join_request()?;
+        let mut backoff = BACKOFF_INITIAL;
+        loop {
+            for address in split_addresses(addresses) {
+                match request_join(config, (address, token), request).await {
+                    Ok(reply) => {
+                        return parse_identity(reply)
+                            .with_context(|| format!("{address} returned an invalid response"));
+                    }
+                    Err(status) if is_permanent(&status) => {
+                        bail!("{address} does not let this node join: {}", status.message());
+                    }
+                    Err(status) => {
+                        let hint = match config.tls {
+                            None if hangs_up(&status) => {
+                                "; if that node uses TLS, this one needs --tls-ca, --tls-cert and --tls-key"
+                            }
+                            _ => "",
+                        };
+                        let reason = format!("{}{hint}", status.message());
+                        tracing::warn!(address, reason, "cannot join yet; trying again");
+                    }
                 }
             }
+            // sleep: no node could be reached, and no event signals when that changes.
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
-        // sleep: no node could be reached, and no event signals when that changes.
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
-    }
+    })
 }
 
 /// Splits a comma-separated list of addresses.
@@ -155,49 +158,58 @@ fn parse_identity(reply: v1::JoinReply) -> anyhow::Result<Identity> {
 }
 
 /// Saves the peer addresses, cluster version and authentication setting in the identity whenever they change.
-pub async fn persist_seeds(control: ControlWatch, data: Arc<DataDir>, mut identity: Identity) {
-    let mut changes = control.changes();
-    loop {
-        let is_caught_up = control.is_caught_up();
-        let catalog = Arc::clone(&changes.borrow_and_update());
-        let others = catalog
-            .nodes
-            .values()
-            .filter(|node| node.state != NodeState::Removed && node.id != identity.node_id);
-        let seeds: Vec<Peer> = others.map(peer_of).collect();
-        let (version, seeds_changed) = (catalog.version(), !seeds.is_empty() && seeds != identity.seeds);
-        // After a power failure or a rebuild, the copy may be from before authentication was enabled.
-        let was_on = identity.authentication && !is_caught_up;
-        let authentication = was_on || catalog.access.settings.authentication;
-        if seeds_changed || version > identity.cluster_version || authentication != identity.authentication {
-            identity.authentication = authentication;
-            let mut former = Vec::new();
-            if seeds_changed {
-                let is_current = |address: &String| seeds.iter().any(|seed| seed.peer_addr == *address);
-                let before = identity.seeds.iter().map(|seed| seed.peer_addr.clone());
-                former = before.filter(|address| !is_current(address)).collect();
-                identity.seeds = seeds;
-            }
-            identity.cluster_version = version.max(identity.cluster_version);
-            let (data, identity) = (Arc::clone(&data), identity.clone());
-            let store = move || match former.is_empty() {
-                true => data.store(&identity),
-                false => data
-                    .record_former_addresses(former)
-                    .and_then(|()| data.store(&identity)),
-            };
-            match spawn_blocking(store).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    tracing::warn!(reason = format!("{error:#}"), "cannot store the peer addresses")
+pub fn persist_seeds(
+    control: ControlWatch,
+    data: Arc<DataDir>,
+    mut identity: Identity,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut changes = control.changes();
+        loop {
+            let is_caught_up = control.is_caught_up();
+            let catalog = Arc::clone(&changes.borrow_and_update());
+            let others = catalog
+                .nodes
+                .values()
+                .filter(|node| node.state != NodeState::Removed && node.id != identity.node_id);
+            let seeds: Vec<Peer> = others.map(peer_of).collect();
+            let (version, seeds_changed) = (catalog.version(), !seeds.is_empty() && seeds != identity.seeds);
+            // After a power failure or a rebuild, the copy may be from before authentication was enabled.
+            let was_on = identity.authentication && !is_caught_up;
+            let authentication = was_on || catalog.access.settings.authentication;
+            if seeds_changed
+                || version > identity.cluster_version
+                || authentication != identity.authentication
+            {
+                identity.authentication = authentication;
+                let mut former = Vec::new();
+                if seeds_changed {
+                    let is_current = |address: &String| seeds.iter().any(|seed| seed.peer_addr == *address);
+                    let before = identity.seeds.iter().map(|seed| seed.peer_addr.clone());
+                    former = before.filter(|address| !is_current(address)).collect();
+                    identity.seeds = seeds;
                 }
-                Err(error) => tracing::error!(%error, "the task that stores the peer addresses failed"),
+                identity.cluster_version = version.max(identity.cluster_version);
+                let (data, identity) = (Arc::clone(&data), identity.clone());
+                let store = move || match former.is_empty() {
+                    true => data.store(&identity),
+                    false => data
+                        .record_former_addresses(former)
+                        .and_then(|()| data.store(&identity)),
+                };
+                match spawn_blocking(store).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => {
+                        tracing::warn!(reason = format!("{error:#}"), "cannot store the peer addresses")
+                    }
+                    Err(error) => tracing::error!(%error, "the task that stores the peer addresses failed"),
+                }
+            }
+            if changes.changed().await.is_err() {
+                return;
             }
         }
-        if changes.changed().await.is_err() {
-            return;
-        }
-    }
+    })
 }
 
 impl Membership {

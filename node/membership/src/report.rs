@@ -15,7 +15,7 @@ use covey_runtime::liveness::{HeartbeatRound, LivenessSnapshot};
 use covey_state::topology::{Node, NodeState, Placement};
 use covey_state::{GroupId, NodeId};
 use covey_tls::Identity;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
 use super::machine;
@@ -33,25 +33,32 @@ pub struct Reports {
 
 impl Reports {
     /// Queries all nodes in the catalog concurrently, omitting those that do not respond within `limit`.
-    pub async fn gather(context: &Context, caller: &Caller, catalog: &ControlState, limit: Duration) -> Self {
-        let local_id = context.groups.node();
-        let caller = caller.clone().with_deadline(Instant::now() + limit);
-        let others = catalog
-            .nodes
-            .values()
-            .filter(|node| node.state != NodeState::Removed && node.id != local_id);
-        let requests = others.map(|node| fetch_report(context, &caller, node.id, limit));
-        let mut reports = Self {
-            by_node: BTreeMap::from([(local_id, local_report(context))]),
-            observed: context.liveness.snapshot(),
-        };
-        for (node, mut reply) in join_all(requests).await.into_iter().flatten() {
-            reports.observed = reports
-                .observed
-                .or(reply.census.take().map(LivenessSnapshot::from_wire));
-            reports.by_node.insert(node, reply);
-        }
-        reports
+    pub fn gather<'a>(
+        context: &'a Context,
+        caller: &'a Caller,
+        catalog: &'a ControlState,
+        limit: Duration,
+    ) -> BoxFuture<'a, Self> {
+        Box::pin(async move {
+            let local_id = context.groups.node();
+            let caller = caller.clone().with_deadline(Instant::now() + limit);
+            let others = catalog
+                .nodes
+                .values()
+                .filter(|node| node.state != NodeState::Removed && node.id != local_id);
+            let requests = others.map(|node| fetch_report(context, &caller, node.id, limit));
+            let mut reports = Self {
+                by_node: BTreeMap::from([(local_id, local_report(context))]),
+                observed: context.liveness.snapshot(),
+            };
+            for (node, mut reply) in join_all(requests).await.into_iter().flatten() {
+                reports.observed = reports
+                    .observed
+                    .or(reply.census.take().map(LivenessSnapshot::from_wire));
+                reports.by_node.insert(node, reply);
+            }
+            reports
+        })
     }
 
     /// The input for liveness tracking.

@@ -14,6 +14,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -35,55 +36,59 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::Upgrade, F
 }
 
 /// Raises the cluster version to the newest one that this binary supports.
-pub async fn finalize(context: &Context, caller: &Caller) -> Result<v1::Upgrade, Failure> {
-    let deadline = Instant::now() + ANNOUNCEMENT_TIMEOUT.min(caller.remaining() / 2);
-    let is_announced = |catalog: &ControlState| find_outdated_node(catalog).is_none();
-    // After a timeout, the check below names the node.
-    let _ = context.control.wait_for(is_announced, deadline).await;
-    let catalog = fresh_catalog(context, caller).await?;
-    if catalog.version() >= ClusterVersion::CURRENT {
-        return Ok(describe(&catalog));
-    }
-    // The state machine makes the same check. But an old release could not even decode the log entry of the rejected command.
-    if let Some(behind) = find_outdated_node(&catalog) {
-        return Err(Failure::Rejected(Rejection::WrongState {
-            kind: "cluster version".to_owned(),
-            name: catalog.version().to_string(),
-            state: format!("the newest that {behind} supports"),
-            hint: "start the new release there, or remove the node; then finalize again".to_owned(),
-        }));
-    }
-    let groups = &context.groups;
-    groups
-        .propose_unique(caller, GroupId::CONTROL, Command::RaiseVersion)
-        .await?;
-    tracing::info!(version = %ClusterVersion::CURRENT, by = %caller.by, "raised the cluster version");
-    Ok(describe(&fresh_catalog(context, caller).await?))
+pub fn finalize<'a>(context: &'a Context, caller: &'a Caller) -> BoxFuture<'a, Result<v1::Upgrade, Failure>> {
+    Box::pin(async move {
+        let deadline = Instant::now() + ANNOUNCEMENT_TIMEOUT.min(caller.remaining() / 2);
+        let is_announced = |catalog: &ControlState| find_outdated_node(catalog).is_none();
+        // After a timeout, the check below names the node.
+        let _ = context.control.wait_for(is_announced, deadline).await;
+        let catalog = fresh_catalog(context, caller).await?;
+        if catalog.version() >= ClusterVersion::CURRENT {
+            return Ok(describe(&catalog));
+        }
+        // The state machine makes the same check. But an old release could not even decode the log entry of the rejected command.
+        if let Some(behind) = find_outdated_node(&catalog) {
+            return Err(Failure::Rejected(Rejection::WrongState {
+                kind: "cluster version".to_owned(),
+                name: catalog.version().to_string(),
+                state: format!("the newest that {behind} supports"),
+                hint: "start the new release there, or remove the node; then finalize again".to_owned(),
+            }));
+        }
+        let groups = &context.groups;
+        groups
+            .propose_unique(caller, GroupId::CONTROL, Command::RaiseVersion)
+            .await?;
+        tracing::info!(version = %ClusterVersion::CURRENT, by = %caller.by, "raised the cluster version");
+        Ok(describe(&fresh_catalog(context, caller).await?))
+    })
 }
 
 /// Finalizes upgrades automatically, on the leader of the control group, until `stop` is cancelled.
-pub async fn auto_finalize(context: Context, stop: CancellationToken) {
-    if !context.config.finalize_upgrades {
-        return stop.cancelled().await;
-    }
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = tick.tick() => {}
+pub fn auto_finalize(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if !context.config.finalize_upgrades {
+            return stop.cancelled().await;
         }
-        let catalog = context.control.current();
-        let is_due = catalog.cluster.is_some()
-            && catalog.version() < ClusterVersion::CURRENT
-            && find_outdated_node(&catalog).is_none();
-        if is_due && context.groups.leads(GroupId::CONTROL) {
-            // The next check tries again.
-            if let Err(failure) = finalize(&context, &Caller::internal("upgrade")).await {
-                tracing::warn!(%failure, "the upgrade is not finalized yet");
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = tick.tick() => {}
+            }
+            let catalog = context.control.current();
+            let is_due = catalog.cluster.is_some()
+                && catalog.version() < ClusterVersion::CURRENT
+                && find_outdated_node(&catalog).is_none();
+            if is_due && context.groups.leads(GroupId::CONTROL) {
+                // The next check tries again.
+                if let Err(failure) = finalize(&context, &Caller::internal("upgrade")).await {
+                    tracing::warn!(%failure, "the upgrade is not finalized yet");
+                }
             }
         }
-    }
+    })
 }
 
 /// A node that does not support the newest version, with its release; `None` if there is none.

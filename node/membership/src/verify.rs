@@ -17,6 +17,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::{GroupId, NodeId};
+use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -36,36 +37,38 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 pub type Replies = mpsc::Sender<Result<v1::VerifyGroupReply, tonic::Status>>;
 
 /// Compares the replicas of a group for an operator. Progress messages are dropped if the channel is full.
-pub async fn verify(
-    context: &Context,
-    caller: &Caller,
+pub fn verify<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
     request: v1::VerifyGroupRequest,
-    replies: &Replies,
-) -> Result<v1::VerifyGroupReply, Failure> {
-    let group = GroupId::new(request.group);
-    let catalog = context.control.current();
-    if !catalog.placements.contains_key(&group) {
-        return Err(Failure::not_found("group", group.to_string()));
-    }
-    let bytes_expected = context.groups.statedb().group(group).bytes_in_files();
-    let progress = |current: Progress| {
-        let reply = v1::VerifyGroupReply {
-            reply: Some(Reply::Progress(v1::VerifyProgress {
-                keys: current.keys,
-                bytes: current.bytes,
-                bytes_expected,
-            })),
+    replies: &'a Replies,
+) -> BoxFuture<'a, Result<v1::VerifyGroupReply, Failure>> {
+    Box::pin(async move {
+        let group = GroupId::new(request.group);
+        let catalog = context.control.current();
+        if !catalog.placements.contains_key(&group) {
+            return Err(Failure::not_found("group", group.to_string()));
+        }
+        let bytes_expected = context.groups.statedb().group(group).bytes_in_files();
+        let progress = |current: Progress| {
+            let reply = v1::VerifyGroupReply {
+                reply: Some(Reply::Progress(v1::VerifyProgress {
+                    keys: current.keys,
+                    bytes: current.bytes,
+                    bytes_expected,
+                })),
+            };
+            // An error means that the caller reads too slowly; this message is then dropped.
+            let _ = replies.try_send(Ok(reply));
         };
-        // An error means that the caller reads too slowly; this message is then dropped.
-        let _ = replies.try_send(Ok(reply));
-    };
-    let verification = compare(context, group, caller.deadline, progress).await?;
-    let artifacts = verify_artifacts(context, &verification).await?;
-    if request.repair {
-        rebuild_divergent(context, caller, &verification).await?;
-    }
-    Ok(v1::VerifyGroupReply {
-        reply: Some(Reply::Verdict(verdict(&verification, artifacts))),
+        let verification = compare(context, group, caller.deadline, progress).await?;
+        let artifacts = verify_artifacts(context, &verification).await?;
+        if request.repair {
+            rebuild_divergent(context, caller, &verification).await?;
+        }
+        Ok(v1::VerifyGroupReply {
+            reply: Some(Reply::Verdict(verdict(&verification, artifacts))),
+        })
     })
 }
 
@@ -86,32 +89,34 @@ async fn verify_artifacts(context: &Context, compared: &Verification) -> Result<
 }
 
 /// Compares each group that this node leads once per interval, sequentially, until the node stops.
-pub async fn run_periodic(context: Context, stop: CancellationToken) {
-    let period = context.config.verify_every;
-    if period.is_zero() {
-        return;
-    }
-    let mut due: BTreeMap<GroupId, Instant> = BTreeMap::new();
-    let mut ticks = interval(POLL_INTERVAL.min(period));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        let led = BTreeSet::from_iter(context.groups.host().led_groups());
-        due.retain(|group, _| led.contains(group));
-        for group in led {
-            let now = Instant::now();
-            let at = *due
-                .entry(group)
-                .or_insert_with(|| now + initial_delay(group, period));
-            if at > now {
-                continue;
-            }
-            due.insert(group, now + period);
-            let deadline = now + BACKGROUND_TIMEOUT;
-            if let Err(failure) = compare(&context, group, deadline, |_| ()).await {
-                tracing::warn!(%group, reason = chain(&failure), "the replicas of a group could not be compared");
+pub fn run_periodic(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let period = context.config.verify_every;
+        if period.is_zero() {
+            return;
+        }
+        let mut due: BTreeMap<GroupId, Instant> = BTreeMap::new();
+        let mut ticks = interval(POLL_INTERVAL.min(period));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            let led = BTreeSet::from_iter(context.groups.host().led_groups());
+            due.retain(|group, _| led.contains(group));
+            for group in led {
+                let now = Instant::now();
+                let at = *due
+                    .entry(group)
+                    .or_insert_with(|| now + initial_delay(group, period));
+                if at > now {
+                    continue;
+                }
+                due.insert(group, now + period);
+                let deadline = now + BACKGROUND_TIMEOUT;
+                if let Err(failure) = compare(&context, group, deadline, |_| ()).await {
+                    tracing::warn!(%group, reason = chain(&failure), "the replicas of a group could not be compared");
+                }
             }
         }
-    }
+    })
 }
 
 /// The time until a new leader compares the group for the first time.

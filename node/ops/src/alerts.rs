@@ -21,6 +21,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::alerting::{AlertCommand, AlertRule, AlertRuleState, CopyKind};
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Timestamp};
+use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use uuid::Uuid;
@@ -132,24 +133,26 @@ fn rule_states(records: Vec<(Key, Record)>) -> Vec<AlertRuleState> {
 }
 
 /// Evaluates the rules and notifies their receivers while this node leads the control group.
-pub async fn run_alerting(context: Context) {
-    let mut ticks = interval(EVALUATION_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut alert_loop = AlertLoop::new(context);
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {
-                if !alert_loop.context.groups.leads(GroupId::CONTROL) {
-                    alert_loop = AlertLoop::new(alert_loop.context);
-                } else if let Err(failure) = alert_loop.evaluate().await {
-                    tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
+pub fn run_alerting(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut ticks = interval(EVALUATION_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut alert_loop = AlertLoop::new(context);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {
+                    if !alert_loop.context.groups.leads(GroupId::CONTROL) {
+                        alert_loop = AlertLoop::new(alert_loop.context);
+                    } else if let Err(failure) = alert_loop.evaluate().await {
+                        tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
+                    }
+                }
+                Some(Ok((notification, outcome))) = alert_loop.deliveries.join_next() => {
+                    alert_loop.record_delivery(notification, outcome);
                 }
             }
-            Some(Ok((notification, outcome))) = alert_loop.deliveries.join_next() => {
-                alert_loop.record_delivery(notification, outcome);
-            }
         }
-    }
+    })
 }
 
 /// The state between evaluations.

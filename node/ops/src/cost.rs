@@ -26,7 +26,7 @@ use covey_state::topology::NodeState;
 use covey_state::usage::Usage;
 use covey_state::{Digest, GroupId, Key, NodeId, Record};
 use covey_storage::StateUsage;
-use futures::future::{join, join_all};
+use futures::future::{BoxFuture, join, join_all};
 use tokio::time::{Instant, timeout_at};
 
 use self::bill::{Bill, Files, is_reported};
@@ -40,26 +40,28 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(15);
 const SAMPLE_KEYS: usize = 500_000;
 
 /// The costs of the objects that a request may see, on all nodes.
-pub async fn cluster_costs(
-    context: &Context,
-    caller: &Caller,
-    visibility: &Visibility,
-) -> Result<v1::GetCostsReply, Failure> {
-    let (catalog, caller) = (context.control.current(), &caller.clone().for_listing());
-    let nodes = catalog.nodes.values();
-    let nodes = nodes.filter(|node| node.state != NodeState::Removed);
-    let queries = nodes.map(|node| query_node(context, caller, node.id));
-    let (reports, files) = join(join_all(queries), files(context, caller, visibility)).await;
-    let (files, now) = (files?, context.clock.now());
-    let stored = stored_usage(context, caller).await?;
-    let bill = Bill {
-        catalog: &catalog,
-        nodes: &reports,
-        stored: &stored,
-        now,
-        visibility,
-    };
-    Ok(bill.reply(&files))
+pub fn cluster_costs<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    visibility: &'a Visibility,
+) -> BoxFuture<'a, Result<v1::GetCostsReply, Failure>> {
+    Box::pin(async move {
+        let (catalog, caller) = (context.control.current(), &caller.clone().for_listing());
+        let nodes = catalog.nodes.values();
+        let nodes = nodes.filter(|node| node.state != NodeState::Removed);
+        let queries = nodes.map(|node| query_node(context, caller, node.id));
+        let (reports, files) = join(join_all(queries), files(context, caller, visibility)).await;
+        let (files, now) = (files?, context.clock.now());
+        let stored = stored_usage(context, caller).await?;
+        let bill = Bill {
+            catalog: &catalog,
+            nodes: &reports,
+            stored: &stored,
+            now,
+            visibility,
+        };
+        Ok(bill.reply(&files))
+    })
 }
 
 /// The stored usage of all views, and of the models in the groups that the request lists.

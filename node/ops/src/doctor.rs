@@ -26,6 +26,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 pub use diagnostics::{local_diagnostics, node_diagnostics};
@@ -70,32 +71,34 @@ pub enum ArtifactCounts {
 }
 
 /// All findings, most severe first.
-pub async fn examine(
-    context: &Context,
-    caller: &Caller,
+pub fn examine<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
     counts: ArtifactCounts,
-) -> Result<Vec<v1::Finding>, Failure> {
-    let catalog = fresh_catalog(context, caller).await?;
-    let is_local_state = caller.has_fallen_back();
-    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
-    let mut facts = Facts::from_reports(&catalog, &reports, context.clock.now());
-    // Without a quorum, a recount would wait for the lost nodes and could exceed the caller's deadline.
-    if counts == ArtifactCounts::Fresh
-        && !is_local_state
-        && let Ok(Ok(health)) =
-            timeout(RECOUNT_TIMEOUT, recount(context, &reports.unreachable(&catalog))).await
-    {
-        facts.artifacts = health;
-    }
-    let (node, degraded) = (context.groups.node(), context.groups.degraded());
-    let is_isolated = degraded.is_some_and(|it| it.is_isolated);
-    let local_state = is_local_state.then(|| quorum::examine(node, is_isolated));
-    Ok(local_state
-        .into_iter()
-        .chain(fence::examine(&catalog))
-        .chain(backups::examine(&catalog, context.clock.now()))
-        .chain(findings(&facts))
-        .collect())
+) -> BoxFuture<'a, Result<Vec<v1::Finding>, Failure>> {
+    Box::pin(async move {
+        let catalog = fresh_catalog(context, caller).await?;
+        let is_local_state = caller.has_fallen_back();
+        let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
+        let mut facts = Facts::from_reports(&catalog, &reports, context.clock.now());
+        // Without a quorum, a recount would wait for the lost nodes and could exceed the caller's deadline.
+        if counts == ArtifactCounts::Fresh
+            && !is_local_state
+            && let Ok(Ok(health)) =
+                timeout(RECOUNT_TIMEOUT, recount(context, &reports.unreachable(&catalog))).await
+        {
+            facts.artifacts = health;
+        }
+        let (node, degraded) = (context.groups.node(), context.groups.degraded());
+        let is_isolated = degraded.is_some_and(|it| it.is_isolated);
+        let local_state = is_local_state.then(|| quorum::examine(node, is_isolated));
+        Ok(local_state
+            .into_iter()
+            .chain(fence::examine(&catalog))
+            .chain(backups::examine(&catalog, context.clock.now()))
+            .chain(findings(&facts))
+            .collect())
+    })
 }
 
 async fn recount(context: &Context, unreachable: &BTreeSet<NodeId>) -> Result<v1::ArtifactHealth, Failure> {

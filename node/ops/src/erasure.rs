@@ -36,6 +36,7 @@ use covey_runtime::rows::TableRows;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::suppression::SuppressionLevel;
 use covey_state::{ClusterVersion, Rejection};
+use futures::future::BoxFuture;
 
 use lineage::Lineage;
 use report::Report;
@@ -88,31 +89,33 @@ struct Run<'a> {
 
 /// Erases the entities that have these join keys, one in each row: those of the caller's project, or of all if the request covers
 /// them. The report names an object of another project only if the caller may describe it.
-pub async fn erase(
-    ctx: &Context,
-    caller: &Caller,
-    entities: &TableRows,
+pub fn erase<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    entities: &'a TableRows,
     options: Options,
-    visibility: &Visibility,
-) -> Result<v1::EraseEntitiesReply, Failure> {
-    let project = authorized_project(caller, visibility, &ALTERED_KINDS)?;
-    // An erasure must search the home of every project.
-    let catalog = ctx.groups.sync_catalog(caller).await?;
-    check_cluster(catalog.version(), options)?;
-    let target = Target::resolve(&catalog, entities, project)
-        .map_err(|failure| ctx.control.adjust_not_found(failure))?;
-    let run = Run {
-        options,
-        visibility: Some(visibility),
-        ..Run::new(ctx, caller, &catalog, &target).await?
-    };
-    if options.dry_run || !run.is_v3() {
-        return erase_everywhere(&run).await;
-    }
-    let hashes = suppression::record(ctx, caller, &target.entities, SuppressionLevel::Sources).await?;
-    let reply = erase_everywhere(&run).await?;
-    suppression::complete(ctx, caller, &hashes).await?;
-    Ok(reply)
+    visibility: &'a Visibility,
+) -> BoxFuture<'a, Result<v1::EraseEntitiesReply, Failure>> {
+    Box::pin(async move {
+        let project = authorized_project(caller, visibility, &ALTERED_KINDS)?;
+        // An erasure must search the home of every project.
+        let catalog = ctx.groups.sync_catalog(caller).await?;
+        check_cluster(catalog.version(), options)?;
+        let target = Target::resolve(&catalog, entities, project)
+            .map_err(|failure| ctx.control.adjust_not_found(failure))?;
+        let run = Run {
+            options,
+            visibility: Some(visibility),
+            ..Run::new(ctx, caller, &catalog, &target).await?
+        };
+        if options.dry_run || !run.is_v3() {
+            return erase_everywhere(&run).await;
+        }
+        let hashes = suppression::record(ctx, caller, &target.entities, SuppressionLevel::Sources).await?;
+        let reply = erase_everywhere(&run).await?;
+        suppression::complete(ctx, caller, &hashes).await?;
+        Ok(reply)
+    })
 }
 
 /// The project of a request; `None` if it covers all, for which the caller must be allowed to alter these kinds cluster-wide.

@@ -18,6 +18,7 @@ use covey_runtime::group_client::same_kind;
 use covey_state::erasure::files;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record, Timestamp};
+use futures::future::BoxFuture;
 
 /// A chunk that is still unreferenced after this long is not about to be referenced.
 const REFERENCE_GRACE: Duration = Duration::from_secs(24 * 3_600);
@@ -31,20 +32,22 @@ type ChunkTimes = BTreeMap<Digest, SystemTime>;
 pub(crate) const PASSES_PER_GRACE: u32 = 24;
 
 /// Periodically removes unreferenced chunks. Runs as long as the node does.
-pub async fn run(ctx: Context) {
-    let grace = ctx.config.artifact_grace;
-    if grace.is_zero() {
-        return std::future::pending().await;
-    }
-    loop {
-        // sleep: a pass reads all records with files, so passes are rare.
-        tokio::time::sleep(grace / PASSES_PER_GRACE).await;
-        match remove_unreferenced(&ctx, grace).await {
-            Ok(0) => {}
-            Ok(chunks) => tracing::info!(chunks, "deleted unreferenced artifact chunks"),
-            Err(failure) => tracing::warn!(%failure, "garbage collection skipped; it will be retried"),
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let grace = ctx.config.artifact_grace;
+        if grace.is_zero() {
+            return std::future::pending().await;
         }
-    }
+        loop {
+            // sleep: a pass reads all records with files, so passes are rare.
+            tokio::time::sleep(grace / PASSES_PER_GRACE).await;
+            match remove_unreferenced(&ctx, grace).await {
+                Ok(0) => {}
+                Ok(chunks) => tracing::info!(chunks, "deleted unreferenced artifact chunks"),
+                Err(failure) => tracing::warn!(%failure, "garbage collection skipped; it will be retried"),
+            }
+        }
+    })
 }
 
 async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<usize, Failure> {

@@ -18,6 +18,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::erasure::files;
 use covey_state::{ClusterVersion, Digest, GroupId, NodeId, Record};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use crate::garbage::PASSES_PER_GRACE;
@@ -49,34 +50,36 @@ struct Trimmed {
 }
 
 /// Periodically deletes surplus chunks, and vacates the namespaces that exclude this node. Runs as long as the node does.
-pub async fn run(ctx: Context) {
-    let interval = match ctx.config.artifact_grace / PASSES_PER_GRACE {
-        interval if interval.is_zero() => INTERVAL_MAX,
-        interval => interval.min(INTERVAL_MAX),
-    };
-    let (mut changes, mut due) = (ctx.control.changes(), Instant::now() + interval);
-    loop {
-        let is_vacated = eviction::advance(&ctx).await.unwrap_or_else(|failure| {
-            tracing::debug!(%failure, "data of restricted namespaces not removed yet");
-            false
-        });
-        if !is_vacated {
-            // sleep: no event reports that a replica was deleted, or that other nodes have their copies.
-            tokio::time::sleep(EVICTION_RETRY).await;
-        } else if let Ok(Err(_)) = timeout_at(due, changes.changed()).await {
-            return std::future::pending().await;
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let interval = match ctx.config.artifact_grace / PASSES_PER_GRACE {
+            interval if interval.is_zero() => INTERVAL_MAX,
+            interval => interval.min(INTERVAL_MAX),
+        };
+        let (mut changes, mut due) = (ctx.control.changes(), Instant::now() + interval);
+        loop {
+            let is_vacated = eviction::advance(&ctx).await.unwrap_or_else(|failure| {
+                tracing::debug!(%failure, "data of restricted namespaces not removed yet");
+                false
+            });
+            if !is_vacated {
+                // sleep: no event reports that a replica was deleted, or that other nodes have their copies.
+                tokio::time::sleep(EVICTION_RETRY).await;
+            } else if let Ok(Err(_)) = timeout_at(due, changes.changed()).await {
+                return std::future::pending().await;
+            }
+            if Instant::now() < due {
+                continue;
+            }
+            // The interval is also the time for which an unused copy stays cached.
+            match trim(&ctx, Pass::Idle(interval)).await {
+                Ok(Trimmed { deleted: 0, .. }) => {}
+                Ok(trimmed) => tracing::debug!(chunks = trimmed.deleted, "deleted surplus artifact chunks"),
+                Err(failure) => tracing::debug!(%failure, "surplus artifact chunks not deleted"),
+            }
+            due = Instant::now() + interval;
         }
-        if Instant::now() < due {
-            continue;
-        }
-        // The interval is also the time for which an unused copy stays cached.
-        match trim(&ctx, Pass::Idle(interval)).await {
-            Ok(Trimmed { deleted: 0, .. }) => {}
-            Ok(trimmed) => tracing::debug!(chunks = trimmed.deleted, "deleted surplus artifact chunks"),
-            Err(failure) => tracing::debug!(%failure, "surplus artifact chunks not deleted"),
-        }
-        due = Instant::now() + interval;
-    }
+    })
 }
 
 /// Whether this node is outside a group's regions.

@@ -16,12 +16,13 @@ use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::lineage::TrainingLineage;
-use covey_state::plan::{check_name, check_object_name};
 use covey_state::registry::{
     Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec, component,
 };
+use covey_state::validation::{check_name, check_object_name};
 use covey_state::value::embedding;
 use covey_state::{ClusterVersion, Digest};
+use futures::future::BoxFuture;
 
 use crate::python;
 use crate::registry::{
@@ -134,66 +135,72 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
 }
 
 /// Checks a model, and returns the version to register.
-pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Result<VersionSpec, Failure> {
-    check_cluster(context)?;
-    // The groups validate names too, but would reject a bad alias only after the version is registered.
-    check_object_name(context.control.current().version(), "model", &import.model)?;
-    import
-        .alias
-        .iter()
-        .try_for_each(|alias| check_name("alias", alias))?;
-    check_uploaded(context, &import).await?;
-    let scorer = read_file(context, caller, &import.file).await?;
-    if scorer.is_python() && import.file.name != python::DESCRIPTION_FILE {
-        let reason = format!(
-            "`{}` describes a Python model, so it must be named `{}`",
-            import.file.name,
-            python::DESCRIPTION_FILE
-        );
-        return Err(Failure::invalid("file", reason));
-    }
-    check_format(context, &scorer, import.expected.is_some())?;
-    let signature = signature(&scorer, &component::expand(&import.inputs))?;
-    // A model file may number the columns of a matrix in the same way, although they are unrelated features.
-    let has_vectors = import.service.is_some() || !import.inputs.is_empty();
-    let mut spec = VersionSpec {
-        signature: signature.clone(),
-        service: import.service.clone(),
-        service_revision: import.service_revision,
-        ..VersionSpec::default()
-    };
-    bind_service(context, caller, &mut spec).await?;
-    record_masked(context, &import.masked_inputs, &mut spec)?;
-    let algorithm = scorer.algorithm().to_owned();
-    let classes = scorer.class_names().to_vec();
-    let mut scorer = start_scorer(context, caller, &import, scorer).await?;
-    let mut files = import.files;
-    if let Some(expected) = import.expected {
-        let name = format!("model file {} on {}", import.file.digest, expected.file.digest);
-        let verification;
-        (scorer, verification) = expected.verify(context, &name, scorer).await?;
-        // During an upgrade, the model is checked but the result cannot be stored.
-        if context.control.current().version() >= ClusterVersion::V3 {
-            spec.verification = Some(Box::new(verification));
-            files.push(expected.file);
+pub fn prepare<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    import: Import,
+) -> BoxFuture<'a, Result<VersionSpec, Failure>> {
+    Box::pin(async move {
+        check_cluster(context)?;
+        // The groups validate names too, but would reject a bad alias only after the version is registered.
+        check_object_name(context.control.current().version(), "model", &import.model)?;
+        import
+            .alias
+            .iter()
+            .try_for_each(|alias| check_name("alias", alias))?;
+        check_uploaded(context, &import).await?;
+        let scorer = read_file(context, caller, &import.file).await?;
+        if scorer.is_python() && import.file.name != python::DESCRIPTION_FILE {
+            let reason = format!(
+                "`{}` describes a Python model, so it must be named `{}`",
+                import.file.name,
+                python::DESCRIPTION_FILE
+            );
+            return Err(Failure::invalid("file", reason));
         }
-    }
-    scorer.mask(&signature, &import.masked_inputs);
-    let mut artifacts = vec![import.file];
-    if let Some(reference) = &import.reference {
-        let files = (artifacts[0].digest, reference);
-        let profile = profile(context, caller, (scorer, &signature, has_vectors), files).await?;
-        let store = context.artifacts.of(&import.model);
-        artifacts.push(store.store(PROFILE_FILE, profile).await?);
-    }
-    let profile = artifacts.get(1).map(|profile| profile.digest);
-    artifacts.extend(files);
-    Ok(VersionSpec {
-        profile,
-        artifacts,
-        algorithm,
-        classes,
-        ..spec
+        check_format(context, &scorer, import.expected.is_some())?;
+        let signature = signature(&scorer, &component::expand(&import.inputs))?;
+        // A model file may number the columns of a matrix in the same way, although they are unrelated features.
+        let has_vectors = import.service.is_some() || !import.inputs.is_empty();
+        let mut spec = VersionSpec {
+            signature: signature.clone(),
+            service: import.service.clone(),
+            service_revision: import.service_revision,
+            ..VersionSpec::default()
+        };
+        bind_service(context, caller, &mut spec).await?;
+        record_masked(context, &import.masked_inputs, &mut spec)?;
+        let algorithm = scorer.algorithm().to_owned();
+        let classes = scorer.class_names().to_vec();
+        let mut scorer = start_scorer(context, caller, &import, scorer).await?;
+        let mut files = import.files;
+        if let Some(expected) = import.expected {
+            let name = format!("model file {} on {}", import.file.digest, expected.file.digest);
+            let verification;
+            (scorer, verification) = expected.verify(context, &name, scorer).await?;
+            // During an upgrade, the model is checked but the result cannot be stored.
+            if context.control.current().version() >= ClusterVersion::V3 {
+                spec.verification = Some(Box::new(verification));
+                files.push(expected.file);
+            }
+        }
+        scorer.mask(&signature, &import.masked_inputs);
+        let mut artifacts = vec![import.file];
+        if let Some(reference) = &import.reference {
+            let files = (artifacts[0].digest, reference);
+            let profile = profile(context, caller, (scorer, &signature, has_vectors), files).await?;
+            let store = context.artifacts.of(&import.model);
+            artifacts.push(store.store(PROFILE_FILE, profile).await?);
+        }
+        let profile = artifacts.get(1).map(|profile| profile.digest);
+        artifacts.extend(files);
+        Ok(VersionSpec {
+            profile,
+            artifacts,
+            algorithm,
+            classes,
+            ..spec
+        })
     })
 }
 

@@ -22,6 +22,7 @@ use covey_runtime::error::Failure;
 use covey_state::output::CommandOutput;
 use covey_state::registry::{AliasMove, FeatureKind, Model, ModelVersion, SignatureField, VersionSpec};
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection, RequestId, Timestamp};
+use futures::future::BoxFuture;
 pub use load::{load, read as read_model};
 pub(crate) use pin::pin;
 pub use protection::{protect, publish_protection};
@@ -81,21 +82,23 @@ pub async fn model(context: &Context, caller: &Caller, name: &str) -> Result<Mod
 }
 
 /// Every model with its aliases.
-pub async fn models(
-    context: &Context,
-    caller: &Caller,
-) -> Result<Vec<(Model, BTreeMap<String, u64>)>, Failure> {
-    let from = Key::Model(String::new());
-    let records = context.groups.list(caller, from).await?;
-    let mut listed = Vec::new();
-    for (_, record) in records {
-        if let Record::Model(model) = record {
-            let aliases = aliases(context, caller, &model.name).await?;
-            listed.push((model, aliases));
+pub fn models<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+) -> BoxFuture<'a, Result<Vec<(Model, BTreeMap<String, u64>)>, Failure>> {
+    Box::pin(async move {
+        let from = Key::Model(String::new());
+        let records = context.groups.list(caller, from).await?;
+        let mut listed = Vec::new();
+        for (_, record) in records {
+            if let Record::Model(model) = record {
+                let aliases = aliases(context, caller, &model.name).await?;
+                listed.push((model, aliases));
+            }
         }
-    }
-    listed.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
-    Ok(listed)
+        listed.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+        Ok(listed)
+    })
 }
 
 /// The aliases of a model and the versions they point to.
@@ -132,44 +135,48 @@ pub async fn create_version(
 }
 
 /// Registers a version that the caller has checked.
-pub async fn register(
-    context: &Context,
-    caller: &Caller,
+pub fn register<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
     id: RequestId,
-    (model, spec): (&str, VersionSpec),
-) -> Result<ModelVersion, Failure> {
-    let group = context.groups.group_of_name(model);
-    let command = Command::CreateVersion {
-        model: model.to_owned(),
-        spec,
-    };
-    match context.groups.propose(caller, group, id, command).await?.response {
-        CommandOutput::Number(number) => version(context, caller, model, number).await,
-        other => Err(Failure::internal(
-            "registering a version",
-            format!("unexpected response {other:?}"),
-        )),
-    }
+    (model, spec): (&'a str, VersionSpec),
+) -> BoxFuture<'a, Result<ModelVersion, Failure>> {
+    Box::pin(async move {
+        let group = context.groups.group_of_name(model);
+        let command = Command::CreateVersion {
+            model: model.to_owned(),
+            spec,
+        };
+        match context.groups.propose(caller, group, id, command).await?.response {
+            CommandOutput::Number(number) => version(context, caller, model, number).await,
+            other => Err(Failure::internal(
+                "registering a version",
+                format!("unexpected response {other:?}"),
+            )),
+        }
+    })
 }
 
 /// A version by its number.
-pub async fn version(
-    context: &Context,
-    caller: &Caller,
-    model: &str,
+pub fn version<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    model: &'a str,
     number: u64,
-) -> Result<ModelVersion, Failure> {
-    match get(
-        context,
-        caller,
-        model,
-        Key::ModelVersion(model.to_owned(), number),
-    )
-    .await?
-    {
-        Some(Record::ModelVersion(version)) => Ok(*version),
-        _ => Err(Failure::not_found("model version", format!("{model}@{number}"))),
-    }
+) -> BoxFuture<'a, Result<ModelVersion, Failure>> {
+    Box::pin(async move {
+        match get(
+            context,
+            caller,
+            model,
+            Key::ModelVersion(model.to_owned(), number),
+        )
+        .await?
+        {
+            Some(Record::ModelVersion(version)) => Ok(*version),
+            _ => Err(Failure::not_found("model version", format!("{model}@{number}"))),
+        }
+    })
 }
 
 /// All versions of a model, oldest first.
@@ -184,23 +191,25 @@ pub async fn versions(context: &Context, caller: &Caller, model: &str) -> Result
 }
 
 /// The number of the version to which an alias points; `None` if the alias does not exist.
-pub async fn alias(
-    context: &Context,
-    caller: &Caller,
-    model: &str,
-    alias: &str,
-) -> Result<Option<u64>, Failure> {
-    match get(
-        context,
-        caller,
-        model,
-        Key::Alias(model.to_owned(), alias.to_owned()),
-    )
-    .await?
-    {
-        Some(Record::AliasMove(last)) => Ok(last.version),
-        _ => Ok(None),
-    }
+pub fn alias<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    model: &'a str,
+    alias: &'a str,
+) -> BoxFuture<'a, Result<Option<u64>, Failure>> {
+    Box::pin(async move {
+        match get(
+            context,
+            caller,
+            model,
+            Key::Alias(model.to_owned(), alias.to_owned()),
+        )
+        .await?
+        {
+            Some(Record::AliasMove(last)) => Ok(last.version),
+            _ => Ok(None),
+        }
+    })
 }
 
 /// The version to which an alias points.
@@ -249,51 +258,55 @@ pub async fn set_alias(context: &Context, caller: &Caller, change: AliasChange) 
 }
 
 /// Changes an alias with a given request id, so that a retry changes nothing.
-pub async fn set_alias_with_id(
-    context: &Context,
-    caller: &Caller,
+pub fn set_alias_with_id<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
     id: RequestId,
     change: AliasChange,
-) -> Result<(), Failure> {
-    protection::check_move(context, caller, &change).await?;
-    let group = context.groups.group_of_name(&change.model);
-    let AliasChange {
-        model,
-        alias,
-        version,
-        expected,
-        reason,
-    } = change;
-    let command = Command::SetAlias {
-        model,
-        alias,
-        version,
-        expected,
-        reason,
-    };
-    context
-        .groups
-        .propose(caller, group, id, command)
-        .await
-        .map(|_| ())
+) -> BoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        protection::check_move(context, caller, &change).await?;
+        let group = context.groups.group_of_name(&change.model);
+        let AliasChange {
+            model,
+            alias,
+            version,
+            expected,
+            reason,
+        } = change;
+        let command = Command::SetAlias {
+            model,
+            alias,
+            version,
+            expected,
+            reason,
+        };
+        context
+            .groups
+            .propose(caller, group, id, command)
+            .await
+            .map(|_| ())
+    })
 }
 
 /// All moves of an alias, oldest first.
-pub async fn alias_history(
-    context: &Context,
-    caller: &Caller,
-    model: &str,
-    alias: &str,
-) -> Result<Vec<AliasMove>, Failure> {
-    let from = Key::AliasMove(model.to_owned(), alias.to_owned(), 0);
-    let records = context.groups.list(caller, from).await?;
-    let moves = records
-        .into_iter()
-        .filter_map(|(key, record)| match (key, record) {
-            (Key::AliasMove(_, name, _), Record::AliasMove(moved)) if name == alias => Some(moved),
-            _ => None,
-        });
-    Ok(moves.collect())
+pub fn alias_history<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    model: &'a str,
+    alias: &'a str,
+) -> BoxFuture<'a, Result<Vec<AliasMove>, Failure>> {
+    Box::pin(async move {
+        let from = Key::AliasMove(model.to_owned(), alias.to_owned(), 0);
+        let records = context.groups.list(caller, from).await?;
+        let moves = records
+            .into_iter()
+            .filter_map(|(key, record)| match (key, record) {
+                (Key::AliasMove(_, name, _), Record::AliasMove(moved)) if name == alias => Some(moved),
+                _ => None,
+            });
+        Ok(moves.collect())
+    })
 }
 
 /// The move of an alias that determined its version at a given time; `None` if the alias did not exist then.

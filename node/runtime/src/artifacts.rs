@@ -29,6 +29,7 @@ use covey_state::topology::NodeState;
 use covey_state::{Digest, GroupId, NodeId};
 use covey_storage::ArtifactStore;
 use covey_storage::artifacts::CHUNK_BYTES;
+use futures::future::BoxFuture;
 use futures::stream::StreamExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -146,106 +147,123 @@ impl Artifacts {
     }
 
     /// Stores a file on the members of the group whose record will reference it.
-    pub async fn store_in(&self, group: GroupId, name: &str, bytes: Bytes) -> Result<Artifact, Failure> {
-        let mut upload = Upload::for_group(self.clone(), name, group);
-        upload.push(bytes).await?;
-        upload.finish().await
+    pub fn store_in<'a>(
+        &'a self,
+        group: GroupId,
+        name: &'a str,
+        bytes: Bytes,
+    ) -> BoxFuture<'a, Result<Artifact, Failure>> {
+        Box::pin(async move {
+            let mut upload = Upload::for_group(self.clone(), name, group);
+            upload.push(bytes).await?;
+            upload.finish().await
+        })
     }
 
     /// Reads a whole file and verifies it against its manifest.
-    pub async fn load(&self, artifact: &Artifact) -> Result<Bytes, Failure> {
-        check_size(artifact, ARTIFACT_BYTES_MAX)?;
-        let mut content = BytesMut::with_capacity(usize::try_from(artifact.bytes).unwrap_or(0));
-        let mut chunks = std::pin::pin!(self.chunks(artifact.chunks.clone()));
-        while let Some(chunk) = chunks.next().await {
-            let chunk = chunk?;
-            if chunk.len() > CHUNK_BYTES {
-                let reason = format!("a chunk has {} bytes, more than {CHUNK_BYTES}", chunk.len());
-                return Err(Failure::invalid("artifact.chunks", reason));
+    pub fn load<'a>(&'a self, artifact: &'a Artifact) -> BoxFuture<'a, Result<Bytes, Failure>> {
+        Box::pin(async move {
+            check_size(artifact, ARTIFACT_BYTES_MAX)?;
+            let mut content = BytesMut::with_capacity(usize::try_from(artifact.bytes).unwrap_or(0));
+            let mut chunks = std::pin::pin!(self.chunks(artifact.chunks.clone()));
+            while let Some(chunk) = chunks.next().await {
+                let chunk = chunk?;
+                if chunk.len() > CHUNK_BYTES {
+                    let reason = format!("a chunk has {} bytes, more than {CHUNK_BYTES}", chunk.len());
+                    return Err(Failure::invalid("artifact.chunks", reason));
+                }
+                content.extend_from_slice(&chunk);
             }
-            content.extend_from_slice(&chunk);
-        }
-        let found = Digest::of(&content);
-        if found == artifact.digest {
-            Ok(content.freeze())
-        } else {
-            Err(Failure::invalid(
-                "artifact.sha256",
-                format!("the chunks of `{}` hash to {found}", artifact.name),
-            ))
-        }
+            let found = Digest::of(&content);
+            if found == artifact.digest {
+                Ok(content.freeze())
+            } else {
+                Err(Failure::invalid(
+                    "artifact.sha256",
+                    format!("the chunks of `{}` hash to {found}", artifact.name),
+                ))
+            }
+        })
     }
 
     /// Reads a chunk from this node, or else fetches it from any node that has it and caches it if that is allowed.
-    pub async fn chunk(&self, digest: Digest) -> Result<Bytes, Failure> {
-        let confirms_absence =
-            |failure: &Failure| matches!(failure.code().0, Code::NotFound | Code::DataLoss);
-        let mut lost = match self.local(digest).await {
-            Ok(bytes) => return Ok(bytes),
-            Err(failure) => confirms_absence(&failure),
-        };
-        let first = *self.last_source.lock().unwrap_or_else(PoisonError::into_inner);
-        for node in placement::starting_at(first, &self.others()) {
-            match self.fetch(node, digest).await {
-                Ok(bytes) => {
-                    *self.last_source.lock().unwrap_or_else(PoisonError::into_inner) = node;
-                    if self.may_cache() {
-                        let (store, chunk) = (self.store.clone(), bytes.clone());
-                        blocking(move || store.cache(&chunk)).await?;
+    pub fn chunk(&self, digest: Digest) -> BoxFuture<'_, Result<Bytes, Failure>> {
+        Box::pin(async move {
+            let confirms_absence =
+                |failure: &Failure| matches!(failure.code().0, Code::NotFound | Code::DataLoss);
+            let mut lost = match self.local(digest).await {
+                Ok(bytes) => return Ok(bytes),
+                Err(failure) => confirms_absence(&failure),
+            };
+            let first = *self.last_source.lock().unwrap_or_else(PoisonError::into_inner);
+            for node in placement::starting_at(first, &self.others()) {
+                match self.fetch(node, digest).await {
+                    Ok(bytes) => {
+                        *self.last_source.lock().unwrap_or_else(PoisonError::into_inner) = node;
+                        if self.may_cache() {
+                            let (store, chunk) = (self.store.clone(), bytes.clone());
+                            blocking(move || store.cache(&chunk)).await?;
+                        }
+                        return Ok(bytes);
                     }
-                    return Ok(bytes);
-                }
-                Err(error) => {
-                    tracing::debug!(%node, %digest, %error, "artifact chunk not fetched from peer");
-                    lost &= confirms_absence(&error);
+                    Err(error) => {
+                        tracing::debug!(%node, %digest, %error, "artifact chunk not fetched from peer");
+                        lost &= confirms_absence(&error);
+                    }
                 }
             }
-        }
-        let cause = if lost {
-            MissingChunk::Lost
-        } else {
-            MissingChunk::Unreachable
-        };
-        Err(Failure::Unavailable {
-            what: format!("artifact chunk {digest}"),
-            source: Some(cause.into()),
+            let cause = if lost {
+                MissingChunk::Lost
+            } else {
+                MissingChunk::Unreachable
+            };
+            Err(Failure::Unavailable {
+                what: format!("artifact chunk {digest}"),
+                source: Some(cause.into()),
+            })
         })
     }
 
     /// Whether every chunk of a file exists on at least one reachable node.
-    pub async fn is_complete(&self, artifact: &Artifact) -> bool {
-        for digest in &artifact.chunks {
-            if !self.store.contains(*digest) && self.chunk(*digest).await.is_err() {
-                return false;
+    pub fn is_complete<'a>(&'a self, artifact: &'a Artifact) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            for digest in &artifact.chunks {
+                if !self.store.contains(*digest) && self.chunk(*digest).await.is_err() {
+                    return false;
+                }
             }
-        }
-        true
+            true
+        })
     }
 
     /// Reads a chunk from this node's store.
-    pub async fn local(&self, digest: Digest) -> Result<Bytes, Failure> {
-        let this = self.clone();
-        let read = move || {
-            this.renew(digest);
-            this.read_verified(digest)
-        };
-        match blocking(read).await {
-            Err(Failure::Storage(covey_storage::Error::ArtifactMissing { .. })) => {
-                Err(Failure::not_found("artifact chunk", digest.to_string()))
+    pub fn local(&self, digest: Digest) -> BoxFuture<'_, Result<Bytes, Failure>> {
+        Box::pin(async move {
+            let this = self.clone();
+            let read = move || {
+                this.renew(digest);
+                this.read_verified(digest)
+            };
+            match blocking(read).await {
+                Err(Failure::Storage(covey_storage::Error::ArtifactMissing { .. })) => {
+                    Err(Failure::not_found("artifact chunk", digest.to_string()))
+                }
+                read => read,
             }
-            read => read,
-        }
+        })
     }
 
     /// Stores a chunk on this node, durably, if its disk has space.
-    pub async fn put_local(&self, bytes: Bytes, kind: WriteKind) -> Result<Digest, Failure> {
-        self.disks.admit_file()?;
-        let store = self.store.clone();
-        let write = move || match kind {
-            WriteKind::Upload => store.put(&bytes),
-            WriteKind::Repair => store.cache(&bytes),
-        };
-        blocking(write).await
+    pub fn put_local(&self, bytes: Bytes, kind: WriteKind) -> BoxFuture<'_, Result<Digest, Failure>> {
+        Box::pin(async move {
+            self.disks.admit_file()?;
+            let store = self.store.clone();
+            let write = move || match kind {
+                WriteKind::Upload => store.put(&bytes),
+                WriteKind::Repair => store.cache(&bytes),
+            };
+            blocking(write).await
+        })
     }
 
     /// The subset of these chunks on this node, each with its last write time.
@@ -305,7 +323,7 @@ where
     T: Send + 'static,
     F: FnOnce() -> Result<T, covey_storage::Error> + Send + 'static,
 {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = crate::blocking::spawn(work).await;
     done.map_err(|error| Failure::internal("artifact store", error))?
         .map_err(Failure::from)
 }

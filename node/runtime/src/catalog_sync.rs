@@ -8,7 +8,7 @@ use std::time::Duration;
 use covey_proto::node::v1 as node_v1;
 use covey_state::topology::NodeState;
 use covey_state::{Command, GroupId, NodeId};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout_at};
 
 use crate::caller::Caller;
@@ -20,11 +20,17 @@ use crate::error::{Failure, chain};
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Proposes a command to the control group, and waits until every responsive node has applied it.
-pub async fn commit(context: &Context, caller: &Caller, command: Command) -> Result<(), Failure> {
-    let proposal = context.groups.propose_unique(caller, GroupId::CONTROL, command);
-    let index = proposal.await?.position.index;
-    let is_applied = |catalog: &ControlState| catalog.index >= index;
-    wait_for_propagation(context, caller, is_applied).await.map(drop)
+pub fn commit<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    command: Command,
+) -> BoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        let proposal = context.groups.propose_unique(caller, GroupId::CONTROL, command);
+        let index = proposal.await?.position.index;
+        let is_applied = |catalog: &ControlState| catalog.index >= index;
+        wait_for_propagation(context, caller, is_applied).await.map(drop)
+    })
 }
 
 /// Waits until this node's copy of the catalog satisfies `applied`, and every responsive peer has reached the same index.
@@ -34,15 +40,26 @@ pub async fn wait_for_propagation(
     applied: impl FnMut(&ControlState) -> bool,
 ) -> Result<Arc<ControlState>, Failure> {
     let snapshot = context.control.wait_for(applied, caller.deadline).await?;
-    let local = context.groups.node();
-    let others = snapshot
-        .nodes
-        .values()
-        .filter(|node| node.state != NodeState::Removed && node.id != local);
-    let peer_caller =
-        Caller::internal("catalog").with_deadline(caller.deadline.min(Instant::now() + PEER_TIMEOUT));
-    join_all(others.map(|node| wait_for_node(context, &peer_caller, node.id, snapshot.index))).await;
+    wait_for_peers(context, caller, &snapshot).await;
     Ok(snapshot)
+}
+
+/// Waits until every responsive peer has reached the index of `snapshot`.
+fn wait_for_peers<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    snapshot: &'a ControlState,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let local = context.groups.node();
+        let others = snapshot
+            .nodes
+            .values()
+            .filter(|node| node.state != NodeState::Removed && node.id != local);
+        let peer_caller =
+            Caller::internal("catalog").with_deadline(caller.deadline.min(Instant::now() + PEER_TIMEOUT));
+        join_all(others.map(|node| wait_for_node(context, &peer_caller, node.id, snapshot.index))).await;
+    })
 }
 
 /// Returns when the node has applied this entry of the control group's log, or after the time limit.

@@ -27,7 +27,7 @@ use covey_state::output::{CommandOutput, decode_outcome};
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, Timestamp, slot};
 use covey_storage::{GroupView, StateDb};
-use futures::future::{FutureExt as _, try_join_all};
+use futures::future::{BoxFuture, FutureExt as _, try_join_all};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -151,42 +151,44 @@ impl GroupClient {
     }
 
     /// Like [`Self::propose`], for a caller that may need the command again.
-    pub async fn submit(
-        &self,
-        caller: &Caller,
+    pub fn submit<'a>(
+        &'a self,
+        caller: &'a Caller,
         group: GroupId,
-        request: &mut Request,
-    ) -> Result<AppliedCommand, Failure> {
-        if let Some(name) = homes::created_object(&request.command) {
-            self.check_creation(caller, (group, name), &request.command)
-                .boxed()
-                .await?;
-        }
-        request.at = self.parts.clock.stamp().await?;
-        // Peers report their disk usage along with their clocks.
-        self.parts.disks.admit(&request.command, || self.members(group))?;
-        let files = request.command.files();
-        if !files.is_empty() {
-            self.replicate_files(caller, group, &files).boxed().await?;
-            // Backups cut the log by these timestamps, so the entry must not predate a long copy.
+        request: &'a mut Request,
+    ) -> BoxFuture<'a, Result<AppliedCommand, Failure>> {
+        Box::pin(async move {
+            if let Some(name) = homes::created_object(&request.command) {
+                self.check_creation(caller, (group, name), &request.command)
+                    .boxed()
+                    .await?;
+            }
             request.at = self.parts.clock.stamp().await?;
-        }
-        request.version = self.version_for(&request.command);
-        request.check_version()?;
-        request.replace_newer_objects();
-        let entry = Bytes::from(request.encode());
-        let id = format!("{:032x}", caller.request_id);
-        let _trace_guard = caller
-            .trace
-            .as_ref()
-            .map(|trace| trace.commit(group, self.leader(group)));
-        let committed = self
-            .parts
-            .host
-            .propose_for(id, group, entry, caller.deadline)
-            .await?;
-        decode_applied(group, &committed)
-            .map_err(|failure| caller.note_failure(failure, request.origin.as_ref()))
+            // Peers report their disk usage along with their clocks.
+            self.parts.disks.admit(&request.command, || self.members(group))?;
+            let files = request.command.files();
+            if !files.is_empty() {
+                self.replicate_files(caller, group, &files).boxed().await?;
+                // Backups cut the log by these timestamps, so the entry must not predate a long copy.
+                request.at = self.parts.clock.stamp().await?;
+            }
+            request.version = self.version_for(&request.command);
+            request.check_version()?;
+            request.replace_newer_objects();
+            let entry = Bytes::from(request.encode());
+            let id = format!("{:032x}", caller.request_id);
+            let _trace_guard = caller
+                .trace
+                .as_ref()
+                .map(|trace| trace.commit(group, self.leader(group)));
+            let committed = self
+                .parts
+                .host
+                .propose_for(id, group, entry, caller.deadline)
+                .await?;
+            decode_applied(group, &committed)
+                .map_err(|failure| caller.note_failure(failure, request.origin.as_ref()))
+        })
     }
 
     /// Copies files to a majority of the group's voters, and repeats that if the voters changed meanwhile.

@@ -3,6 +3,7 @@
 //! Every service crate depends on this one. Keep domain logic out of it.
 
 pub mod artifacts;
+pub mod blocking;
 pub mod byte_count;
 pub mod caller;
 pub mod catalog_sync;

@@ -7,6 +7,7 @@ use covey_state::ensemble::Ensemble;
 use covey_state::lineage::{Catalog, Provenance, TrainingLineage};
 use covey_state::registry::{ModelVersion, VersionId, VersionSpec};
 use covey_state::{ClusterVersion, Key, Record};
+use futures::future::BoxFuture;
 
 use crate::caller::Caller;
 use crate::context::Context;
@@ -43,80 +44,92 @@ pub async fn stored_manifest(
 }
 
 /// Adds the training lineage to a version that predates it, if its training set is in this cluster.
-pub async fn complete(context: &Context, caller: &Caller, spec: &mut VersionSpec) -> Result<(), Failure> {
-    let (Some((name, version)), None) = (&spec.lineage.dataset, &spec.lineage.training) else {
-        return Ok(());
-    };
-    let manifest = stored_manifest(context, caller, name, *version).await?;
-    if let Some(manifest) = manifest {
-        let provenance = Provenance::of_dataset(&manifest.spec, manifest.service_revision);
-        let training = TrainingLineage::new(&manifest, provenance, spec);
-        spec.lineage.training = Some(Box::new(training));
-    }
-    Ok(())
+pub fn complete<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    spec: &'a mut VersionSpec,
+) -> BoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        let (Some((name, version)), None) = (&spec.lineage.dataset, &spec.lineage.training) else {
+            return Ok(());
+        };
+        let manifest = stored_manifest(context, caller, name, *version).await?;
+        if let Some(manifest) = manifest {
+            let provenance = Provenance::of_dataset(&manifest.spec, manifest.service_revision);
+            let training = TrainingLineage::new(&manifest, provenance, spec);
+            spec.lineage.training = Some(Box::new(training));
+        }
+        Ok(())
+    })
 }
 
 /// The provenance of a training set, including that of the prediction log that its examples may come from.
-pub async fn of_dataset(
-    context: &Context,
-    caller: &Caller,
-    spec: &DatasetSpec,
+pub fn of_dataset<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    spec: &'a DatasetSpec,
     service_revision: Option<u64>,
-) -> Result<Provenance, Failure> {
-    let mut provenance = Provenance::of_dataset(spec, service_revision);
-    if let Spine::Served { deployment, .. } = &spec.spine {
-        provenance.merge(of_log(context, caller, deployment, None).await?);
-    }
-    Ok(provenance)
+) -> BoxFuture<'a, Result<Provenance, Failure>> {
+    Box::pin(async move {
+        let mut provenance = Provenance::of_dataset(spec, service_revision);
+        if let Spine::Served { deployment, .. } = &spec.spine {
+            provenance.merge(of_log(context, caller, deployment, None).await?);
+        }
+        Ok(provenance)
+    })
 }
 
 /// The provenance of a deployment's prediction log and drift results: that of every current and deleted version of every model that
 /// it has served. `logged` names a model that a record refers to, because former models are unknown before cluster version 3.
-pub async fn of_log(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-    logged: Option<&str>,
-) -> Result<Provenance, Failure> {
-    let catalog = context.control.current();
-    let (mut provenance, mut models) = catalog.lineage().deployment(deployment);
-    models.extend(logged.map(str::to_owned));
-    let spec = catalog.deployments.get(deployment).map(|record| &record.spec);
-    for model in &models {
-        let mut versions = of_model(context, caller, model).await?;
-        // The labels of a deployment are not those of its steps.
-        if spec.is_some_and(|spec| is_step(spec, model)) && logged != Some(model.as_str()) {
-            versions.labels.clear();
+pub fn of_log<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    deployment: &'a str,
+    logged: Option<&'a str>,
+) -> BoxFuture<'a, Result<Provenance, Failure>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        let (mut provenance, mut models) = catalog.lineage().deployment(deployment);
+        models.extend(logged.map(str::to_owned));
+        let spec = catalog.deployments.get(deployment).map(|record| &record.spec);
+        for model in &models {
+            let mut versions = of_model(context, caller, model).await?;
+            // The labels of a deployment are not those of its steps.
+            if spec.is_some_and(|spec| is_step(spec, model)) && logged != Some(model.as_str()) {
+                versions.labels.clear();
+            }
+            provenance.merge(versions);
         }
-        provenance.merge(versions);
-    }
-    Ok(match models.len() > 1 {
-        true => provenance.with_all_revisions(),
-        false => provenance,
+        Ok(match models.len() > 1 {
+            true => provenance.with_all_revisions(),
+            false => provenance,
+        })
     })
 }
 
 /// The provenance of a batch prediction with this primary version, shared or default service, and pinned deployment.
-pub async fn of_batch(
-    context: &Context,
-    caller: &Caller,
-    primary: &VersionId,
-    (service, deployment): (Option<&DefaultService>, Option<&Deployment>),
-) -> Result<Provenance, Failure> {
-    let mut provenance = of_version(context, caller, &primary.model, primary.number).await?;
-    let ensemble = deployment.and_then(|it| it.ensemble.as_ref());
-    let members = ensemble.map(Ensemble::members).unwrap_or_default();
-    for (_, member) in members {
-        if let Target::Version(number) = member.target {
-            provenance.merge(of_version(context, caller, &member.model, number).await?);
+pub fn of_batch<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    primary: &'a VersionId,
+    (service, deployment): (Option<&'a DefaultService>, Option<&'a Deployment>),
+) -> BoxFuture<'a, Result<Provenance, Failure>> {
+    Box::pin(async move {
+        let mut provenance = of_version(context, caller, &primary.model, primary.number).await?;
+        let ensemble = deployment.and_then(|it| it.ensemble.as_ref());
+        let members = ensemble.map(Ensemble::members).unwrap_or_default();
+        for (_, member) in members {
+            if let Target::Version(number) = member.target {
+                provenance.merge(of_version(context, caller, &member.model, number).await?);
+            }
         }
-    }
-    if let Some(service) = service {
-        provenance
-            .services
-            .insert((service.name.clone(), Some(service.revision)));
-    }
-    Ok(provenance)
+        if let Some(service) = service {
+            provenance
+                .services
+                .insert((service.name.clone(), Some(service.revision)));
+        }
+        Ok(provenance)
+    })
 }
 
 fn is_step(spec: &Deployment, model: &str) -> bool {

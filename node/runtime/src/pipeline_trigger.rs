@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use covey_state::output::CommandOutput;
 use covey_state::{Command, Digest, Timestamp};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::caller::Caller;
@@ -14,36 +15,38 @@ use crate::error::Failure;
 const PART_LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts a run and returns its number. Rejected while another run is open, and during the cooldown.
-pub async fn start(
-    context: &Context,
-    caller: &Caller,
-    name: &str,
+pub fn start<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    name: &'a str,
     as_of: Timestamp,
     trigger: String,
-) -> Result<u64, Failure> {
-    let catalog = context.control.current();
-    let pipeline = catalog
-        .pipelines
-        .get(name)
-        .ok_or_else(|| context.control.missing("pipeline", name))?
-        .clone();
-    let command = Command::StartPipeline {
-        pipeline,
-        trigger,
-        as_of,
-    };
-    let id = caller.request_part(0);
-    let response = context
-        .groups
-        .propose(caller, context.groups.group_of_name(name), id, command)
-        .await?;
-    match response.response {
-        CommandOutput::Number(number) => Ok(number),
-        other => Err(Failure::internal(
-            "starting a pipeline",
-            format!("unexpected response {other:?}"),
-        )),
-    }
+) -> BoxFuture<'a, Result<u64, Failure>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        let pipeline = catalog
+            .pipelines
+            .get(name)
+            .ok_or_else(|| context.control.missing("pipeline", name))?
+            .clone();
+        let command = Command::StartPipeline {
+            pipeline,
+            trigger,
+            as_of,
+        };
+        let id = caller.request_part(0);
+        let response = context
+            .groups
+            .propose(caller, context.groups.group_of_name(name), id, command)
+            .await?;
+        match response.response {
+            CommandOutput::Number(number) => Ok(number),
+            other => Err(Failure::internal(
+                "starting a pipeline",
+                format!("unexpected response {other:?}"),
+            )),
+        }
+    })
 }
 
 /// A caller for a driver, with a request id that is derived from the operation. So a repetition, even by another node, repeats

@@ -8,6 +8,7 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::revision::{ServiceRef, ServiceRevision};
 use covey_state::{ClusterVersion, Command, GroupId};
+use futures::future::BoxFuture;
 
 use crate::caller::Caller;
 use crate::catalog_sync::wait_for_propagation;
@@ -75,35 +76,37 @@ impl ControlState {
 }
 
 /// Returns a service's current definitions, once its views are active, and their revision. Before cluster version 3 there is none.
-pub async fn pin(
-    context: &Context,
-    caller: &Caller,
-    service: &str,
-) -> Result<(ServiceRevision, Option<u64>), Failure> {
-    let current = ServiceRef::current(service);
-    let is_installing =
-        |it: Cow<'_, ServiceRevision>| it.views.values().any(|view| view.phase == Phase::Installing);
-    // This repeats only if the definitions change meanwhile, and ends at the caller's deadline.
-    loop {
-        let is_ready = |catalog: &ControlState| !catalog.definitions(current).is_ok_and(is_installing);
-        let catalog = context.control.wait_for(is_ready, caller.deadline).await?;
-        let definitions = catalog
-            .definitions(current)
-            .map_err(|failure| context.control.adjust_not_found(failure))?;
-        let number = catalog.current_revision(service);
-        if number.is_some() || catalog.version() < ClusterVersion::V3 {
-            return Ok((definitions.into_owned(), number));
-        }
-        // A separate caller keeps the request IDs of a retry the same, whether or not it has to pin.
-        let internal = &Caller::internal("revisions").with_deadline(caller.deadline);
-        let command = Command::Lifecycle(LifecycleCommand::Pin(service.to_owned()));
-        let applied = context
-            .groups
-            .propose_unique(internal, GroupId::CONTROL, command)
+pub fn pin<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    service: &'a str,
+) -> BoxFuture<'a, Result<(ServiceRevision, Option<u64>), Failure>> {
+    Box::pin(async move {
+        let current = ServiceRef::current(service);
+        let is_installing =
+            |it: Cow<'_, ServiceRevision>| it.views.values().any(|view| view.phase == Phase::Installing);
+        // This repeats only if the definitions change meanwhile, and ends at the caller's deadline.
+        loop {
+            let is_ready = |catalog: &ControlState| !catalog.definitions(current).is_ok_and(is_installing);
+            let catalog = context.control.wait_for(is_ready, caller.deadline).await?;
+            let definitions = catalog
+                .definitions(current)
+                .map_err(|failure| context.control.adjust_not_found(failure))?;
+            let number = catalog.current_revision(service);
+            if number.is_some() || catalog.version() < ClusterVersion::V3 {
+                return Ok((definitions.into_owned(), number));
+            }
+            // A separate caller keeps the request IDs of a retry the same, whether or not it has to pin.
+            let internal = &Caller::internal("revisions").with_deadline(caller.deadline);
+            let command = Command::Lifecycle(LifecycleCommand::Pin(service.to_owned()));
+            let applied = context
+                .groups
+                .propose_unique(internal, GroupId::CONTROL, command)
+                .await?;
+            wait_for_propagation(context, internal, |catalog| {
+                catalog.index >= applied.position.index
+            })
             .await?;
-        wait_for_propagation(context, internal, |catalog| {
-            catalog.index >= applied.position.index
-        })
-        .await?;
-    }
+        }
+    })
 }

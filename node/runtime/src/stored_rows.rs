@@ -14,6 +14,7 @@ use covey_files::format_timestamp;
 use covey_state::project::{Project, qualify};
 use covey_state::usage::RowCount;
 use covey_state::{GroupId, Key, Record, Rejection, Timestamp};
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
 use tokio::time::Instant;
 
@@ -132,29 +133,31 @@ impl StoredRows {
 }
 
 /// The number of rows that the views of a project retain at `now`. The default project's rows are not counted.
-pub async fn project_rows(
-    groups: &GroupClient,
-    (catalog, project): (&ControlState, &str),
-    caller: &Caller,
+pub fn project_rows<'a>(
+    groups: &'a GroupClient,
+    (catalog, project): (&'a ControlState, &'a str),
+    caller: &'a Caller,
     (now, consistency): (Timestamp, Consistency),
-) -> Result<u64, Failure> {
-    let (prefix, mut rows) = (qualify(project, ""), 0_u64);
-    for (name, view) in catalog.views.range(prefix.clone()..) {
-        if !name.starts_with(&prefix) {
-            break;
+) -> BoxFuture<'a, Result<u64, Failure>> {
+    Box::pin(async move {
+        let (prefix, mut rows) = (qualify(project, ""), 0_u64);
+        for (name, view) in catalog.views.range(prefix.clone()..) {
+            if !name.starts_with(&prefix) {
+                break;
+            }
+            let mut holders = catalog.slots.groups(view.span);
+            holders.retain(|group| catalog.placements.get(group).is_some_and(|it| it.is_created()));
+            let counts: Vec<RowCount> = RowCount::of(view, now).collect();
+            for count in counts {
+                let from = count.first_key();
+                let records = groups
+                    .scan_groups(caller, &holders, (&from, same_named), consistency)
+                    .await?;
+                rows = rows.saturating_add(count.sum(&records));
+            }
         }
-        let mut holders = catalog.slots.groups(view.span);
-        holders.retain(|group| catalog.placements.get(group).is_some_and(|it| it.is_created()));
-        let counts: Vec<RowCount> = RowCount::of(view, now).collect();
-        for count in counts {
-            let from = count.first_key();
-            let records = groups
-                .scan_groups(caller, &holders, (&from, same_named), consistency)
-                .await?;
-            rows = rows.saturating_add(count.sum(&records));
-        }
-    }
-    Ok(rows)
+        Ok(rows)
+    })
 }
 
 impl RowTotal {

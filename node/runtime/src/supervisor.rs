@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -33,14 +34,16 @@ pub struct RootSupervisor {
 
 impl RootSupervisor {
     /// Starts the root actor, which has no children yet.
-    pub async fn start(node: covey_state::NodeId) -> Result<Self, Failure> {
-        let (root, _) = Actor::spawn(Some(format!("{node}/root")), Root, ())
-            .await
-            .map_err(|error| Failure::internal("starting the root supervisor", error))?;
-        Ok(Self {
-            root,
-            loops: Arc::default(),
-            stopping: CancellationToken::new(),
+    pub fn start(node: covey_state::NodeId) -> BoxFuture<'static, Result<Self, Failure>> {
+        Box::pin(async move {
+            let (root, _) = Actor::spawn(Some(format!("{node}/root")), Root, ())
+                .await
+                .map_err(|error| Failure::internal("starting the root supervisor", error))?;
+            Ok(Self {
+                root,
+                loops: Arc::default(),
+                stopping: CancellationToken::new(),
+            })
         })
     }
 
@@ -55,6 +58,10 @@ impl RootSupervisor {
         F: FnMut() -> L + Send + 'static,
         L: Future<Output = ()> + Send + 'static,
     {
+        self.run_boxed(name, Box::new(move || start().boxed()));
+    }
+
+    fn run_boxed(&self, name: &'static str, mut start: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>) {
         let stopping = self.stopping.clone();
         self.loops
             .lock()
@@ -81,19 +88,21 @@ impl RootSupervisor {
     }
 
     /// Stops the loops, then the actors.
-    pub async fn stop(&self) {
-        self.stopping.cancel();
-        let mut loops = std::mem::take(&mut *self.loops.lock().unwrap_or_else(PoisonError::into_inner));
-        if tokio::time::timeout(STOP_TIMEOUT, async { while loops.join_next().await.is_some() {} })
-            .await
-            .is_err()
-        {
-            tracing::warn!("background loops did not stop in time");
-        }
-        self.root
-            .stop_children_and_wait(Some("node shutdown".to_owned()), Some(STOP_TIMEOUT))
-            .await;
-        self.root.stop(Some("node shutdown".to_owned()));
+    pub fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.stopping.cancel();
+            let mut loops = std::mem::take(&mut *self.loops.lock().unwrap_or_else(PoisonError::into_inner));
+            if tokio::time::timeout(STOP_TIMEOUT, async { while loops.join_next().await.is_some() {} })
+                .await
+                .is_err()
+            {
+                tracing::warn!("background loops did not stop in time");
+            }
+            self.root
+                .stop_children_and_wait(Some("node shutdown".to_owned()), Some(STOP_TIMEOUT))
+                .await;
+            self.root.stop(Some("node shutdown".to_owned()));
+        })
     }
 }
 

@@ -72,7 +72,7 @@ use covey_state::approval::DeploymentChange;
 use covey_state::catalog::Removable;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::{Command, GroupId, NodeId};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use ractor::{ActorRef, call};
 use tokio::time::Instant;
 
@@ -96,21 +96,23 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 type Reports = BTreeMap<NodeId, Option<Vec<node_v1::DeploymentReplicas>>>;
 
 /// Starts the serving actors of this node. `tallies` counts the served rows.
-pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
-    let node = context.groups.node();
-    let reconciler = (context.clone(), ReplicaTable::new(tallies));
-    let flusher = reconciler.clone();
-    let starts = vec![
-        supervisor::actor_factory(reconciler_name(context), || reconciler::Reconciler, reconciler),
-        supervisor::actor_factory(
-            format!("{node}-replica-placement"),
-            || driver::Driver,
-            context.clone(),
-        ),
-        supervisor::actor_factory(format!("{node}-rollouts"), || rollout::Driver, context.clone()),
-        supervisor::actor_factory(format!("{node}-score-pairs"), || rollout::PairFlusher, flusher),
-    ];
-    supervisor::supervise(node, "serving", starts).await
+pub fn spawn(context: &Context, tallies: Tallies) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(async move {
+        let node = context.groups.node();
+        let reconciler = (context.clone(), ReplicaTable::new(tallies));
+        let flusher = reconciler.clone();
+        let starts = vec![
+            supervisor::actor_factory(reconciler_name(context), || reconciler::Reconciler, reconciler),
+            supervisor::actor_factory(
+                format!("{node}-replica-placement"),
+                || driver::Driver,
+                context.clone(),
+            ),
+            supervisor::actor_factory(format!("{node}-rollouts"), || rollout::Driver, context.clone()),
+            supervisor::actor_factory(format!("{node}-score-pairs"), || rollout::PairFlusher, flusher),
+        ];
+        supervisor::supervise(node, "serving", starts).await
+    })
 }
 
 /// Creates or changes a deployment.
@@ -169,37 +171,43 @@ pub async fn remove_monitor(
 }
 
 /// The deployment with this name, or all deployments, with the state of their replicas.
-pub async fn list(context: &Context, caller: &Caller, name: &str) -> Result<Vec<v1::Deployment>, Failure> {
-    let catalog = context.control.current();
-    let records = catalog
-        .deployments
-        .values()
-        .filter(|record| name.is_empty() || record.spec.name == name);
-    let records: Vec<DeploymentRecord> = records.cloned().collect();
-    if records.is_empty() && !name.is_empty() {
-        return Err(context.control.missing("deployment", name));
-    }
-    let reports = fetch_reports(context, caller, &records).await;
-    let mut deployments = Vec::with_capacity(records.len());
-    for record in records {
-        let rollout = rollout::status(context, &record, &reports).await;
-        let mut deployment = v1::Deployment {
-            rollout,
-            ..with_replicas(record.clone(), &reports)
-        };
-        if !name.is_empty() {
-            // The status is most needed when the model's group is unavailable.
-            let caller = caller
-                .clone()
-                .allowing_stale()
-                .with_deadline(caller.deadline.min(Instant::now() + REPORT_TIMEOUT));
-            deployment.signature = health::signature(context, &caller, &record, &deployment.replicas)
-                .await
-                .ok();
+pub fn list<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Vec<v1::Deployment>, Failure>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        let records = catalog
+            .deployments
+            .values()
+            .filter(|record| name.is_empty() || record.spec.name == name);
+        let records: Vec<DeploymentRecord> = records.cloned().collect();
+        if records.is_empty() && !name.is_empty() {
+            return Err(context.control.missing("deployment", name));
         }
-        deployments.push(deployment);
-    }
-    Ok(deployments)
+        let reports = fetch_reports(context, caller, &records).await;
+        let mut deployments = Vec::with_capacity(records.len());
+        for record in records {
+            let rollout = rollout::status(context, &record, &reports).await;
+            let mut deployment = v1::Deployment {
+                rollout,
+                ..with_replicas(record.clone(), &reports)
+            };
+            if !name.is_empty() {
+                // The status is most needed when the model's group is unavailable.
+                let caller = caller
+                    .clone()
+                    .allowing_stale()
+                    .with_deadline(caller.deadline.min(Instant::now() + REPORT_TIMEOUT));
+                deployment.signature = health::signature(context, &caller, &record, &deployment.replicas)
+                    .await
+                    .ok();
+            }
+            deployments.push(deployment);
+        }
+        Ok(deployments)
+    })
 }
 
 /// Predicts with a replica on any node. `replica_table` is this node's table.

@@ -15,6 +15,7 @@ use covey_state::Rejection;
 use covey_state::deployment::{DefaultService, Deployment, Target};
 use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::loaded::{self, LoadedVersion};
@@ -78,18 +79,20 @@ pub(super) async fn resolve(
 
 impl PinnedVersion {
     /// Loads a version, unless a deployment on this node serves it. `service` applies if the version has none.
-    pub async fn load(
-        context: &Context,
-        caller: &Caller,
-        id: &VersionId,
-        service: Option<&DefaultService>,
-    ) -> Result<Self, Failure> {
-        let version = registry::version(context, caller, &id.model, id.number).await?;
-        let version = default_service::bind(&context.control.current(), service, version)?;
-        if let Some(loaded) = super::replica_table(context).await?.version(&version) {
-            return Ok(Self(loaded, None));
-        }
-        Ok(Self(loaded::load(context, version).await?, None))
+    pub fn load<'a>(
+        context: &'a Context,
+        caller: &'a Caller,
+        id: &'a VersionId,
+        service: Option<&'a DefaultService>,
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
+        Box::pin(async move {
+            let version = registry::version(context, caller, &id.model, id.number).await?;
+            let version = default_service::bind(&context.control.current(), service, version)?;
+            if let Some(loaded) = super::replica_table(context).await?.version(&version) {
+                return Ok(Self(loaded, None));
+            }
+            Ok(Self(loaded::load(context, version).await?, None))
+        })
     }
 
     /// Adds a deployment's outputs to the predictions. Fails if they do not fit the version.

@@ -108,7 +108,7 @@ async fn reencrypt(context: Context, keyring: Keyring) {
 async fn count_older_key_bytes(context: &Context, keyring: &Keyring) {
     let stores = STORES.map(|store| context.config.store_path(store));
     let keyring = keyring.clone();
-    let measured = tokio::task::spawn_blocking(move || {
+    let measured = covey_runtime::blocking::spawn(move || {
         let stores = stores.iter().filter(|store| store.exists());
         stores
             .map(|store| keyring.old_key_bytes(store))
@@ -127,7 +127,7 @@ async fn rewrap(keyring: Keyring, keys: Vec<OperatorKey>) {
     };
     let present = key.id();
     let former = keyring.wrapped_by();
-    let wrapped = tokio::task::spawn_blocking(move || keyring.rotate(&key)).await;
+    let wrapped = covey_runtime::blocking::spawn(move || keyring.rotate(&key)).await;
     match wrapped {
         Ok(Ok(false)) => {}
         Ok(Ok(true)) => {

@@ -97,7 +97,7 @@ impl RunningNode {
             // There are no other clocks to compare with yet.
             clock.mark_compared();
         }
-        let machine = Arc::new(TimedMachine::new(clock.clone()));
+        let machine = Arc::new(TimedMachine::new(covey_plan::plan, clock.clone()));
         let host = start_host((&config, &metrics), &identity, &stores, machine).await?;
         if identity.founding.is_some() {
             bootstrap::create_groups(&host, &config, &identity).await?;
@@ -122,7 +122,7 @@ impl RunningNode {
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
         let (scheduling, mlflow_error) = (authorizer.clone(), covey_mlflow::error_response);
         let admission = AdmissionControl::new(context.clone(), membership.clone(), authorizer, mlflow_error);
-        let peer_routes = services::peer_routes(&context, &membership, admission.clone());
+        let peer_routes = covey_api::routes::peer(&context, &membership, admission.clone());
         listeners
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)
             .await;
@@ -216,7 +216,7 @@ impl NodeStores {
         let paths = ["raft", "state", "artifacts"].map(|part| config.store_path(part));
         let pool_sizes = PoolSizes::from_total(config.memory);
         let encryption = encryption.clone();
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = covey_runtime::blocking::spawn(move || {
             let [raft, state, artifacts] = paths;
             Ok::<_, covey_storage::Error>(Self {
                 raftdb: RaftDb::open(&raft, settings::log_config(&pool_sizes, &encryption))?,
@@ -292,6 +292,7 @@ fn build_context(
     Ok(Context::new(context::NodeComponents {
         groups,
         control,
+        plan_fn: covey_plan::plan,
         plans: PlanCache::default(),
         results: context::ResultCache::default(),
         vector_indexes: context::Extension::default(),

@@ -42,14 +42,14 @@ pub(crate) struct RecoveryReport {
 /// Reports the data in this node's directory without changing it.
 pub(crate) async fn inspect(config: &Config) -> anyhow::Result<RecoveryReport> {
     let (_data, stores, _) = open(config).await?;
-    tokio::task::spawn_blocking(move || inspect_stores(&stores)).await?
+    covey_runtime::blocking::spawn(move || inspect_stores(&stores)).await?
 }
 
 /// Creates a cluster from this node's data and returns the node's new identity.
 pub(crate) async fn recover(config: &Config, regions: RegionCheck) -> anyhow::Result<Identity> {
     let (data, stores, encryption) = open(config).await?;
     let config = config.clone();
-    let recovering = tokio::task::spawn_blocking(move || {
+    let recovering = covey_runtime::blocking::spawn(move || {
         let report = inspect_stores(&stores)?;
         if let Some(group) = report.missing.first() {
             bail!(
@@ -70,7 +70,8 @@ pub(crate) async fn recover(config: &Config, regions: RegionCheck) -> anyhow::Re
         let mut remaining: BTreeSet<GroupId> = report.groups.iter().map(|(found, _)| found.group).collect();
         let mut groups = BTreeSet::new();
         while let Some(group) = remaining.pop_first() {
-            salvage::catch_up((&stores.raftdb, &stores.statedb), group, &PlanMachine)?;
+            let machine = PlanMachine::new(covey_plan::plan);
+            salvage::catch_up((&stores.raftdb, &stores.statedb), group, &machine)?;
             remaining.extend(restore_splits::children(&stores, group)?);
             groups.insert(group);
         }

@@ -81,7 +81,7 @@ pub(crate) async fn restore(
     let encryption = encryption::unlock(config, &data).await?;
     let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
     let (settings, point) = (config.clone(), restore_point.clone());
-    let restored = tokio::task::spawn_blocking(move || {
+    let restored = covey_runtime::blocking::spawn(move || {
         let identity = restore_stores(&settings, &point, &stores, &encryption, regions)?;
         let notices = match erasures.follows_newer_backups {
             true => {
@@ -134,7 +134,7 @@ fn restore_stores(
     if let Some(at) = restore_point.at {
         let advance = |group: GroupId| {
             for page in restore_point.log(group.get()) {
-                if !replay(&stores.statedb.group(group), &page?.entries, at)? {
+                if !replay(covey_plan::plan, &stores.statedb.group(group), &page?.entries, at)? {
                     break;
                 }
             }

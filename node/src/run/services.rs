@@ -1,54 +1,17 @@
-//! A node's background services and the routes of its two ports.
+//! A node's background services and the routes of its client port.
 
-use covey_api::access::AccessApi;
-use covey_api::alerting::AlertingApi;
-use covey_api::cluster::ClusterApi;
-use covey_api::definitions::DefinitionsApi;
-use covey_api::features::FeaturesApi;
-use covey_api::flight::FlightApi;
-use covey_api::monitoring::MonitoringApi;
-use covey_api::node_peer::NodePeerApi;
-use covey_api::projects::ProjectsApi;
-use covey_api::registry::RegistryApi;
-use covey_api::serving::ServingApi;
-use covey_api::sources::SourcesApi;
-use covey_api::tracking::TrackingApi;
-use covey_api::training::TrainingApi;
 use covey_auth::{AuditBuffer, Authorizer, run_audit_flusher};
 use covey_drift::Tallies;
 use covey_http::{AdmissionControl, Health};
 use covey_inference::InferenceApi;
-use covey_membership::Membership;
 use covey_membership::{durability, upgrade, verify};
 use covey_ops::{alerts, erasure};
-use covey_proto::inference::grpc_inference_service_server::GrpcInferenceServiceServer;
-use covey_proto::v1::access_server::AccessServer;
-use covey_proto::v1::alerting_server::AlertingServer;
-use covey_proto::v1::audit_server::AuditServer;
-use covey_proto::v1::definitions_server::DefinitionsServer;
-use covey_proto::v1::monitoring_server::MonitoringServer;
-use covey_proto::v1::projects_server::ProjectsServer;
-use covey_proto::v1::registry_server::RegistryServer;
-use covey_proto::v1::serving_server::ServingServer;
-use covey_proto::v1::sources_server::SourcesServer;
-use covey_proto::v1::tracking_server::TrackingServer;
-use covey_proto::v1::training_server::TrainingServer;
 use covey_runtime::artifacts;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::peers::MESSAGE_BYTES_MAX;
 use covey_runtime::supervisor::RootSupervisor;
 use covey_training::pipelines;
 use tonic::service::Routes;
-
-/// Sets the common size limit for the messages of a service. A macro, because the generated types share no trait for it.
-macro_rules! sized {
-    ($service:expr) => {
-        $service
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-    };
-}
 
 /// Starts the background services.
 pub(super) async fn spawn(
@@ -154,49 +117,16 @@ fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
     });
 }
 
-/// The routes of the peer port: consensus, calls between nodes, and the service through which new nodes join.
-pub(super) fn peer_routes(context: &Context, membership: &Membership, gate: AdmissionControl) -> Routes {
-    let node_peer = NodePeerApi::server(context.clone(), membership.clone());
-    let cluster = ClusterApi::new(context.clone()).cluster();
-    let rpc_routes =
-        covey_http::with_admission(Routes::new(node_peer).add_service(cluster), gate.for_peers());
-    let consensus = Routes::new(context.groups.host().peer_service()).into_axum_router();
-    // Consensus streams have no caller and no deadline, so they bypass the request middleware (`api/front.rs`).
-    Routes::from(rpc_routes.into_axum_router().merge(consensus.reset_fallback()))
-}
-
 /// The routes of the client port, and its health service.
 pub(super) async fn public_routes(
     context: &Context,
     gate: AdmissionControl,
 ) -> anyhow::Result<(Health, Routes)> {
-    let cluster = ClusterApi::new(context.clone());
-    let inference = InferenceApi::new(context.clone());
-    let (health, health_service) = Health::serving().await;
-    let access = AccessApi::new(context.clone(), gate.authorizer().clone());
-    let services = Routes::new(health_service)
-        .add_service(AccessServer::new(access.clone()))
-        .add_service(AuditServer::new(access))
-        .add_service(cluster.cluster())
-        .add_service(cluster.admin())
-        .add_service(AlertingServer::new(AlertingApi::new(context.clone())))
-        .add_service(FeaturesApi::server(context.clone()))
-        .add_service(FlightApi::server(context.clone()))
-        .add_service(ProjectsServer::new(ProjectsApi::new(context.clone())))
-        .add_service(SourcesServer::new(SourcesApi::new(context.clone())))
-        .add_service(sized!(DefinitionsServer::new(DefinitionsApi::new(
-            context.clone()
-        ))))
-        .add_service(sized!(RegistryServer::new(RegistryApi::new(context.clone()))))
-        .add_service(sized!(TrainingServer::new(TrainingApi::new(context.clone()))))
-        .add_service(sized!(ServingServer::new(ServingApi::new(context.clone()))))
-        .add_service(sized!(MonitoringServer::new(MonitoringApi::new(context.clone()))))
-        .add_service(sized!(TrackingServer::new(TrackingApi::new(context.clone()))))
-        .add_service(sized!(GrpcInferenceServiceServer::new(inference.clone())));
-    let services = services
+    let (health, services) = Health::serving().await;
+    let services = covey_api::routes::add_public(services, context, gate.authorizer());
+    let services = InferenceApi::new(context.clone())
+        .add_to(services)
         .into_axum_router()
-        .merge(FeaturesApi::online_routes(context.clone()))
-        .merge(inference.routes())
         .merge(covey_mlflow::routes(context.clone()))
         .merge(covey_feast::routes(context.clone()));
     let services = Routes::from(services);

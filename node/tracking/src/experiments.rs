@@ -11,6 +11,7 @@ use covey_state::output::CommandOutput;
 use covey_state::slot::Span;
 use covey_state::tracking::{Experiment, ExperimentChange, RunPart, TrackingCommand};
 use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
+use futures::future::BoxFuture;
 
 use super::group;
 
@@ -18,26 +19,31 @@ use super::group;
 const KIND: &str = "experiment";
 
 /// All experiments by id, including deleted ones. `Default`, with id 0, always exists.
-pub async fn experiments(context: &Context, caller: &Caller) -> Result<Vec<Experiment>, Failure> {
-    let (from, fresh) = (Key::Experiment(0), Consistency::Linearizable);
-    let found = context
-        .groups
-        .scan_all(caller, GroupId::CONTROL, from, same_kind, fresh)
-        .await?;
-    let mut experiments: Vec<Experiment> = found
-        .into_iter()
-        .filter_map(|(_, record)| match record {
-            Record::Experiment(experiment) => Some(experiment),
-            _ => None,
-        })
-        .collect();
-    if experiments
-        .first()
-        .is_none_or(|first| first.id != Experiment::DEFAULT)
-    {
-        experiments.insert(0, default_experiment(context));
-    }
-    Ok(experiments)
+pub fn experiments<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+) -> BoxFuture<'a, Result<Vec<Experiment>, Failure>> {
+    Box::pin(async move {
+        let (from, fresh) = (Key::Experiment(0), Consistency::Linearizable);
+        let found = context
+            .groups
+            .scan_all(caller, GroupId::CONTROL, from, same_kind, fresh)
+            .await?;
+        let mut experiments: Vec<Experiment> = found
+            .into_iter()
+            .filter_map(|(_, record)| match record {
+                Record::Experiment(experiment) => Some(experiment),
+                _ => None,
+            })
+            .collect();
+        if experiments
+            .first()
+            .is_none_or(|first| first.id != Experiment::DEFAULT)
+        {
+            experiments.insert(0, default_experiment(context));
+        }
+        Ok(experiments)
+    })
 }
 
 /// The experiment with this number, deleted or not.
@@ -133,54 +139,58 @@ pub struct ExperimentOptions {
 }
 
 /// Creates an experiment. A name in use, even by a deleted experiment, is rejected with `Rejection::Exists`.
-pub async fn create_experiment(
-    context: &Context,
-    caller: &Caller,
-    name: &str,
+pub fn create_experiment<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    name: &'a str,
     ExperimentOptions {
         tags,
         artifact_location: files_at,
     }: ExperimentOptions,
-) -> Result<Experiment, Failure> {
-    let name = name.to_owned();
-    let command = Command::Track(TrackingCommand::CreateExperiment { name, tags, files_at });
-    let applied = context
-        .groups
-        .propose_unique(caller, GroupId::CONTROL, command)
-        .await?;
-    match applied.response {
-        CommandOutput::Number(id) => read_after(context, caller, id, applied.position.index).await,
-        other => Err(Failure::internal(
-            "creating an experiment",
-            format!("unexpected response {other:?}"),
-        )),
-    }
+) -> BoxFuture<'a, Result<Experiment, Failure>> {
+    Box::pin(async move {
+        let name = name.to_owned();
+        let command = Command::Track(TrackingCommand::CreateExperiment { name, tags, files_at });
+        let applied = context
+            .groups
+            .propose_unique(caller, GroupId::CONTROL, command)
+            .await?;
+        match applied.response {
+            CommandOutput::Number(id) => read_after(context, caller, id, applied.position.index).await,
+            other => Err(Failure::internal(
+                "creating an experiment",
+                format!("unexpected response {other:?}"),
+            )),
+        }
+    })
 }
 
 /// Renames an experiment, sets or removes a tag, deletes or restores it. Its runs are deleted and restored with it.
-pub async fn change_experiment(
-    context: &Context,
-    caller: &Caller,
+pub fn change_experiment<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
     id: u64,
     change: ExperimentChange,
-) -> Result<(), Failure> {
-    let caller = &super::audited::for_experiment(context, caller, id).await;
-    if let ExperimentChange::Rename(name) = &change {
-        let before = experiment(context, caller, id).await?.name;
-        if home(context, caller, &before).await? != home(context, caller, name).await? {
-            let reason =
-                format!("`{name}` belongs to a project in another namespace than the experiment's runs");
-            return Err(Failure::invalid("name", reason));
+) -> BoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        let caller = &super::audited::for_experiment(context, caller, id).await;
+        if let ExperimentChange::Rename(name) = &change {
+            let before = experiment(context, caller, id).await?.name;
+            if home(context, caller, &before).await? != home(context, caller, name).await? {
+                let reason =
+                    format!("`{name}` belongs to a project in another namespace than the experiment's runs");
+                return Err(Failure::invalid("name", reason));
+            }
         }
-    }
-    let command = Command::Track(TrackingCommand::ChangeExperiment(id, change));
-    let applied = context
-        .groups
-        .propose_unique(caller, GroupId::CONTROL, command)
-        .await?;
-    read_after(context, caller, id, applied.position.index)
-        .await
-        .map(drop)
+        let command = Command::Track(TrackingCommand::ChangeExperiment(id, change));
+        let applied = context
+            .groups
+            .propose_unique(caller, GroupId::CONTROL, command)
+            .await?;
+        read_after(context, caller, id, applied.position.index)
+            .await
+            .map(drop)
+    })
 }
 
 /// Reads the experiment once this node has applied `index`, so that later reads here see the change.

@@ -21,6 +21,7 @@ use covey_state::tracking::{
     Batch, Links, Run, RunChange, RunContent, RunKind, RunSpec, RunUpdate, TrackingCommand, content,
 };
 use covey_state::{Command, Digest, RequestId, StateReader};
+use futures::future::BoxFuture;
 
 pub use experiments::{
     ExperimentOptions, change_experiment, create_experiment, ensure_experiment, experiment, experiment_named,
@@ -54,22 +55,24 @@ fn short_id(digest: Digest, kind: RunKind) -> String {
 
 /// Creates a run or model in an active experiment. An existing run with this id is returned unchanged. Outside the namespace
 /// `default`, the id of the result has a suffix.
-pub async fn create_run(
-    context: &Context,
-    caller: &Caller,
+pub fn create_run<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
     mut spec: RunSpec,
-) -> Result<RunContent, Failure> {
-    let experiment = experiments::require_active(context, caller, spec.experiment).await?;
-    let home = experiments::home(context, caller, &experiment.name).await?;
-    spec.id = context.groups.run_id_in(home, &spec.id);
-    let (id, group) = (spec.id.clone(), context.groups.group_of_run(&spec.id));
-    let create = Command::Track(TrackingCommand::CreateRun(spec));
-    let audited = caller.for_object(Object::named(ObjectKind::Experiment, experiment.name));
-    let created = context.groups.propose_unique(&audited, group, create).await?;
-    let (run_id, written) = (id.clone(), Consistency::AtLeast(created.position.index));
-    let read = move |view: &dyn StateReader| content(view, &run_id);
-    let found = group::read_inline(context, caller, (group, written), read).await?;
-    found.ok_or_else(|| Failure::not_found("run", id))
+) -> BoxFuture<'a, Result<RunContent, Failure>> {
+    Box::pin(async move {
+        let experiment = experiments::require_active(context, caller, spec.experiment).await?;
+        let home = experiments::home(context, caller, &experiment.name).await?;
+        spec.id = context.groups.run_id_in(home, &spec.id);
+        let (id, group) = (spec.id.clone(), context.groups.group_of_run(&spec.id));
+        let create = Command::Track(TrackingCommand::CreateRun(spec));
+        let audited = caller.for_object(Object::named(ObjectKind::Experiment, experiment.name));
+        let created = context.groups.propose_unique(&audited, group, create).await?;
+        let (run_id, written) = (id.clone(), Consistency::AtLeast(created.position.index));
+        let read = move |view: &dyn StateReader| content(view, &run_id);
+        let found = group::read_inline(context, caller, (group, written), read).await?;
+        found.ok_or_else(|| Failure::not_found("run", id))
+    })
 }
 
 /// A run or a model with its parameters, tags, newest metrics, datasets and models. `deleted_at` is also set if its experiment is

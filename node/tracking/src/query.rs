@@ -9,7 +9,7 @@ use covey_state::tracking::{
     Lifecycle, PageMerger, Point, PointKey, RunContent, RunPart, RunSortKey, Search, content, find,
 };
 use covey_state::{GroupId, Key, Timestamp};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 
 use super::{experiments, group, token};
 
@@ -32,35 +32,37 @@ pub struct Page<T> {
 }
 
 /// A page of at most `limit` runs. `page_token` is from the previous page, or empty; a token from another search is rejected.
-pub async fn search(
-    context: &Context,
-    caller: &Caller,
-    search: &Search,
-    (limit, page_token): (usize, &str),
-) -> Result<Page<RunContent>, Failure> {
-    let after: Option<RunSortKey> = token::decode(search, page_token)?;
-    let deletions = experiments::deletion_times(context, caller, &search.experiments).await?;
-    let scope = scope(search, &deletions);
-    let limit = limit.clamp(1, PAGE_RUNS_MAX);
-    let (hits, has_more) = gather(context, caller, (search, scope), (after.as_ref(), limit)).await?;
-    let (mut items, mut bytes, mut last) = (Vec::new(), 0, None);
-    for chunk in hits.chunks(RUN_BATCH_SIZE) {
-        if bytes >= PAGE_BYTES {
-            break;
+pub fn search<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    search: &'a Search,
+    (limit, page_token): (usize, &'a str),
+) -> BoxFuture<'a, Result<Page<RunContent>, Failure>> {
+    Box::pin(async move {
+        let after: Option<RunSortKey> = token::decode(search, page_token)?;
+        let deletions = experiments::deletion_times(context, caller, &search.experiments).await?;
+        let scope = scope(search, &deletions);
+        let limit = limit.clamp(1, PAGE_RUNS_MAX);
+        let (hits, has_more) = gather(context, caller, (search, scope), (after.as_ref(), limit)).await?;
+        let (mut items, mut bytes, mut last) = (Vec::new(), 0, None);
+        for chunk in hits.chunks(RUN_BATCH_SIZE) {
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+            for mut run in read_runs(context, caller, chunk).await? {
+                let deleted = deletions.get(&run.run.experiment).copied().flatten();
+                run.run.deleted_at = run.run.deleted_at.or(deleted);
+                bytes += size(&run);
+                items.push(run);
+            }
+            last = chunk.last();
         }
-        for mut run in read_runs(context, caller, chunk).await? {
-            let deleted = deletions.get(&run.run.experiment).copied().flatten();
-            run.run.deleted_at = run.run.deleted_at.or(deleted);
-            bytes += size(&run);
-            items.push(run);
-        }
-        last = chunk.last();
-    }
-    let is_truncated = last != hits.last();
-    let next = last
-        .filter(|_| has_more || is_truncated)
-        .map(|last| token::encode(search, last));
-    Ok(Page { items, next })
+        let is_truncated = last != hits.last();
+        let next = last
+            .filter(|_| has_more || is_truncated)
+            .map(|last| token::encode(search, last));
+        Ok(Page { items, next })
+    })
 }
 
 /// The experiments to search, each with its lifecycle filter. All runs of a deleted experiment count as deleted.
@@ -150,27 +152,29 @@ fn size(run: &RunContent) -> usize {
 }
 
 /// A page of at most `limit` points of a metric, by time, step and value.
-pub async fn history(
-    context: &Context,
-    caller: &Caller,
-    (run, metric): (&str, &str),
-    (limit, page_token): (usize, &str),
-) -> Result<Page<Point>, Failure> {
-    let after: Option<PointKey> = token::decode(&(run, metric), page_token)?;
-    let limit = limit.clamp(1, PAGE_POINTS_MAX);
-    let (run_id, name) = (run.to_owned(), metric.to_owned());
-    let query = move |view: &dyn covey_state::StateReader| {
-        match view.get(&Key::Run(run_id.clone(), RunPart::Head))? {
-            // One extra point shows whether there is a next page.
-            Some(_) => covey_state::tracking::history(view, (&run_id, &name), after, limit + 1).map(Some),
-            None => Ok(None),
-        }
-    };
-    let found = group::read(context, caller, context.groups.group_of_run(run), query).await?;
-    let mut items = found.ok_or_else(|| Failure::not_found("run", run))?;
-    let has_more = items.len() > limit;
-    items.truncate(limit);
-    let last = items.last().filter(|_| has_more);
-    let next = last.map(|last| token::encode(&(run, metric), &last.key()));
-    Ok(Page { items, next })
+pub fn history<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    (run, metric): (&'a str, &'a str),
+    (limit, page_token): (usize, &'a str),
+) -> BoxFuture<'a, Result<Page<Point>, Failure>> {
+    Box::pin(async move {
+        let after: Option<PointKey> = token::decode(&(run, metric), page_token)?;
+        let limit = limit.clamp(1, PAGE_POINTS_MAX);
+        let (run_id, name) = (run.to_owned(), metric.to_owned());
+        let query = move |view: &dyn covey_state::StateReader| {
+            match view.get(&Key::Run(run_id.clone(), RunPart::Head))? {
+                // One extra point shows whether there is a next page.
+                Some(_) => covey_state::tracking::history(view, (&run_id, &name), after, limit + 1).map(Some),
+                None => Ok(None),
+            }
+        };
+        let found = group::read(context, caller, context.groups.group_of_run(run), query).await?;
+        let mut items = found.ok_or_else(|| Failure::not_found("run", run))?;
+        let has_more = items.len() > limit;
+        items.truncate(limit);
+        let last = items.last().filter(|_| has_more);
+        let next = last.map(|last| token::encode(&(run, metric), &last.key()));
+        Ok(Page { items, next })
+    })
 }

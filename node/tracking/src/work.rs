@@ -20,6 +20,7 @@ use covey_state::lineage::is_class_metric;
 use covey_state::project::qualify;
 use covey_state::tracking::SOFT_DELETE_RETENTION_MICROS;
 use covey_state::{ClusterVersion, GroupId, Key, Record, Rejection, Timestamp};
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use super::{ExperimentOptions, create_experiment, experiment_named};
@@ -31,22 +32,24 @@ pub const EXPERIMENT: &str = "Covey";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the runs up to date until `stop` is cancelled.
-pub async fn sync_runs(context: Context, stop: CancellationToken) {
-    let mut ticks = tokio::time::interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut led = LedGroups::new(context.groups.clone());
-    let mut cursors = BTreeMap::new();
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        // Older nodes do not support runs.
-        if context.control.current().version() < ClusterVersion::V2 {
-            continue;
-        }
-        for group in led.poll_changed() {
-            if let Err(error) = sync_group(&context, group, &mut cursors).await {
-                tracing::warn!(%group, error = chain(&error), "cannot record jobs as runs; retrying");
+pub fn sync_runs(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut led = LedGroups::new(context.groups.clone());
+        let mut cursors = BTreeMap::new();
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            // Older nodes do not support runs.
+            if context.control.current().version() < ClusterVersion::V2 {
+                continue;
+            }
+            for group in led.poll_changed() {
+                if let Err(error) = sync_group(&context, group, &mut cursors).await {
+                    tracing::warn!(%group, error = chain(&error), "cannot record jobs as runs; retrying");
+                }
             }
         }
-    }
+    })
 }
 
 /// Records a group's open jobs and pipeline runs, and those that have ended since the last poll.

@@ -24,7 +24,7 @@ use covey_state::custom_job::{Network, Program, is_claimable};
 use covey_state::job::{Job, JobSpec};
 use covey_state::project::{DEFAULT_PROJECT, qualify};
 use covey_state::{Command, Key, Record, Rejection};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::Claim;
@@ -202,20 +202,22 @@ fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
 }
 
 /// Claims and runs jobs one at a time, until the future is dropped.
-pub async fn run_jobs(context: Context) {
-    if !context.config.allow_job_commands && !context.config.allow_job_images {
-        return;
-    }
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !context.jobs.is_stopped() {
-        match claim_next(&context).await {
-            Ok(Some(claim)) => attempt::execute(claim).await,
-            Ok(None) => {}
-            Err(error) => tracing::debug!(error = chain(&error), "cannot claim a job; retrying"),
+pub fn run_jobs(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if !context.config.allow_job_commands && !context.config.allow_job_images {
+            return;
         }
-        ticks.tick().await;
-    }
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !context.jobs.is_stopped() {
+            match claim_next(&context).await {
+                Ok(Some(claim)) => attempt::execute(claim).await,
+                Ok(None) => {}
+                Err(error) => tracing::debug!(error = chain(&error), "cannot claim a job; retrying"),
+            }
+            ticks.tick().await;
+        }
+    })
 }
 
 /// Claims the oldest unclaimed job that this node can run, if any.

@@ -8,55 +8,58 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
+use futures::future::BoxFuture;
 
 use super::evaluate::{is_numeric, load, measure, span};
 use super::measurements::relevant;
 
 /// Evaluates the requested version on all rows of `dataset`, which the caller must be allowed to read.
-pub async fn evaluate_dataset(
-    context: &Context,
-    caller: &Caller,
-    request: &v1::EvaluateRequest,
-    dataset: &DatasetManifest,
-) -> Result<v1::Evaluation, Failure> {
-    let version = find_version(context, caller, request).await?;
-    check_definitions(&context.control.current(), &version, dataset)?;
-    let (in_sample, mut warnings) = compare_with_training_set(context, caller, &version, dataset).await?;
-    let signature = version.spec.signature.as_slice();
-    for input in &dataset.masked {
-        if signature.iter().any(|field| field.feature() == input.as_str()) {
-            let name = name(dataset);
-            warnings.push(format!(
-                "`{input}` is null in {name}, because its builder may not read this PII"
-            ));
+pub fn evaluate_dataset<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    request: &'a v1::EvaluateRequest,
+    dataset: &'a DatasetManifest,
+) -> BoxFuture<'a, Result<v1::Evaluation, Failure>> {
+    Box::pin(async move {
+        let version = find_version(context, caller, request).await?;
+        check_definitions(&context.control.current(), &version, dataset)?;
+        let (in_sample, mut warnings) = compare_with_training_set(context, caller, &version, dataset).await?;
+        let signature = version.spec.signature.as_slice();
+        for input in &dataset.masked {
+            if signature.iter().any(|field| field.feature() == input.as_str()) {
+                let name = name(dataset);
+                warnings.push(format!(
+                    "`{input}` is null in {name}, because its builder may not read this PII"
+                ));
+            }
         }
-    }
-    let scorer = load(context, &version, dataset).await?;
-    if !scorer.has_class_outputs() && !scorer.outputs().is_empty() {
-        let (model, outputs) = (&version.model, scorer.outputs().len());
-        let reason = format!("`{model}` predicts {outputs} values per row, but a dataset has one label");
-        return Err(Failure::invalid("model", reason));
-    }
-    let is_name =
-        |class: &String| class.parse::<f64>().is_err() && class.to_lowercase().parse::<bool>().is_err();
-    if let Some(label) = &dataset.spec.label
-        && scorer.class_names().iter().any(is_name)
-        && is_numeric(context, dataset, label).await?
-    {
-        let reason = format!(
-            "`{label}` holds numbers or booleans, but the model's classes have names; use those as labels"
-        );
-        return Err(Failure::invalid("dataset.label", reason));
-    }
-    let metrics = measure(context, (scorer, signature), dataset, 0..dataset.rows, None).await?;
-    Ok(v1::Evaluation {
-        model: version.model,
-        version: version.number,
-        dataset: dataset.spec.name.clone(),
-        dataset_version: dataset.version,
-        metrics: relevant(metrics, &name(dataset))?,
-        in_sample,
-        warnings,
+        let scorer = load(context, &version, dataset).await?;
+        if !scorer.has_class_outputs() && !scorer.outputs().is_empty() {
+            let (model, outputs) = (&version.model, scorer.outputs().len());
+            let reason = format!("`{model}` predicts {outputs} values per row, but a dataset has one label");
+            return Err(Failure::invalid("model", reason));
+        }
+        let is_name =
+            |class: &String| class.parse::<f64>().is_err() && class.to_lowercase().parse::<bool>().is_err();
+        if let Some(label) = &dataset.spec.label
+            && scorer.class_names().iter().any(is_name)
+            && is_numeric(context, dataset, label).await?
+        {
+            let reason = format!(
+                "`{label}` holds numbers or booleans, but the model's classes have names; use those as labels"
+            );
+            return Err(Failure::invalid("dataset.label", reason));
+        }
+        let metrics = measure(context, (scorer, signature), dataset, 0..dataset.rows, None).await?;
+        Ok(v1::Evaluation {
+            model: version.model,
+            version: version.number,
+            dataset: dataset.spec.name.clone(),
+            dataset_version: dataset.version,
+            metrics: relevant(metrics, &name(dataset))?,
+            in_sample,
+            warnings,
+        })
     })
 }
 

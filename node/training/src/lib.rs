@@ -44,6 +44,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::job::{Job, JobSpec};
 use covey_state::{Command, Key, Record, Rejection};
+use futures::future::BoxFuture;
 
 pub use claim::{Claim, unfinished};
 pub use evaluate::{column, time_column};
@@ -62,46 +63,53 @@ const MODEL_PART: u32 = 0;
 const JOB_PART: u32 = 1;
 
 /// Validates and submits a job. Submitting the same job again returns the existing one; another job with the same id is rejected.
-pub async fn submit(context: &Context, caller: &Caller, id: &str, mut spec: JobSpec) -> Result<Job, Failure> {
-    if let Ok(existing) = job(context, caller, id).await {
-        return same_job(existing, &spec);
-    }
-    let algorithm = settings::algorithm(&spec, context.control.current().version())?;
-    let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
-    let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
-    spec.dataset_version = dataset.version;
-    settings::check_dataset(&algorithm, &options::Options::of(&spec)?, &dataset)?;
-    if let Some(search) = &spec.search {
-        tuning::check(&spec, search, &dataset)?;
-    }
-    let features = columns::features(&context.control.current(), &dataset, &spec)
-        .map_err(|failure| context.control.adjust_not_found(failure))?;
-    algorithm
-        .check_constraints(&features)
-        .map_err(|error| Failure::invalid("parameters.monotone_constraints", error.to_string()))?;
-    settings::check_memory(context, &algorithm, (features.len(), &dataset))?;
-    registry::create_model_with_id(
-        context,
-        caller,
-        caller.request_part(MODEL_PART),
-        (&spec.model, ""),
-    )
-    .await?;
-    let requested = spec.clone();
-    let command = Command::SubmitJob {
-        id: id.to_owned(),
-        spec,
-    };
-    let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
-    match groups
-        .propose(caller, groups.group_of_name(id), part, command)
-        .await
-    {
-        // Another request has created a job with this id in the meantime, possibly the same one.
-        Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
-        Err(failure) => return Err(failure),
-    }
-    same_job(job(context, caller, id).await?, &requested)
+pub fn submit<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    id: &'a str,
+    mut spec: JobSpec,
+) -> BoxFuture<'a, Result<Job, Failure>> {
+    Box::pin(async move {
+        if let Ok(existing) = job(context, caller, id).await {
+            return same_job(existing, &spec);
+        }
+        let algorithm = settings::algorithm(&spec, context.control.current().version())?;
+        let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
+        let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
+        spec.dataset_version = dataset.version;
+        settings::check_dataset(&algorithm, &options::Options::of(&spec)?, &dataset)?;
+        if let Some(search) = &spec.search {
+            tuning::check(&spec, search, &dataset)?;
+        }
+        let features = columns::features(&context.control.current(), &dataset, &spec)
+            .map_err(|failure| context.control.adjust_not_found(failure))?;
+        algorithm
+            .check_constraints(&features)
+            .map_err(|error| Failure::invalid("parameters.monotone_constraints", error.to_string()))?;
+        settings::check_memory(context, &algorithm, (features.len(), &dataset))?;
+        registry::create_model_with_id(
+            context,
+            caller,
+            caller.request_part(MODEL_PART),
+            (&spec.model, ""),
+        )
+        .await?;
+        let requested = spec.clone();
+        let command = Command::SubmitJob {
+            id: id.to_owned(),
+            spec,
+        };
+        let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
+        match groups
+            .propose(caller, groups.group_of_name(id), part, command)
+            .await
+        {
+            // Another request has created a job with this id in the meantime, possibly the same one.
+            Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
+            Err(failure) => return Err(failure),
+        }
+        same_job(job(context, caller, id).await?, &requested)
+    })
 }
 
 /// The existing job, if it equals the requested one. A request for the newest training set matches whichever version was used.

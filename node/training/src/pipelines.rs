@@ -37,14 +37,16 @@ pub type PredictStep =
     Arc<dyn Fn(PipelineRun) -> BoxFuture<'static, Result<Option<Stage>, Failure>> + Send + Sync>;
 
 /// Starts the pipeline driver of this node.
-pub async fn spawn(context: &Context, predict: PredictStep) -> Result<(), Failure> {
-    let node = context.groups.node();
-    let driver = supervisor::actor_factory(
-        format!("{node}-pipelines"),
-        || driver::Driver,
-        (context.clone(), predict),
-    );
-    supervisor::supervise(node, "pipelines", vec![driver]).await
+pub fn spawn(context: &Context, predict: PredictStep) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(async move {
+        let node = context.groups.node();
+        let driver = supervisor::actor_factory(
+            format!("{node}-pipelines"),
+            || driver::Driver,
+            (context.clone(), predict),
+        );
+        supervisor::supervise(node, "pipelines", vec![driver]).await
+    })
 }
 
 /// Creates or changes a pipeline.

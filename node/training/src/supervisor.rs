@@ -10,6 +10,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::LedGroups;
 use covey_runtime::supervisor;
 use covey_state::Record;
+use futures::future::BoxFuture;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
 use super::claim::unfinished;
@@ -33,13 +34,15 @@ struct State {
 }
 
 /// Starts the worker and the supervisor of this node, and restarts them after failures.
-pub async fn spawn(context: &Context) -> Result<(), Failure> {
-    let node = context.groups.node();
-    let factories = vec![
-        supervisor::actor_factory(worker::name(context), || Worker, context.clone()),
-        supervisor::actor_factory(format!("{node}-training"), || Supervisor, context.clone()),
-    ];
-    supervisor::supervise(node, "training", factories).await
+pub fn spawn(context: &Context) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(async move {
+        let node = context.groups.node();
+        let factories = vec![
+            supervisor::actor_factory(worker::name(context), || Worker, context.clone()),
+            supervisor::actor_factory(format!("{node}-training"), || Supervisor, context.clone()),
+        ];
+        supervisor::supervise(node, "training", factories).await
+    })
 }
 
 impl Actor for Supervisor {

@@ -17,7 +17,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
 use covey_state::Digest;
 use covey_state::dataset::DatasetManifest;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
 
@@ -244,35 +244,37 @@ pub(super) fn name(context: &Context) -> String {
 
 /// Serves `NodePeer.Train` for a coordinator on any node. Dropping this future stops the computation, at once or soon
 /// after.
-pub async fn train(
+pub fn train(
     context: &Context,
     request: node_v1::TrainRequest,
-) -> Result<node_v1::TrainReply, Failure> {
-    let order: WorkerTask = postcard::from_bytes(&request.task)
-        .map_err(|error| Failure::invalid("task", format!("cannot be decoded: {error}")))?;
-    if matches!(order.task, Task::Local { .. }) {
-        let partial = context
-            .jobs
-            .unless_stopped(fit(context, &request.job, order))
-            .await?;
-        return Ok(node_v1::TrainReply {
-            partials: vec![partial],
+) -> BoxFuture<'_, Result<node_v1::TrainReply, Failure>> {
+    Box::pin(async move {
+        let order: WorkerTask = postcard::from_bytes(&request.task)
+            .map_err(|error| Failure::invalid("task", format!("cannot be decoded: {error}")))?;
+        if matches!(order.task, Task::Local { .. }) {
+            let partial = context
+                .jobs
+                .unless_stopped(fit(context, &request.job, order))
+                .await?;
+            return Ok(node_v1::TrainReply {
+                partials: vec![partial],
+            });
+        }
+        let frames = frames(context, &order).await?;
+        frames.fetch(&request.partitions).await?;
+        let cache = frames.round_cache(context, &order.task);
+        let task = context.compute.run(move || order.task.prepare()).await;
+        let task = Arc::new(task.map_err(training_error)?);
+        let partials = request.partitions.into_iter().map(|partition| {
+            let (frames, task, cache) = (Arc::clone(&frames), Arc::clone(&task), cache.clone());
+            context
+                .compute
+                .run(move || compute_partial(&task, (&frames, cache.as_ref()), partition))
         });
-    }
-    let frames = frames(context, &order).await?;
-    frames.fetch(&request.partitions).await?;
-    let cache = frames.round_cache(context, &order.task);
-    let task = context.compute.run(move || order.task.prepare()).await;
-    let task = Arc::new(task.map_err(training_error)?);
-    let partials = request.partitions.into_iter().map(|partition| {
-        let (frames, task, cache) = (Arc::clone(&frames), Arc::clone(&task), cache.clone());
-        context
-            .compute
-            .run(move || compute_partial(&task, (&frames, cache.as_ref()), partition))
-    });
-    // The results are in the order of the partitions.
-    let partials = try_join_all(partials).await?;
-    Ok(node_v1::TrainReply { partials })
+        // The results are in the order of the partitions.
+        let partials = try_join_all(partials).await?;
+        Ok(node_v1::TrainReply { partials })
+    })
 }
 
 /// The rows for a task.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use covey_tls::{Connector, Identity};
 use hyper_util::client::legacy::connect::HttpConnector;
+use tonic::codegen::BoxFuture;
 use tonic::codegen::http::HeaderValue;
 use tonic::transport::{Channel, Endpoint};
 
@@ -150,25 +151,27 @@ impl Builder {
     }
 
     /// Connects to the first endpoint that responds; connections to the others are opened when they are needed.
-    pub async fn connect(self) -> Result<Client, ConnectError> {
-        let endpoints = self.parsed()?;
-        let mut nodes: Vec<Channel> = endpoints
-            .iter()
-            .map(|endpoint| self.dial_lazily(endpoint))
-            .collect();
-        let mut failed = None;
-        for (index, endpoint) in endpoints.iter().enumerate() {
-            match self.dial(endpoint).await {
-                Ok(channel) => {
-                    nodes[index] = channel;
-                    return Ok(self.client(nodes, index));
+    pub fn connect(self) -> BoxFuture<Client, ConnectError> {
+        Box::pin(async move {
+            let endpoints = self.parsed()?;
+            let mut nodes: Vec<Channel> = endpoints
+                .iter()
+                .map(|endpoint| self.dial_lazily(endpoint))
+                .collect();
+            let mut failed = None;
+            for (index, endpoint) in endpoints.iter().enumerate() {
+                match self.dial(endpoint).await {
+                    Ok(channel) => {
+                        nodes[index] = channel;
+                        return Ok(self.client(nodes, index));
+                    }
+                    Err(source) => failed = Some((index, source)),
                 }
-                Err(source) => failed = Some((index, source)),
             }
-        }
-        let (index, source) = failed.expect("a builder has at least one endpoint");
-        let endpoint = self.endpoints[index].clone();
-        Err(ConnectError::Unreachable { endpoint, source })
+            let (index, source) = failed.expect("a builder has at least one endpoint");
+            let endpoint = self.endpoints[index].clone();
+            Err(ConnectError::Unreachable { endpoint, source })
+        })
     }
 
     /// Returns a client that connects with its first request. Must be called within a Tokio runtime.

@@ -5,6 +5,7 @@ mod device;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use openidconnect::core::{CoreClient, CoreJsonWebKeySet, CoreTokenResponse};
@@ -49,53 +50,57 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Rejected`] if the session has ended, so that the user must log in again.
-    pub async fn refresh(&self, refresh_token: &str) -> Result<Tokens, Error> {
-        let endpoint = self.token_endpoint().await?;
-        let client = self.library_client().set_token_uri(endpoint);
-        let presented = RefreshToken::new(refresh_token.to_owned());
-        let response = client
-            .exchange_refresh_token(&presented)
-            .request_async(&self.provider)
-            .await
-            .map_err(Error::from_request)?;
-        let mut tokens = self.tokens(&response)?;
-        tokens
-            .refresh_token
-            .get_or_insert_with(|| refresh_token.to_owned());
-        Ok(tokens)
+    pub fn refresh<'a>(&'a self, refresh_token: &'a str) -> BoxFuture<'a, Result<Tokens, Error>> {
+        Box::pin(async move {
+            let endpoint = self.token_endpoint().await?;
+            let client = self.library_client().set_token_uri(endpoint);
+            let presented = RefreshToken::new(refresh_token.to_owned());
+            let response = client
+                .exchange_refresh_token(&presented)
+                .request_async(&self.provider)
+                .await
+                .map_err(Error::from_request)?;
+            let mut tokens = self.tokens(&response)?;
+            tokens
+                .refresh_token
+                .get_or_insert_with(|| refresh_token.to_owned());
+            Ok(tokens)
+        })
     }
 
     /// Revokes a refresh token (RFC 7009). Returns `false` if the provider has no revocation endpoint.
     ///
     /// # Errors
     /// If the provider cannot be reached or rejects the request.
-    pub async fn revoke(&self, refresh_token: &str) -> Result<bool, Error> {
-        let metadata = self.provider.metadata().await?;
-        let Some(endpoint) = &metadata.revocation_endpoint else {
-            return Ok(false);
-        };
-        // The library's request does not allow a plain HTTP provider on loopback.
-        let form = Serializer::new(String::new())
-            .append_pair("token", refresh_token)
-            .append_pair("token_type_hint", "refresh_token")
-            .append_pair("client_id", &self.registration.client_id)
-            .finish();
-        let mut headers = HeaderMap::new();
-        headers.insert(
-            CONTENT_TYPE,
-            HeaderValue::from_static("application/x-www-form-urlencoded"),
-        );
-        let status = self
-            .provider
-            .post(endpoint, headers, form.into_bytes())
-            .await?
-            .status();
-        match status.is_success() {
-            true => Ok(true),
-            false => Err(Error::Rejected(format!(
-                "the revocation endpoint returned {status}"
-            ))),
-        }
+    pub fn revoke<'a>(&'a self, refresh_token: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let metadata = self.provider.metadata().await?;
+            let Some(endpoint) = &metadata.revocation_endpoint else {
+                return Ok(false);
+            };
+            // The library's request does not allow a plain HTTP provider on loopback.
+            let form = Serializer::new(String::new())
+                .append_pair("token", refresh_token)
+                .append_pair("token_type_hint", "refresh_token")
+                .append_pair("client_id", &self.registration.client_id)
+                .finish();
+            let mut headers = HeaderMap::new();
+            headers.insert(
+                CONTENT_TYPE,
+                HeaderValue::from_static("application/x-www-form-urlencoded"),
+            );
+            let status = self
+                .provider
+                .post(endpoint, headers, form.into_bytes())
+                .await?
+                .status();
+            match status.is_success() {
+                true => Ok(true),
+                false => Err(Error::Rejected(format!(
+                    "the revocation endpoint returned {status}"
+                ))),
+            }
+        })
     }
 
     fn library_client(&self) -> CoreClient {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use covey_tls::HttpsResource;
+use futures::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
 use openidconnect::{
     AsyncHttpClient, AuthUrl, DeviceAuthorizationUrl, HttpRequest, HttpResponse, IssuerUrl, TokenUrl,
@@ -76,9 +77,11 @@ impl Provider {
     ///
     /// # Errors
     /// If discovery or the request fails.
-    pub async fn fetch_keys(&self) -> Result<Vec<u8>, Error> {
-        let metadata = self.metadata().await?;
-        read(&self.endpoint(&metadata.jwks_uri)?).await
+    pub fn fetch_keys(&self) -> BoxFuture<'_, Result<Vec<u8>, Error>> {
+        Box::pin(async move {
+            let metadata = self.metadata().await?;
+            read(&self.endpoint(&metadata.jwks_uri)?).await
+        })
     }
 
     pub(crate) fn issuer(&self) -> &IssuerUrl {
@@ -133,20 +136,22 @@ impl Provider {
     }
 
     /// Sends a POST request. Client errors are returned as responses, because their body has the reason.
-    pub(crate) async fn post(
-        &self,
-        url: &str,
+    pub(crate) fn post<'a>(
+        &'a self,
+        url: &'a str,
         headers: HeaderMap,
         body: Vec<u8>,
-    ) -> Result<HttpResponse, Error> {
-        let endpoint = self.endpoint(url)?;
-        let response = endpoint.post(headers, body, RESPONSE_BYTES_MAX, TIMEOUT).await;
-        let response = response.map_err(|error| Error::Unavailable(error.to_string()))?;
-        let status = response.status();
-        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            return Err(Error::Unavailable(format!("`{endpoint}` returned {status}")));
-        }
-        Ok(response)
+    ) -> BoxFuture<'a, Result<HttpResponse, Error>> {
+        Box::pin(async move {
+            let endpoint = self.endpoint(url)?;
+            let response = endpoint.post(headers, body, RESPONSE_BYTES_MAX, TIMEOUT).await;
+            let response = response.map_err(|error| Error::Unavailable(error.to_string()))?;
+            let status = response.status();
+            if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+                return Err(Error::Unavailable(format!("`{endpoint}` returned {status}")));
+            }
+            Ok(response)
+        })
     }
 
     fn cached(&self) -> MutexGuard<'_, Option<Discovered>> {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
+use futures::future::LocalBoxFuture;
 
 use super::{BenchOptions, HistoryOptions, run};
 
@@ -65,24 +66,26 @@ pub struct Bench {
 
 impl Bench {
     /// Runs the selected benchmarks.
-    pub async fn run(self) -> Result<(), CliError> {
-        let options = BenchOptions {
-            name: self.name,
-            output_dir: self.output_dir,
-            binary: self.binary,
-            small_entries: self.small_entries,
-            large_entries: self.large_entries,
-            group_mib: self.group_mib,
-            entities: self.entities,
-            training_rows: self.training_rows,
-            seed: self.seed,
-            peer_rows: self.peer_rows,
-            scale: self.scale,
-            spread: self.spread,
-            history: self.history,
-        };
-        run(options)
-            .await
-            .map_err(|error| CliError::rejected(format!("{error:#}"), "see `covey bench --help`"))
+    pub fn run(self) -> LocalBoxFuture<'static, Result<(), CliError>> {
+        Box::pin(async move {
+            let options = BenchOptions {
+                name: self.name,
+                output_dir: self.output_dir,
+                binary: self.binary,
+                small_entries: self.small_entries,
+                large_entries: self.large_entries,
+                group_mib: self.group_mib,
+                entities: self.entities,
+                training_rows: self.training_rows,
+                seed: self.seed,
+                peer_rows: self.peer_rows,
+                scale: self.scale,
+                spread: self.spread,
+                history: self.history,
+            };
+            run(options)
+                .await
+                .map_err(|error| CliError::rejected(format!("{error:#}"), "see `covey bench --help`"))
+        })
     }
 }

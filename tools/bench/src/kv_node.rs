@@ -17,6 +17,7 @@ use covey_proto::etcd::kv_server::{Kv, KvServer};
 use covey_proto::etcd::{KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse};
 use covey_state::{Change, GroupId, Key, NodeId, Record, StateReader as _};
 use covey_storage::{self as storage, GroupBatch, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
+use futures::future::LocalBoxFuture;
 use prometheus::{Registry, TextEncoder};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -59,47 +60,49 @@ pub struct KvNodeOptions {
 }
 
 /// Runs a node until it receives a signal to stop. Its client port also serves `/metrics`.
-pub async fn run(options: KvNodeOptions) -> Result<()> {
-    let index = usize::try_from(options.node).unwrap_or(0).wrapping_sub(1);
-    ensure!(
-        options.peers.len() == options.clients.len() && index < options.peers.len(),
-        "--node {} is out of range for {} peers and {} clients",
-        options.node,
-        options.peers.len(),
-        options.clients.len()
-    );
-    let peer_port = TcpListener::bind(&options.peers[index]).await?;
-    let client_port = TcpListener::bind(&options.clients[index]).await?;
-    let registry = Registry::new();
-    let (host, statedb) = open(&options, &registry).await?;
-    let stop = CancellationToken::new();
-    let peers = Routes::new(host.peer_service());
-    let peer_server = tokio::spawn(serve((peer_port, None), Audience::Peers, peers, stop.clone()));
-    open_groups(&host, &options).await?;
-    let service = KvService {
-        host: host.clone(),
-        statedb,
-        slots: SlotMap::new(options.groups)?,
-    };
-    let pages = axum::Router::new().route("/metrics", get(async move || metrics_page(&registry)));
-    let clients = Routes::new(KvServer::new(service))
-        .into_axum_router()
-        .merge(pages);
-    let client_server = tokio::spawn(serve(
-        (client_port, None),
-        Audience::Clients,
-        Routes::from(clients),
-        stop.clone(),
-    ));
-    let mut sigterm = signal(SignalKind::terminate())?;
-    tokio::select! {
-        _ = sigterm.recv() => {}
-        result = peer_server => result??,
-        result = client_server => result??,
-    }
-    host.shutdown().await;
-    stop.cancel();
-    Ok(())
+pub fn run(options: KvNodeOptions) -> LocalBoxFuture<'static, Result<()>> {
+    Box::pin(async move {
+        let index = usize::try_from(options.node).unwrap_or(0).wrapping_sub(1);
+        ensure!(
+            options.peers.len() == options.clients.len() && index < options.peers.len(),
+            "--node {} is out of range for {} peers and {} clients",
+            options.node,
+            options.peers.len(),
+            options.clients.len()
+        );
+        let peer_port = TcpListener::bind(&options.peers[index]).await?;
+        let client_port = TcpListener::bind(&options.clients[index]).await?;
+        let registry = Registry::new();
+        let (host, statedb) = open(&options, &registry).await?;
+        let stop = CancellationToken::new();
+        let peers = Routes::new(host.peer_service());
+        let peer_server = tokio::spawn(serve((peer_port, None), Audience::Peers, peers, stop.clone()));
+        open_groups(&host, &options).await?;
+        let service = KvService {
+            host: host.clone(),
+            statedb,
+            slots: SlotMap::new(options.groups)?,
+        };
+        let pages = axum::Router::new().route("/metrics", get(async move || metrics_page(&registry)));
+        let clients = Routes::new(KvServer::new(service))
+            .into_axum_router()
+            .merge(pages);
+        let client_server = tokio::spawn(serve(
+            (client_port, None),
+            Audience::Clients,
+            Routes::from(clients),
+            stop.clone(),
+        ));
+        let mut sigterm = signal(SignalKind::terminate())?;
+        tokio::select! {
+            _ = sigterm.recv() => {}
+            result = peer_server => result??,
+            result = client_server => result??,
+        }
+        host.shutdown().await;
+        stop.cancel();
+        Ok(())
+    })
 }
 
 fn metrics_page(registry: &Registry) -> String {

@@ -62,7 +62,7 @@ async fn read_group(
     let consistency = consistency_of(group, request.consistency.as_ref());
     let (query, numbered) = (parse_query(&request)?, request.numbered);
     let (view, point) = groups.view(group, consistency, caller.deadline).await?;
-    let read = tokio::task::spawn_blocking(move || find(&view, &query, numbered)).await;
+    let read = covey_runtime::blocking::spawn(move || find(&view, &query, numbered)).await;
     let (keys, records) =
         read.map_err(|error| Failure::internal("reading the state of a group", error))??;
     Ok(node_v1::ReadRecordsReply {

@@ -81,7 +81,7 @@ impl From<InferError> for InferenceHttpError {
 
 impl InferenceApi {
     /// The routes of the protocol.
-    pub fn routes(self) -> Router {
+    pub(crate) fn routes(self) -> Router {
         build_router().with_state(self)
     }
 }

@@ -13,7 +13,9 @@ use std::sync::Arc;
 
 use covey_http::admission::{ErrorFilter, Guard};
 use covey_proto::convert::inference::repository;
-use covey_proto::inference::grpc_inference_service_server::GrpcInferenceService;
+use covey_proto::inference::grpc_inference_service_server::{
+    GrpcInferenceService, GrpcInferenceServiceServer,
+};
 use covey_proto::inference::{
     CudaSharedMemoryRegisterRequest, CudaSharedMemoryRegisterResponse, CudaSharedMemoryStatusRequest,
     CudaSharedMemoryStatusResponse, CudaSharedMemoryUnregisterRequest, CudaSharedMemoryUnregisterResponse,
@@ -29,9 +31,11 @@ use covey_proto::inference::{
 };
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::peers::MESSAGE_BYTES_MAX;
 use covey_serving::ReplicaTable;
 use futures::stream::{BoxStream, TryStreamExt as _};
 use tokio::sync::OnceCell;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The implementation of the protocol. Clones share it.
@@ -49,6 +53,19 @@ impl InferenceApi {
             context,
             replica_table: Arc::default(),
         }
+    }
+
+    /// Adds the gRPC service and the HTTP endpoints to `routes`.
+    pub fn add_to(self, routes: Routes) -> Routes {
+        let service = GrpcInferenceServiceServer::new(self.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        Routes::from(
+            routes
+                .add_service(service)
+                .into_axum_router()
+                .merge(self.routes()),
+        )
     }
 }
 

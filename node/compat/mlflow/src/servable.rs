@@ -218,7 +218,7 @@ async fn import_file(
         options.inputs = names;
     }
     let caller = request.caller.attempt();
-    Box::pin(import::prepare(&request.context, &caller, options)).await
+    import::prepare(&request.context, &caller, options).await
 }
 
 /// Gives an imported version all logged files, with the model file at `path` first.

@@ -15,6 +15,7 @@ use covey_state::job::{DatasetBuild, Job, JobSpec, JobState};
 use covey_state::residency::Flow;
 use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, Digest, Key, Record, Rejection};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::inputs::BuildInputs;
@@ -39,52 +40,54 @@ pub fn is_supported(ctx: &Context) -> bool {
 }
 
 /// Validates a build, pins its inputs and submits it, and returns the job's id. Without `part_rows`, the planner chooses the part size.
-pub async fn submit(
-    ctx: &Context,
-    caller: &Caller,
+pub fn submit<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
     (mut spec, part_rows): (DatasetSpec, Option<u64>),
-    hidden: MaskPredicate<'_>,
-) -> Result<String, Failure> {
-    if !is_supported(ctx) {
-        return Err(Failure::Rejected(Rejection::WrongState {
-            kind: "cluster version".to_owned(),
-            name: ctx.control.current().version().to_string(),
-            state: "too old for dataset builds as jobs".to_owned(),
-            hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
-        }));
-    }
-    let caller = &with_step_deadline(caller);
-    ctx.groups.await_qualifier(caller, &spec.name).await?;
-    let id = job_id(ctx, caller, &spec.name);
-    if find(ctx, caller, &id).await?.is_some() {
-        return Ok(id);
-    }
-    // Planning reads rows, so a dataset that may not hold them is rejected first.
-    ctx.groups
-        .check_flows(caller, Flow::of_dataset(&spec, None))
-        .await?;
-    let mut inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
-    inputs.pinned.part_rows = part_rows;
-    let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
-    let build = DatasetBuild {
-        spec,
-        pinned: inputs.pinned,
-        catalog_index: ctx.control.current().index,
-        rows: plan.rows,
-        parts: plan.parts,
-        warnings: plan.warnings,
-    };
-    let command = Command::SubmitJob {
-        id: id.clone(),
-        spec: JobSpec::for_build(build),
-    };
-    let (caller, group) = (&with_step_deadline(caller), ctx.groups.group_of_name(&id));
-    match ctx.groups.propose_unique(caller, group, command).await {
-        // Another attempt of this request may have submitted the job in the meantime.
-        Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => wake_coordinator(ctx, &id),
-        Err(failure) => return Err(failure),
-    }
-    Ok(id)
+    hidden: MaskPredicate<'a>,
+) -> BoxFuture<'a, Result<String, Failure>> {
+    Box::pin(async move {
+        if !is_supported(ctx) {
+            return Err(Failure::Rejected(Rejection::WrongState {
+                kind: "cluster version".to_owned(),
+                name: ctx.control.current().version().to_string(),
+                state: "too old for dataset builds as jobs".to_owned(),
+                hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
+            }));
+        }
+        let caller = &with_step_deadline(caller);
+        ctx.groups.await_qualifier(caller, &spec.name).await?;
+        let id = job_id(ctx, caller, &spec.name);
+        if find(ctx, caller, &id).await?.is_some() {
+            return Ok(id);
+        }
+        // Planning reads rows, so a dataset that may not hold them is rejected first.
+        ctx.groups
+            .check_flows(caller, Flow::of_dataset(&spec, None))
+            .await?;
+        let mut inputs = BuildInputs::pin(ctx, caller, &mut spec, hidden).await?;
+        inputs.pinned.part_rows = part_rows;
+        let plan = parts::plan(ctx, caller, (&spec, &inputs)).await?;
+        let build = DatasetBuild {
+            spec,
+            pinned: inputs.pinned,
+            catalog_index: ctx.control.current().index,
+            rows: plan.rows,
+            parts: plan.parts,
+            warnings: plan.warnings,
+        };
+        let command = Command::SubmitJob {
+            id: id.clone(),
+            spec: JobSpec::for_build(build),
+        };
+        let (caller, group) = (&with_step_deadline(caller), ctx.groups.group_of_name(&id));
+        match ctx.groups.propose_unique(caller, group, command).await {
+            // Another attempt of this request may have submitted the job in the meantime.
+            Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => wake_coordinator(ctx, &id),
+            Err(failure) => return Err(failure),
+        }
+        Ok(id)
+    })
 }
 
 /// Waits for a build, and returns its version with warnings, or its error. Dropping the future leaves the job running.

@@ -13,6 +13,7 @@ use covey_state::catalog::FeatureView;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::read::Cutoff;
 use covey_state::registry::Artifact;
+use futures::future::BoxFuture;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
 use tokio::time::timeout;
@@ -22,29 +23,35 @@ const FOOTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Logs and returns one warning per cause, ignoring the features in `exclude`. A failed check is a warning, too: the training set
 /// or job already exists, so its request must not fail.
-pub async fn warnings(ctx: &Context, dataset: &DatasetManifest, exclude: &[String]) -> Vec<String> {
-    let name = format!("training set `{}` version {}", dataset.spec.name, dataset.version);
-    let describe = |(cause, features): (String, Vec<String>)| {
-        let (noun, verb) = if features.len() == 1 {
-            ("feature", "is")
-        } else {
-            ("features", "are")
+pub fn warnings<'a>(
+    ctx: &'a Context,
+    dataset: &'a DatasetManifest,
+    exclude: &'a [String],
+) -> BoxFuture<'a, Vec<String>> {
+    Box::pin(async move {
+        let name = format!("training set `{}` version {}", dataset.spec.name, dataset.version);
+        let describe = |(cause, features): (String, Vec<String>)| {
+            let (noun, verb) = if features.len() == 1 {
+                ("feature", "is")
+            } else {
+                ("features", "are")
+            };
+            format!(
+                "{noun} {} {verb} null in every example of {name} and cannot contribute to a model: {cause}",
+                quoted(&features)
+            )
         };
-        format!(
-            "{noun} {} {verb} null in every example of {name} and cannot contribute to a model: {cause}",
-            quoted(&features)
-        )
-    };
-    let warnings = match by_cause(ctx, dataset, exclude).await {
-        Ok((causes, future)) => causes.into_iter().map(describe).chain(future).collect(),
-        Err(failure) => vec![format!(
-            "{name} could not be checked for all-null features: {failure}"
-        )],
-    };
-    for warning in &warnings {
-        tracing::warn!("{warning}");
-    }
-    warnings
+        let warnings = match by_cause(ctx, dataset, exclude).await {
+            Ok((causes, future)) => causes.into_iter().map(describe).chain(future).collect(),
+            Err(failure) => vec![format!(
+                "{name} could not be checked for all-null features: {failure}"
+            )],
+        };
+        for warning in &warnings {
+            tracing::warn!("{warning}");
+        }
+        warnings
+    })
 }
 
 /// The names of the all-null features, grouped by cause, and a warning about windows that end in the future.

@@ -20,6 +20,7 @@ use covey_state::GroupId;
 use covey_state::dataset::{DatasetManifest, Rewrite, Spine};
 use covey_state::output_files::OutputFiles;
 use covey_state::registry::Artifact;
+use futures::future::BoxFuture;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
 };
@@ -59,32 +60,34 @@ struct Steps {
 }
 
 /// Stores the files of a version without some rows, and returns their manifest, which is not registered.
-pub async fn without_rows(
-    ctx: &Context,
-    caller: &Caller,
-    dataset: &DatasetManifest,
+pub fn without_rows<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
+    dataset: &'a DatasetManifest,
     removal: Removal,
-) -> Result<DatasetManifest, Failure> {
-    let (group, mut next) = (ctx.groups.group_of_name(&dataset.spec.name), dataset.clone());
-    next.files.exports.clear();
-    if let Some(mask) = &removal.examples {
-        let (output, partitions) = copy_examples(ctx, caller, (dataset, group), mask).await?;
-        (next.rows, next.partitions) = (output.rows, partitions);
-        (next.content, next.files) = (output.artifact.digest, OutputFiles::new(output.parts));
-        next.artifact = output.artifact;
-    }
-    if let (Some(mask), Spine::File { artifact, .. }) = (&removal.spine, &mut next.spec.spine) {
-        let steps = Steps::open(ctx, caller, artifact).await?;
-        let writer = DatasetWriter::with_arrow_types(steps.schema())?;
-        let mut upload = Upload::for_group(ctx.artifacts.clone(), &artifact.name, group);
-        copy(ctx, (steps, u64::MAX), mask, (writer, &mut upload)).await?;
-        *artifact = upload.finish().await?;
-    }
-    next.rewritten = Some(Rewrite {
-        from: dataset.version,
-        removed_rows: dataset.rows.saturating_sub(next.rows),
-    });
-    Ok(next)
+) -> BoxFuture<'a, Result<DatasetManifest, Failure>> {
+    Box::pin(async move {
+        let (group, mut next) = (ctx.groups.group_of_name(&dataset.spec.name), dataset.clone());
+        next.files.exports.clear();
+        if let Some(mask) = &removal.examples {
+            let (output, partitions) = copy_examples(ctx, caller, (dataset, group), mask).await?;
+            (next.rows, next.partitions) = (output.rows, partitions);
+            (next.content, next.files) = (output.artifact.digest, OutputFiles::new(output.parts));
+            next.artifact = output.artifact;
+        }
+        if let (Some(mask), Spine::File { artifact, .. }) = (&removal.spine, &mut next.spec.spine) {
+            let steps = Steps::open(ctx, caller, artifact).await?;
+            let writer = DatasetWriter::with_arrow_types(steps.schema())?;
+            let mut upload = Upload::for_group(ctx.artifacts.clone(), &artifact.name, group);
+            copy(ctx, (steps, u64::MAX), mask, (writer, &mut upload)).await?;
+            *artifact = upload.finish().await?;
+        }
+        next.rewritten = Some(Rewrite {
+            from: dataset.version,
+            removed_rows: dataset.rows.saturating_sub(next.rows),
+        });
+        Ok(next)
+    })
 }
 
 /// Whether `rebuilt` has all rows of `stored` in the same order. Only the columns of `rebuilt` are compared.

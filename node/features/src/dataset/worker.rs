@@ -12,6 +12,7 @@ use covey_state::Command;
 use covey_state::job::{DatasetBuild, Job, RegisterBuild};
 use covey_state::output_files::OutputFiles;
 use covey_state::registry::Artifact;
+use futures::future::BoxFuture;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::assembly::{self, BuildSummary, CONCURRENT_PARTS, Run};
@@ -40,72 +41,80 @@ struct SharedRun {
 
 impl LoadedBuild {
     /// Resolves the definitions of a build.
-    pub async fn open(ctx: &Context, build: &DatasetBuild, submitted_by: &str) -> Result<Self, Failure> {
-        let caller = Caller::internal(submitted_by);
-        let caught_up = ctx
-            .control
-            .wait_for(|catalog| catalog.index >= build.catalog_index, caller.deadline);
-        // A restored cluster may number its entries differently, so its current catalog is tried anyway.
-        let lag = caught_up.await.err();
-        let caller = &with_step_deadline(&caller);
-        let inputs = BuildInputs::resolve(ctx, caller, &build.spec, &build.pinned).await;
-        Ok(Self {
-            build: build.clone(),
-            inputs: inputs.map_err(|failure| lag.unwrap_or(failure))?,
-            submitted_by: submitted_by.to_owned(),
-            runs: Mutex::default(),
+    pub fn open<'a>(
+        ctx: &'a Context,
+        build: &'a DatasetBuild,
+        submitted_by: &'a str,
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
+        Box::pin(async move {
+            let caller = Caller::internal(submitted_by);
+            let caught_up = ctx
+                .control
+                .wait_for(|catalog| catalog.index >= build.catalog_index, caller.deadline);
+            // A restored cluster may number its entries differently, so its current catalog is tried anyway.
+            let lag = caught_up.await.err();
+            let caller = &with_step_deadline(&caller);
+            let inputs = BuildInputs::resolve(ctx, caller, &build.spec, &build.pinned).await;
+            Ok(Self {
+                build: build.clone(),
+                inputs: inputs.map_err(|failure| lag.unwrap_or(failure))?,
+                submitted_by: submitted_by.to_owned(),
+                runs: Mutex::default(),
+            })
         })
     }
 
     /// Computes a part and stores it on the members of the dataset's group. Every node and attempt gives the same bytes.
     ///
     /// The concurrent calls for the parts of a `run` share one join, which holds one of the `slots` until the last call ends.
-    pub async fn part(
-        &self,
-        ctx: &Context,
+    pub fn part<'a>(
+        &'a self,
+        ctx: &'a Context,
         (number, run): (u64, Range<u64>),
-        slots: &Arc<Semaphore>,
-    ) -> Result<Artifact, Failure> {
-        let DatasetBuild { spec, parts, .. } = &self.build;
-        if !run.contains(&number) || run.end > parts.len() as u64 || run.end - run.start > RUN_PARTS_MAX {
-            let reason = format!(
-                "there is no part {number} in a run {run:?} of {} parts",
-                parts.len()
+        slots: &'a Arc<Semaphore>,
+    ) -> BoxFuture<'a, Result<Artifact, Failure>> {
+        Box::pin(async move {
+            let DatasetBuild { spec, parts, .. } = &self.build;
+            if !run.contains(&number) || run.end > parts.len() as u64 || run.end - run.start > RUN_PARTS_MAX {
+                let reason = format!(
+                    "there is no part {number} in a run {run:?} of {} parts",
+                    parts.len()
+                );
+                return Err(Failure::invalid("piece", reason));
+            }
+            let caller = &with_step_deadline(&Caller::internal(&self.submitted_by));
+            let build = Build {
+                ctx,
+                caller,
+                spec,
+                inputs: &self.inputs,
+            };
+            let (shared, parts) = (
+                self.shared_run(&run),
+                &parts[run.start as usize..run.end as usize],
             );
-            return Err(Failure::invalid("piece", reason));
-        }
-        let caller = &with_step_deadline(&Caller::internal(&self.submitted_by));
-        let build = Build {
-            ctx,
-            caller,
-            spec,
-            inputs: &self.inputs,
-        };
-        let (shared, parts) = (
-            self.shared_run(&run),
-            &parts[run.start as usize..run.end as usize],
-        );
-        let prepare = move || async move {
-            let slot = Arc::clone(slots).acquire_owned().await;
-            let slot = slot.expect("the semaphore is never closed");
-            Ok::<_, Failure>((Run::prepare(build, parts).await?, slot))
-        };
-        let (prepared, _) = shared.prepared.get_or_try_init(prepare).await?;
-        let _writer = shared
-            .writers
-            .acquire()
-            .await
-            .expect("the semaphore is never closed");
-        ctx.compute.run(|| fail::fail_point!("build::part")).await;
-        let (name, group) = (
-            format!("{}.parquet", spec.name),
-            ctx.groups.group_of_name(&spec.name),
-        );
-        let mut upload = Upload::for_group(ctx.artifacts.clone(), &name, group);
-        prepared
-            .write(build, (number - run.start) as usize, &mut upload, &|_| {})
-            .await?;
-        upload.finish().await
+            let prepare = move || async move {
+                let slot = Arc::clone(slots).acquire_owned().await;
+                let slot = slot.expect("the semaphore is never closed");
+                Ok::<_, Failure>((Run::prepare(build, parts).await?, slot))
+            };
+            let (prepared, _) = shared.prepared.get_or_try_init(prepare).await?;
+            let _writer = shared
+                .writers
+                .acquire()
+                .await
+                .expect("the semaphore is never closed");
+            ctx.compute.run(|| fail::fail_point!("build::part")).await;
+            let (name, group) = (
+                format!("{}.parquet", spec.name),
+                ctx.groups.group_of_name(&spec.name),
+            );
+            let mut upload = Upload::for_group(ctx.artifacts.clone(), &name, group);
+            prepared
+                .write(build, (number - run.start) as usize, &mut upload, &|_| {})
+                .await?;
+            upload.finish().await
+        })
     }
 
     fn shared_run(&self, run: &Range<u64>) -> Arc<SharedRun> {
@@ -125,33 +134,35 @@ impl LoadedBuild {
 
 /// Assembles the finished parts and registers them as a version, which must then be confirmed. The checkpoint keeps only the chunks that
 /// the version does not use.
-pub async fn register(
-    ctx: &Context,
-    (job, build): (&Job, &DatasetBuild),
-    checkpoint: &mut BatchCheckpoint,
-) -> Result<u64, Failure> {
-    let (name, pinned) = (build.spec.name.as_str(), &build.pinned);
-    let (file_name, group) = (format!("{name}.parquet"), ctx.groups.group_of_name(name));
-    let output = assemble(ctx, group, &file_name, checkpoint.files()).await?;
-    if output.rows != build.rows {
-        return Err(assembly::examples_vanished());
-    }
-    let (built, leftovers) = (
-        summary(ctx, &output.artifact).await?,
-        checkpoint.leftovers(&output.artifact),
-    );
-    let mut manifest = registration::manifest((&build.spec, pinned), output.artifact, built);
-    manifest.files = OutputFiles::new(output.parts);
-    let command = Command::RegisterBuild(Box::new(RegisterBuild {
-        id: job.id.clone(),
-        epoch: job.epoch,
-        manifest,
-        checkpoint: leftovers.to_bytes(),
-    }));
-    let caller = coordinator().on_behalf_of(&job.submitted_by, format!("job {}", job.id));
-    let version = registration::propose(ctx, &caller, (name, pinned), command).await?;
-    *checkpoint = leftovers;
-    Ok(version)
+pub fn register<'a>(
+    ctx: &'a Context,
+    (job, build): (&'a Job, &'a DatasetBuild),
+    checkpoint: &'a mut BatchCheckpoint,
+) -> BoxFuture<'a, Result<u64, Failure>> {
+    Box::pin(async move {
+        let (name, pinned) = (build.spec.name.as_str(), &build.pinned);
+        let (file_name, group) = (format!("{name}.parquet"), ctx.groups.group_of_name(name));
+        let output = assemble(ctx, group, &file_name, checkpoint.files()).await?;
+        if output.rows != build.rows {
+            return Err(assembly::examples_vanished());
+        }
+        let (built, leftovers) = (
+            summary(ctx, &output.artifact).await?,
+            checkpoint.leftovers(&output.artifact),
+        );
+        let mut manifest = registration::manifest((&build.spec, pinned), output.artifact, built);
+        manifest.files = OutputFiles::new(output.parts);
+        let command = Command::RegisterBuild(Box::new(RegisterBuild {
+            id: job.id.clone(),
+            epoch: job.epoch,
+            manifest,
+            checkpoint: leftovers.to_bytes(),
+        }));
+        let caller = coordinator().on_behalf_of(&job.submitted_by, format!("job {}", job.id));
+        let version = registration::propose(ctx, &caller, (name, pinned), command).await?;
+        *checkpoint = leftovers;
+        Ok(version)
+    })
 }
 
 /// Withdraws a build's version and returns an error, if entities were erased or a view was deleted since the build was submitted.

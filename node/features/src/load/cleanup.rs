@@ -16,6 +16,7 @@ use covey_state::lifecycle::LifecycleCommand;
 use covey_state::load::{CLEAR_BATCH_MAX, LoadCommand};
 use covey_state::window::{DAY, SECOND};
 use covey_state::{Command, GroupId, Key, ViewId};
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use super::{abandon, broadcast, commit_step, internal_caller};
@@ -28,36 +29,38 @@ const GRACE_MICROS: i64 = 10 * SECOND;
 const OPEN_MICROS_MAX: i64 = DAY;
 
 /// Runs until `stop` is cancelled.
-pub async fn run(ctx: Context, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let work = async {
-        loop {
-            tick.tick().await;
-            let catalog = ctx.control.current();
-            for (name, view) in catalog
-                .views
-                .iter()
-                .filter(|_| ctx.groups.leads(GroupId::CONTROL))
-            {
-                if let Err(failure) = clean_up_view(&ctx, view).await {
-                    tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
-                }
-            }
-            for view in &catalog.deleted_views {
-                if !view.loads.is_empty()
-                    && ctx.groups.leads(GroupId::CONTROL)
-                    && let Err(failure) = purge(&ctx, view).await
+pub fn run(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let work = async {
+            loop {
+                tick.tick().await;
+                let catalog = ctx.control.current();
+                for (name, view) in catalog
+                    .views
+                    .iter()
+                    .filter(|_| ctx.groups.leads(GroupId::CONTROL))
                 {
-                    tracing::warn!(view = %view.definition.name, %failure, "cannot purge a deleted view yet");
+                    if let Err(failure) = clean_up_view(&ctx, view).await {
+                        tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
+                    }
+                }
+                for view in &catalog.deleted_views {
+                    if !view.loads.is_empty()
+                        && ctx.groups.leads(GroupId::CONTROL)
+                        && let Err(failure) = purge(&ctx, view).await
+                    {
+                        tracing::warn!(view = %view.definition.name, %failure, "cannot purge a deleted view yet");
+                    }
                 }
             }
+        };
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = work => {}
         }
-    };
-    tokio::select! {
-        () = stop.cancelled() => {}
-        () = work => {}
-    }
+    })
 }
 
 async fn clean_up_view(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {

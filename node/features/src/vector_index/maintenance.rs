@@ -16,7 +16,7 @@ use covey_state::entity::EntityKey;
 use covey_state::load::RetiredState;
 use covey_state::{GroupId, Key, Record, StateReader, ViewId};
 use covey_storage::StateDb;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
@@ -51,39 +51,41 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// Maintains the indexes that the catalog declares.
-pub async fn run(ctx: Context) {
-    let (mut changes, mut tasks) = (ctx.control.changes(), JoinSet::new());
-    let mut running: Vec<(Spec, CancellationToken)> = Vec::new();
-    Indexes::of(&ctx).clear();
-    loop {
-        let wanted = declared(&ctx);
-        Indexes::of(&ctx).retain(|index| wanted.contains(&index.spec));
-        for (_, stop) in running.extract_if(.., |(spec, _)| !wanted.contains(spec)) {
-            stop.cancel();
-        }
-        for spec in wanted {
-            if running.iter().all(|(other, _)| *other != spec) {
-                let stop = CancellationToken::new();
-                running.push((spec.clone(), stop.clone()));
-                let (index, changed) = create(&ctx, spec);
-                Indexes::of(&ctx).push(Arc::clone(&index));
-                tasks.spawn(maintain_until(ctx.clone(), index, changed, stop));
+pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut changes, mut tasks) = (ctx.control.changes(), JoinSet::new());
+        let mut running: Vec<(Spec, CancellationToken)> = Vec::new();
+        Indexes::of(&ctx).clear();
+        loop {
+            let wanted = declared(&ctx);
+            Indexes::of(&ctx).retain(|index| wanted.contains(&index.spec));
+            for (_, stop) in running.extract_if(.., |(spec, _)| !wanted.contains(spec)) {
+                stop.cancel();
             }
-        }
-        tokio::select! {
-            changed = changes.changed() => {
-                if changed.is_err() {
-                    return;
+            for spec in wanted {
+                if running.iter().all(|(other, _)| *other != spec) {
+                    let stop = CancellationToken::new();
+                    running.push((spec.clone(), stop.clone()));
+                    let (index, changed) = create(&ctx, spec);
+                    Indexes::of(&ctx).push(Arc::clone(&index));
+                    tasks.spawn(maintain_until(ctx.clone(), index, changed, stop));
                 }
             }
-            Some(ended) = tasks.join_next() => {
-                // The supervisor restarts this loop, which rebuilds the indexes.
-                if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
-                    std::panic::resume_unwind(panic);
+            tokio::select! {
+                changed = changes.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+                Some(ended) = tasks.join_next() => {
+                    // The supervisor restarts this loop, which rebuilds the indexes.
+                    if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                        std::panic::resume_unwind(panic);
+                    }
                 }
             }
         }
-    }
+    })
 }
 
 fn declared(ctx: &Context) -> Vec<Spec> {

@@ -13,7 +13,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Timestamp};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use uuid::Uuid;
 
 use crate::splits::wait_until_placed;
@@ -22,32 +22,34 @@ use crate::splits::wait_until_placed;
 const PAGE_BYTES: usize = 2 << 20;
 
 /// A page of a group's log from this node, or else from the nearest one that has the group.
-pub async fn read(
-    context: &Context,
-    caller: &Caller,
+pub fn read<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
     request: v1::ReadLogRequest,
-) -> Result<v1::LogPage, Failure> {
-    let group = GroupId::new(request.group);
-    wait_until_placed(context, caller, group).await?;
-    let mut last_error = match read_local(context, caller, request).await {
-        Err(failure) => failure,
-        page => return page,
-    };
-    for node in context.groups.nearest(group, Consistency::Linearizable) {
-        let response = async {
-            let reply = context
-                .peers
-                .transfer_peer(node)?
-                .read_log(caller.request(request))
-                .await;
-            reply.map_err(|status| Failure::from_peer(node, status))
+) -> BoxFuture<'a, Result<v1::LogPage, Failure>> {
+    Box::pin(async move {
+        let group = GroupId::new(request.group);
+        wait_until_placed(context, caller, group).await?;
+        let mut last_error = match read_local(context, caller, request).await {
+            Err(failure) => failure,
+            page => return page,
         };
-        match response.await {
-            Ok(page) => return Ok(page.into_inner()),
-            Err(failure) => last_error = failure,
+        for node in context.groups.nearest(group, Consistency::Linearizable) {
+            let response = async {
+                let reply = context
+                    .peers
+                    .transfer_peer(node)?
+                    .read_log(caller.request(request))
+                    .await;
+                reply.map_err(|status| Failure::from_peer(node, status))
+            };
+            match response.await {
+                Ok(page) => return Ok(page.into_inner()),
+                Err(failure) => last_error = failure,
+            }
         }
-    }
-    Err(last_error)
+        Err(last_error)
+    })
 }
 
 /// A page of the log of the replica on this node.
@@ -107,7 +109,7 @@ pub async fn read_local(
             ..page
         })
     };
-    let filled = tokio::task::spawn_blocking(fill).await;
+    let filled = covey_runtime::blocking::spawn(fill).await;
     filled.map_err(|error| Failure::internal("reading a log", error))?
 }
 

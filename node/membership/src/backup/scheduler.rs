@@ -17,6 +17,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published};
 use covey_state::{GroupId, Timestamp};
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -34,30 +35,32 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 const PROBLEM_CHARS_MAX: usize = 500;
 
 /// Takes the backups that are due while this node is responsible for them.
-pub async fn run(context: Context) {
-    let mut ticks = interval(CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut looked_up_at = Instant::now();
-    loop {
-        ticks.tick().await;
-        if looked_up_at.elapsed() >= LOOKUP_INTERVAL {
-            replace_deleted(&context).await;
-            looked_up_at = Instant::now();
+pub fn run(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut ticks = interval(CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut looked_up_at = Instant::now();
+        loop {
+            ticks.tick().await;
+            if looked_up_at.elapsed() >= LOOKUP_INTERVAL {
+                replace_deleted(&context).await;
+                looked_up_at = Instant::now();
+            }
+            let Some((name, attempt)) = next_attempt(&context) else {
+                continue;
+            };
+            if let Err(failure) = run_attempt(&context, &name, attempt).await {
+                let reason = chain(&failure);
+                tracing::warn!(
+                    schedule = name,
+                    reason,
+                    "failed to record a scheduled backup; retrying"
+                );
+            }
+            // Lets the cached catalog catch up with the result.
+            ticks.reset();
         }
-        let Some((name, attempt)) = next_attempt(&context) else {
-            continue;
-        };
-        if let Err(failure) = run_attempt(&context, &name, attempt).await {
-            let reason = chain(&failure);
-            tracing::warn!(
-                schedule = name,
-                reason,
-                "failed to record a scheduled backup; retrying"
-            );
-        }
-        // Lets the cached catalog catch up with the result.
-        ticks.reset();
-    }
+    })
 }
 
 /// Whether this node takes the backups. It leads the first group of a namespace whose regions are within those of all others; if
@@ -100,7 +103,7 @@ async fn replace_deleted(context: &Context) {
 async fn replace_if_deleted(context: &Context, spec: BackupSchedule, newest: String) -> Result<(), Failure> {
     const ACTION: &str = "looking up a backup";
     let (node, name) = (context.clone(), spec.name.clone());
-    let lookup = tokio::task::spawn_blocking(move || -> Result<bool, Failure> {
+    let lookup = covey_runtime::blocking::spawn(move || -> Result<bool, Failure> {
         let (root, _) = resolve(&node, &spec)?;
         Backup::is_in(&root, &newest).map_err(|error| Failure::internal(ACTION, error))
     });
@@ -159,7 +162,7 @@ async fn run_attempt(context: &Context, name: &str, attempt: Attempt) -> Result<
     // The node drops this future when it stops.
     let _cancel = job.source.cancelled.clone().drop_guard();
     let runtime = Handle::current();
-    let work = tokio::task::spawn_blocking(move || job.run(&runtime));
+    let work = covey_runtime::blocking::spawn(move || job.run(&runtime));
     let result = tokio::select! {
         result = work => result.unwrap_or_else(|error| failed(&error.to_string())),
         () = superseded(context, name, attempt) => return Ok(()),

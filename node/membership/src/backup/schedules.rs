@@ -21,7 +21,7 @@ use crate::admin::fresh_catalog;
 pub async fn put(context: &Context, caller: &Caller, mut spec: BackupSchedule) -> Result<(), Failure> {
     schedule::check(&spec.schedule)?;
     let (node, checked) = (context.clone(), spec.clone());
-    let resolved = tokio::task::spawn_blocking(move || resolve(&node, &checked)).await;
+    let resolved = covey_runtime::blocking::spawn(move || resolve(&node, &checked)).await;
     let (root, _) = resolved.map_err(|error| Failure::internal("checking a backup destination", error))??;
     spec.destination = root.display().to_string();
     propose(context, caller, BackupCommand::Put(spec)).await

@@ -7,6 +7,7 @@ use covey_runtime::artifacts::Check;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::{GroupId, NodeId};
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -23,36 +24,38 @@ const PAUSE_FACTOR: u32 = 20;
 const SURVEYS_MAX: usize = 4;
 
 /// Surveys the groups that this node leads until `stop` is cancelled.
-pub async fn run_replication_monitor(context: Context, stop: CancellationToken) {
-    let mut polls = interval(POLL_INTERVAL);
-    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // When each led group is next due; `None` while its survey runs.
-    let mut due: BTreeMap<GroupId, Option<Instant>> = BTreeMap::new();
-    let mut running = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            Some((group, pause)) = running.next() => {
-                due.insert(group, Some(Instant::now() + pause));
-            }
-            now = polls.tick() => {
-                let led = context.groups.data_groups().filter(|group| context.groups.leads(*group));
-                let led: BTreeSet<GroupId> = led.collect();
-                context.metrics.artifacts.retain(&led);
-                due.retain(|group, at| at.is_none() || led.contains(group));
-                for group in led {
-                    due.entry(group).or_insert(Some(now));
+pub fn run_replication_monitor(context: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // When each led group is next due; `None` while its survey runs.
+        let mut due: BTreeMap<GroupId, Option<Instant>> = BTreeMap::new();
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                Some((group, pause)) = running.next() => {
+                    due.insert(group, Some(Instant::now() + pause));
+                }
+                now = polls.tick() => {
+                    let led = context.groups.data_groups().filter(|group| context.groups.leads(*group));
+                    let led: BTreeSet<GroupId> = led.collect();
+                    context.metrics.artifacts.retain(&led);
+                    due.retain(|group, at| at.is_none() || led.contains(group));
+                    for group in led {
+                        due.entry(group).or_insert(Some(now));
+                    }
                 }
             }
+            while running.len() < SURVEYS_MAX
+                && let Some((at, group)) = due.iter().filter_map(|(group, at)| Some(((*at)?, *group))).min()
+                && at <= Instant::now()
+            {
+                due.insert(group, None);
+                running.push(survey_and_log(&context, group));
+            }
         }
-        while running.len() < SURVEYS_MAX
-            && let Some((at, group)) = due.iter().filter_map(|(group, at)| Some(((*at)?, *group))).min()
-            && at <= Instant::now()
-        {
-            due.insert(group, None);
-            running.push(survey_and_log(&context, group));
-        }
-    }
+    })
 }
 
 async fn survey_and_log(context: &Context, group: GroupId) -> (GroupId, Duration) {

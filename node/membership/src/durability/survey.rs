@@ -11,7 +11,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, GroupId, Key, NodeId, Record};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt as _};
 
 use super::references::{files_of, owner, scan_starts};
@@ -99,20 +99,22 @@ impl<'a> Survey<'a> {
     }
 
     /// Counts the copies.
-    pub async fn count(mut self) -> Result<Findings, Failure> {
-        let groups = &self.context.groups;
-        if !groups.data_groups().any(|group| group == self.group) {
-            return Ok(self.findings);
-        }
-        for start in scan_starts(self.context.control.current().version()) {
-            let caller = Caller::internal(CALLER);
-            let mut pages = groups.pages(&caller, self.group, (start, same_kind), self.consistency);
-            // Copying the files of one page can outlast any deadline, so each page gets its own.
-            while let Some(page) = pages.next_as(&Caller::internal(CALLER)).await? {
-                self.page(page).await?;
+    pub fn count(mut self) -> BoxFuture<'a, Result<Findings, Failure>> {
+        Box::pin(async move {
+            let groups = &self.context.groups;
+            if !groups.data_groups().any(|group| group == self.group) {
+                return Ok(self.findings);
             }
-        }
-        Ok(self.findings)
+            for start in scan_starts(self.context.control.current().version()) {
+                let caller = Caller::internal(CALLER);
+                let mut pages = groups.pages(&caller, self.group, (start, same_kind), self.consistency);
+                // Copying the files of one page can outlast any deadline, so each page gets its own.
+                while let Some(page) = pages.next_as(&Caller::internal(CALLER)).await? {
+                    self.page(page).await?;
+                }
+            }
+            Ok(self.findings)
+        })
     }
 
     async fn page(&mut self, records: Vec<(Key, Record)>) -> Result<(), Failure> {

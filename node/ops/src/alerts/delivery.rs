@@ -11,6 +11,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::{collect, same_kind};
 use covey_state::alerting::AlertRuleState;
 use covey_state::{Digest, GroupId, Key, Timestamp};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::message::Message;
@@ -60,7 +61,7 @@ pub(super) async fn deliver(context: &Context, name: &str, message: &Message) ->
                 &Digest::of(name.as_bytes()).to_string()[..8]
             );
             let (mail, email) = (mail.clone(), message.mail(receiver));
-            match tokio::task::spawn_blocking(move || mail.send(&id, email, SEND_TIMEOUT)).await {
+            match covey_runtime::blocking::spawn(move || mail.send(&id, email, SEND_TIMEOUT)).await {
                 Ok(Ok(())) => return Outcome::Delivered,
                 Ok(Err(error)) => (chain(&*error), None),
                 Err(error) => (chain(&error), None),
@@ -87,25 +88,27 @@ fn parse_retry_after(value: &str, now: Timestamp) -> Option<Duration> {
 
 /// Resends the firing alerts in this node's replica to Alertmanager whenever the control group has no quorum. Otherwise Alertmanager
 /// would resolve them, because no leader refreshes them. It deduplicates the copies from several nodes.
-pub async fn run_alertmanager_refresh(context: Context) {
-    let receivers = &context.config.receivers;
-    let is_manager = |name: &&str| {
-        receivers
-            .get(name)
-            .is_some_and(|it| it.format == AlertFormat::Alertmanager)
-    };
-    let managers: Vec<&str> = receivers.names().filter(is_manager).collect();
-    let mut ticks = interval(QUORUM_CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        if !managers.is_empty()
-            && context.groups.hosts(GroupId::CONTROL)
-            && let Err(failure) = refresh(&context, &managers).await
-        {
-            tracing::warn!(reason = chain(&failure), "failed to read the firing alerts");
+pub fn run_alertmanager_refresh(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let receivers = &context.config.receivers;
+        let is_manager = |name: &&str| {
+            receivers
+                .get(name)
+                .is_some_and(|it| it.format == AlertFormat::Alertmanager)
+        };
+        let managers: Vec<&str> = receivers.names().filter(is_manager).collect();
+        let mut ticks = interval(QUORUM_CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            if !managers.is_empty()
+                && context.groups.hosts(GroupId::CONTROL)
+                && let Err(failure) = refresh(&context, &managers).await
+            {
+                tracing::warn!(reason = chain(&failure), "failed to read the firing alerts");
+            }
         }
-    }
+    })
 }
 
 async fn refresh(context: &Context, managers: &[&str]) -> Result<(), Failure> {
@@ -155,7 +158,7 @@ pub(super) async fn local_rules(context: &Context) -> Result<Vec<AlertRuleState>
             RULES_MAX,
         )
     };
-    let found = tokio::task::spawn_blocking(read).await;
+    let found = covey_runtime::blocking::spawn(read).await;
     let found = found.map_err(|error| Failure::internal("reading the alert rules", error))?;
     Ok(rule_states(found?))
 }

@@ -16,6 +16,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::record::{Outage, SUBJECT};
@@ -29,23 +30,25 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(4);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Raises an alert for each `node` and `replicas` rule while the control group has no quorum, and resolves it afterwards.
-pub async fn run_outage_alerts(context: Context) {
-    let mut ticks = interval(EVALUATION_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut outages = Outage::load(&context.config.data_dir).await;
-    let mut alerts = AlertLoop::new(context);
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {
-                if let Err(failure) = evaluate(&mut alerts, &mut outages).await {
-                    tracing::warn!(reason = chain(&failure), "failed to check for a quorum; retrying");
+pub fn run_outage_alerts(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut ticks = interval(EVALUATION_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut outages = Outage::load(&context.config.data_dir).await;
+        let mut alerts = AlertLoop::new(context);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {
+                    if let Err(failure) = evaluate(&mut alerts, &mut outages).await {
+                        tracing::warn!(reason = chain(&failure), "failed to check for a quorum; retrying");
+                    }
+                }
+                Some(Ok((notification, outcome))) = alerts.deliveries.join_next() => {
+                    alerts.record_delivery(notification, outcome);
                 }
             }
-            Some(Ok((notification, outcome))) = alerts.deliveries.join_next() => {
-                alerts.record_delivery(notification, outcome);
-            }
         }
-    }
+    })
 }
 
 /// Updates the outages once and sends their due notifications.

@@ -12,7 +12,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::project::ProjectCommand;
 use covey_state::usage::{Counters, FLUSHED_OBJECTS_MAX, UsageFlush, UsedObject};
 use covey_state::{ClusterVersion, Command, GroupId, RequestId, ViewId};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -26,19 +26,23 @@ const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 type Addressed = (GroupId, RequestId, UsageFlush);
 
 /// Flushes periodically until the node stops.
-pub async fn run_flusher(context: Context) {
-    loop {
-        // sleep: batches a minute of usage into one log entry per group.
-        sleep(FLUSH_INTERVAL).await;
-        flush(&context).await;
-    }
+pub fn run_flusher(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            // sleep: batches a minute of usage into one log entry per group.
+            sleep(FLUSH_INTERVAL).await;
+            flush(&context).await;
+        }
+    })
 }
 
 /// Flushes the remaining usage of a node that is stopping.
-pub async fn flush_before_stop(context: &Context) {
-    if timeout(SHUTDOWN_FLUSH_TIMEOUT, send_all(context)).await.is_err() {
-        tracing::info!("the latest usage counters were not flushed in time; cost reports omit them");
-    }
+pub fn flush_before_stop(context: &Context) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        if timeout(SHUTDOWN_FLUSH_TIMEOUT, send_all(context)).await.is_err() {
+            tracing::info!("the latest usage counters were not flushed in time; cost reports omit them");
+        }
+    })
 }
 
 /// Returns whether all usage so far is stored.

@@ -15,7 +15,7 @@ use covey_state::clock::GroupClock;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, Key, NodeId, StateReader};
 use covey_storage::StateDb;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, interval_at, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -27,17 +27,19 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(600);
 const PASS_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Purges this node's files periodically until `stop` is cancelled.
-pub async fn run_purger(ctx: Context, stop: CancellationToken) {
-    let mut ticks = interval_at(Instant::now() + PURGE_INTERVAL, PURGE_INTERVAL);
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        let caller = Caller::internal("erasure").restart(Instant::now() + PASS_TIMEOUT);
-        if let Err(failure) = purge_local(&ctx, &caller, BTreeMap::new()).await {
-            tracing::warn!(
-                error = chain(&failure),
-                "files may still hold erased entities; retrying"
-            );
+pub fn run_purger(ctx: Context, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut ticks = interval_at(Instant::now() + PURGE_INTERVAL, PURGE_INTERVAL);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            let caller = Caller::internal("erasure").restart(Instant::now() + PASS_TIMEOUT);
+            if let Err(failure) = purge_local(&ctx, &caller, BTreeMap::new()).await {
+                tracing::warn!(
+                    error = chain(&failure),
+                    "files may still hold erased entities; retrying"
+                );
+            }
         }
-    }
+    })
 }
 
 /// Purges every node's files, and reports whether each finished.
@@ -89,36 +91,38 @@ async fn purge_node(
 }
 
 /// Purges this node's files once its replicas have reached these positions.
-pub async fn purge_local(
-    ctx: &Context,
-    caller: &Caller,
+pub fn purge_local<'a>(
+    ctx: &'a Context,
+    caller: &'a Caller,
     positions: BTreeMap<GroupId, u64>,
-) -> Result<(), Failure> {
-    for (group, index) in positions {
-        if let Some(mut applied) = ctx.groups.applied(group) {
-            let wait = applied.wait_for(|applied| *applied >= index);
-            // A replica that is closed meanwhile has nothing to clean.
-            let reached = timeout_at(caller.deadline, wait).await.map(|_| ());
-            reached.map_err(|_| Failure::DeadlineExceeded {
-                what: format!("waiting for entry {index} of {group}"),
-            })?;
+) -> BoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        for (group, index) in positions {
+            if let Some(mut applied) = ctx.groups.applied(group) {
+                let wait = applied.wait_for(|applied| *applied >= index);
+                // A replica that is closed meanwhile has nothing to clean.
+                let reached = timeout_at(caller.deadline, wait).await.map(|_| ());
+                reached.map_err(|_| Failure::DeadlineExceeded {
+                    what: format!("waiting for entry {index} of {group}"),
+                })?;
+            }
         }
-    }
-    let statedb = ctx.groups.statedb().clone();
-    let (host, mut result) = (ctx.groups.host(), Ok(()));
-    for (group, through) in ctx.compute.run(move || pending_groups(&statedb)).await? {
-        if ctx.groups.applied(group).is_none() {
-            continue;
+        let statedb = ctx.groups.statedb().clone();
+        let (host, mut result) = (ctx.groups.host(), Ok(()));
+        for (group, through) in ctx.compute.run(move || pending_groups(&statedb)).await? {
+            if ctx.groups.applied(group).is_none() {
+                continue;
+            }
+            match host.compact(group, through, caller.deadline).await {
+                Ok(()) => tracing::info!(%group, through, "purged erased entities from files"),
+                // Continue with the other groups.
+                Err(error) => result = result.and(Err(error)),
+            }
         }
-        match host.compact(group, through, caller.deadline).await {
-            Ok(()) => tracing::info!(%group, through, "purged erased entities from files"),
-            // Continue with the other groups.
-            Err(error) => result = result.and(Err(error)),
-        }
-    }
-    host.compact_erased(caller.deadline).await?;
-    garbage::remove(ctx, caller).await?;
-    Ok(result?)
+        host.compact_erased(caller.deadline).await?;
+        garbage::remove(ctx, caller).await?;
+        Ok(result?)
+    })
 }
 
 /// The groups with unpurged erasures, each with the log index to purge through.

@@ -11,6 +11,7 @@ use covey_runtime::error::chain;
 use covey_runtime::metrics::{Sample, SignalGauge};
 use covey_state::GroupId;
 use covey_state::alerting::AlertSignal;
+use futures::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Readings, Scope, flag, measure};
@@ -29,16 +30,18 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const SERIES_MAX: usize = 20_000;
 
 /// Keeps the gauges current while this node leads the control group and is being scraped.
-pub async fn run_exporter(context: Context) {
-    loop {
-        context.metrics.signals.clear();
-        wait_until(|| is_exporter(&context)).await;
-        tokio::select! {
-            () = refresh(&context) => {}
-            () = remove_orphans(&context) => {}
-            () = wait_until(|| !is_exporter(&context)) => {}
+pub fn run_exporter(context: Context) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            context.metrics.signals.clear();
+            wait_until(|| is_exporter(&context)).await;
+            tokio::select! {
+                () = refresh(&context) => {}
+                () = remove_orphans(&context) => {}
+                () = wait_until(|| !is_exporter(&context)) => {}
+            }
         }
-    }
+    })
 }
 
 fn is_exporter(context: &Context) -> bool {

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,46 +28,48 @@ const TERMINATION_GRACE: Duration = Duration::from_secs(3);
 
 /// Runs a command until it exits or standard input closes. Returns its status if it exited on its own. `processors` is set for
 /// jobs, whose output all goes to standard output, so that standard error has only the guard's messages.
-pub async fn guard(
+pub fn guard<'a>(
     memory: u64,
     processors: Option<usize>,
-    container: Option<&str>,
-    command: &[String],
-) -> io::Result<Option<String>> {
-    let [program, arguments @ ..] = command else {
-        return Err(io::Error::other("the command is empty"));
-    };
-    let mut terminated = signal(SignalKind::terminate())?;
-    let mut builder = Command::new(program);
-    builder.args(arguments).stdin(Stdio::null());
-    builder.process_group(0).kill_on_drop(true);
-    // For a container, the command is only a client of the engine, which enforces the limit.
-    hold(&mut builder, container.is_none().then_some(memory));
-    if let Some(processors) = processors {
-        builder.stderr(io::stdout());
-        if container.is_none() {
-            let pinned = step_back(processors);
-            pinned.map_err(|error| io::Error::other(format!("its CPUs cannot be limited: {error}")))?;
+    container: Option<&'a str>,
+    command: &'a [String],
+) -> BoxFuture<'a, io::Result<Option<String>>> {
+    Box::pin(async move {
+        let [program, arguments @ ..] = command else {
+            return Err(io::Error::other("the command is empty"));
+        };
+        let mut terminated = signal(SignalKind::terminate())?;
+        let mut builder = Command::new(program);
+        builder.args(arguments).stdin(Stdio::null());
+        builder.process_group(0).kill_on_drop(true);
+        // For a container, the command is only a client of the engine, which enforces the limit.
+        hold(&mut builder, container.is_none().then_some(memory));
+        if let Some(processors) = processors {
+            builder.stderr(io::stdout());
+            if container.is_none() {
+                let pinned = step_back(processors);
+                pinned.map_err(|error| io::Error::other(format!("its CPUs cannot be limited: {error}")))?;
+            }
         }
-    }
-    let spawned = builder.spawn();
-    let mut child =
-        spawned.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
-    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    let gone = stdin_closed();
-    let exited = tokio::select! {
-        exited = child.wait() => Some(exited?),
-        _ = gone => None,
-        _ = terminated.recv() => None,
-    };
-    let stopped = terminate(&mut child, group, exited).await;
-    if let Some(name) = container {
-        let mut remove = Command::new(program);
-        remove.args(["rm", "--force", name]).stdin(Stdio::null());
-        // It is already gone if its command exited on its own.
-        let _ = remove.stdout(Stdio::null()).stderr(Stdio::null()).status().await;
-    }
-    stopped.map(|()| exited.map(|status| describe_exit(status, container.is_some())))
+        let spawned = builder.spawn();
+        let mut child =
+            spawned.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
+        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        let gone = stdin_closed();
+        let exited = tokio::select! {
+            exited = child.wait() => Some(exited?),
+            _ = gone => None,
+            _ = terminated.recv() => None,
+        };
+        let stopped = terminate(&mut child, group, exited).await;
+        if let Some(name) = container {
+            let mut remove = Command::new(program);
+            remove.args(["rm", "--force", name]).stdin(Stdio::null());
+            // It is already gone if its command exited on its own.
+            let _ = remove.stdout(Stdio::null()).stderr(Stdio::null()).status().await;
+        }
+        stopped.map(|()| exited.map(|status| describe_exit(status, container.is_some())))
+    })
 }
 
 /// An exit status, with what it means for a container.

@@ -9,6 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::registry::ModelVersion;
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 /// The name of the file among a version's artifacts.
@@ -53,23 +54,28 @@ pub struct TrainedOn {
 }
 
 /// The report of a version.
-pub async fn load(context: &Context, version: &ModelVersion) -> Result<v1::ModelReport, Failure> {
-    let file = version
-        .spec
-        .artifacts
-        .iter()
-        .skip(1)
-        .find(|file| file.name == FILE);
-    let Some(file) = file else {
-        return Err(missing_report_error(version));
-    };
-    let bytes = context.artifacts.load(file).await?;
-    let report: ModelReport = serde_json::from_slice(&bytes)
-        .map_err(|error| Failure::internal("reading the report of a version", error))?;
-    Ok(v1::ModelReport {
-        model: version.model.clone(),
-        version: version.number,
-        ..report.into_wire()
+pub fn load<'a>(
+    context: &'a Context,
+    version: &'a ModelVersion,
+) -> BoxFuture<'a, Result<v1::ModelReport, Failure>> {
+    Box::pin(async move {
+        let file = version
+            .spec
+            .artifacts
+            .iter()
+            .skip(1)
+            .find(|file| file.name == FILE);
+        let Some(file) = file else {
+            return Err(missing_report_error(version));
+        };
+        let bytes = context.artifacts.load(file).await?;
+        let report: ModelReport = serde_json::from_slice(&bytes)
+            .map_err(|error| Failure::internal("reading the report of a version", error))?;
+        Ok(v1::ModelReport {
+            model: version.model.clone(),
+            version: version.number,
+            ..report.into_wire()
+        })
     })
 }
 

@@ -8,6 +8,7 @@ use covey_proto::metadata;
 use covey_proto::node::v1 as node_v1;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, NodeId};
+use futures::future::BoxFuture;
 use futures::stream::{self, FuturesUnordered, StreamExt as _, TryStreamExt as _};
 use tonic::{Code, Response};
 
@@ -79,54 +80,69 @@ impl Artifacts {
     }
 
     /// Copies a chunk to `target` from the first of `sources` that returns it intact.
-    pub async fn repair(&self, digest: Digest, sources: &[NodeId], target: NodeId) -> Result<(), Failure> {
-        let _permit = self.transfers.acquire().await;
-        let mut read = self.local(digest).await;
-        for source in sources.iter().filter(|source| **source != self.node) {
-            if read.is_err() {
-                read = self.fetch(*source, digest).await;
+    pub fn repair<'a>(
+        &'a self,
+        digest: Digest,
+        sources: &'a [NodeId],
+        target: NodeId,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let _permit = self.transfers.acquire().await;
+            let mut read = self.local(digest).await;
+            for source in sources.iter().filter(|source| **source != self.node) {
+                if read.is_err() {
+                    read = self.fetch(*source, digest).await;
+                }
             }
-        }
-        self.write_to(target, (digest, read?), WriteKind::Repair).await
+            self.write_to(target, (digest, read?), WriteKind::Repair).await
+        })
     }
 
     /// The chunks of which `node` has no copy that passes `check`.
-    pub async fn missing_on(
-        &self,
+    pub fn missing_on<'a>(
+        &'a self,
         node: NodeId,
-        chunks: &[Digest],
+        chunks: &'a [Digest],
         check: Check,
-    ) -> Result<BTreeSet<Digest>, Failure> {
-        let mut missing = BTreeSet::new();
-        for batch in chunks.chunks(check.batch_size()) {
-            let present = match node == self.node {
-                true => self.check_local(batch.to_vec(), check).await?,
-                false => self.check_remote(node, batch, check).await?,
-            };
-            let absent = (0..batch.len()).filter(|index| present.get(*index) != Some(&true));
-            missing.extend(absent.map(|index| batch[index]));
-        }
-        Ok(missing)
+    ) -> BoxFuture<'a, Result<BTreeSet<Digest>, Failure>> {
+        Box::pin(async move {
+            let mut missing = BTreeSet::new();
+            for batch in chunks.chunks(check.batch_size()) {
+                let present = match node == self.node {
+                    true => self.check_local(batch.to_vec(), check).await?,
+                    false => self.check_remote(node, batch, check).await?,
+                };
+                let absent = (0..batch.len()).filter(|index| present.get(*index) != Some(&true));
+                missing.extend(absent.map(|index| batch[index]));
+            }
+            Ok(missing)
+        })
     }
 
     /// For each chunk, whether this node has a copy that passes `check`.
-    pub async fn check_local(&self, chunks: Vec<Digest>, check: Check) -> Result<Vec<bool>, Failure> {
-        let this = self.clone();
-        let passes = move |digest| match check {
-            Check::Presence if !this.corrupt.contains(digest) => Ok(this.store.contains(digest)),
-            Check::Presence | Check::Checksum => match this.read_verified(digest) {
-                Ok(_) => Ok(true),
-                Err(covey_storage::Error::ArtifactMissing { .. }) => Ok(false),
-                Err(error) if error.is_corruption() => Ok(false),
-                Err(error) => Err(error),
-            },
-        };
-        let marks = self.clone();
-        blocking(move || {
-            chunks.iter().for_each(|digest| marks.renew(*digest));
-            chunks.into_iter().map(passes).collect()
+    pub fn check_local(
+        &self,
+        chunks: Vec<Digest>,
+        check: Check,
+    ) -> BoxFuture<'_, Result<Vec<bool>, Failure>> {
+        Box::pin(async move {
+            let this = self.clone();
+            let passes = move |digest| match check {
+                Check::Presence if !this.corrupt.contains(digest) => Ok(this.store.contains(digest)),
+                Check::Presence | Check::Checksum => match this.read_verified(digest) {
+                    Ok(_) => Ok(true),
+                    Err(covey_storage::Error::ArtifactMissing { .. }) => Ok(false),
+                    Err(error) if error.is_corruption() => Ok(false),
+                    Err(error) => Err(error),
+                },
+            };
+            let marks = self.clone();
+            blocking(move || {
+                chunks.iter().for_each(|digest| marks.renew(*digest));
+                chunks.into_iter().map(passes).collect()
+            })
+            .await
         })
-        .await
     }
 
     async fn check_remote(

@@ -10,6 +10,7 @@ use covey_state::Digest;
 use covey_state::registry::Artifact;
 use covey_storage::ArtifactStore;
 use covey_storage::artifacts::CHUNK_BYTES;
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
 use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::reader::{ChunkReader, Length};
@@ -42,33 +43,43 @@ struct File {
 
 impl Artifacts {
     /// Fetches all chunks of a file to this node and verifies them against the manifest, without holding the file in memory.
-    pub async fn open_verified(&self, artifact: &Artifact) -> Result<LocalArtifact, Failure> {
-        let file = self.open_lazy(std::slice::from_ref(artifact))?;
-        let mut hash = Sha256::new();
-        let mut remaining = artifact.bytes;
-        for digest in &artifact.chunks {
-            let chunk = self.chunk(*digest).await?;
-            let expected = remaining.min(CHUNK_BYTES as u64);
-            if chunk.len() as u64 != expected {
-                let reason = format!("a chunk has {} bytes, expected {expected}", chunk.len());
-                return Err(Failure::invalid("artifact.chunks", reason));
+    pub fn open_verified<'a>(
+        &'a self,
+        artifact: &'a Artifact,
+    ) -> BoxFuture<'a, Result<LocalArtifact, Failure>> {
+        Box::pin(async move {
+            let file = self.open_lazy(std::slice::from_ref(artifact))?;
+            let mut hash = Sha256::new();
+            let mut remaining = artifact.bytes;
+            for digest in &artifact.chunks {
+                let chunk = self.chunk(*digest).await?;
+                let expected = remaining.min(CHUNK_BYTES as u64);
+                if chunk.len() as u64 != expected {
+                    let reason = format!("a chunk has {} bytes, expected {expected}", chunk.len());
+                    return Err(Failure::invalid("artifact.chunks", reason));
+                }
+                remaining -= expected;
+                hash.update(&chunk);
             }
-            remaining -= expected;
-            hash.update(&chunk);
-        }
-        let found = Digest::new(hash.finalize().into());
-        if found != artifact.digest {
-            let reason = format!("the chunks of `{}` hash to {found}", artifact.name);
-            return Err(Failure::invalid("artifact.sha256", reason));
-        }
-        Ok(file)
+            let found = Digest::new(hash.finalize().into());
+            if found != artifact.digest {
+                let reason = format!("the chunks of `{}` hash to {found}", artifact.name);
+                return Err(Failure::invalid("artifact.sha256", reason));
+            }
+            Ok(file)
+        })
     }
 
     /// Fetches all chunks of a multipart file to this node. A chunk is verified when it is read.
-    pub async fn open_multipart(&self, parts: &[Artifact]) -> Result<LocalArtifact, Failure> {
-        let file = self.open_lazy(parts)?;
-        file.fetch(0..file.0.bytes).await?;
-        Ok(file)
+    pub fn open_multipart<'a>(
+        &'a self,
+        parts: &'a [Artifact],
+    ) -> BoxFuture<'a, Result<LocalArtifact, Failure>> {
+        Box::pin(async move {
+            let file = self.open_lazy(parts)?;
+            file.fetch(0..file.0.bytes).await?;
+            Ok(file)
+        })
     }
 
     /// Opens a multipart file without I/O. A read blocks while it fetches the chunks that this node lacks.
@@ -108,24 +119,26 @@ impl LocalArtifact {
 
     /// Fetches the chunks of a byte range to this node concurrently. Unlike a read, it reports an outage as a transient error.
     /// Does nothing if this node may not cache them.
-    pub async fn fetch(&self, range: Range<u64>) -> Result<(), Failure> {
-        let Some((artifacts, _)) = self.0.cluster.as_ref().filter(|(it, _)| it.may_cache()) else {
-            return Ok(());
-        };
-        let position = |chunks: u64| usize::try_from(chunks).unwrap_or(usize::MAX);
-        let end = position(range.end.div_ceil(CHUNK_BYTES as u64)).min(self.0.chunks.len());
-        let start = position(range.start / CHUNK_BYTES as u64).min(end);
-        let wanted = self.0.chunks[start..end].to_vec();
-        let mut prefetched = stream::iter(wanted)
-            .map(|digest| artifacts.clone().prefetch(digest))
-            .buffer_unordered(CHUNK_CONCURRENCY);
-        while let Some(digest) = prefetched.next().await {
-            artifacts.renew(digest);
-            if !self.0.store.contains(digest) {
-                return Err(Failure::unavailable(format!("artifact chunk {digest}")));
+    pub fn fetch(&self, range: Range<u64>) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            let Some((artifacts, _)) = self.0.cluster.as_ref().filter(|(it, _)| it.may_cache()) else {
+                return Ok(());
+            };
+            let position = |chunks: u64| usize::try_from(chunks).unwrap_or(usize::MAX);
+            let end = position(range.end.div_ceil(CHUNK_BYTES as u64)).min(self.0.chunks.len());
+            let start = position(range.start / CHUNK_BYTES as u64).min(end);
+            let wanted = self.0.chunks[start..end].to_vec();
+            let mut prefetched = stream::iter(wanted)
+                .map(|digest| artifacts.clone().prefetch(digest))
+                .buffer_unordered(CHUNK_CONCURRENCY);
+            while let Some(digest) = prefetched.next().await {
+                artifacts.renew(digest);
+                if !self.0.store.contains(digest) {
+                    return Err(Failure::unavailable(format!("artifact chunk {digest}")));
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// The content from `start` to the end of the chunk; empty at the end of the file.

@@ -12,6 +12,7 @@ use covey_state::output_files::Part;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, GroupId};
 use covey_storage::artifacts::CHUNK_BYTES;
+use futures::future::BoxFuture;
 use parquet::errors::Result as ParquetResult;
 use parquet::file::reader::{ChunkReader, Length};
 use sha2::{Digest as _, Sha256};
@@ -46,61 +47,65 @@ pub fn check_output_size(name: &str, bytes: u64) -> Result<(), Failure> {
 }
 
 /// Stores `inputs`, which are Parquet files with one schema in row order, as one output on the members of `group`.
-pub async fn assemble(
-    ctx: &Context,
+pub fn assemble<'a>(
+    ctx: &'a Context,
     group: GroupId,
-    name: &str,
+    name: &'a str,
     inputs: Vec<Artifact>,
-) -> Result<Output, Failure> {
-    let sizes: Vec<u64> = inputs.iter().map(|input| input.bytes).collect();
-    check_output_size(name, sizes.iter().sum())?;
-    let runs = runs(&sizes);
-    if runs.len() != 1 {
-        let mut files = Vec::new();
-        for run in runs {
-            files.push(match &inputs[run] {
-                [only] => (only.clone(), only.bytes),
-                several => {
-                    // No record would list an unpadded last chunk, so erasing the output would leave its rows on disk.
-                    let upload = concatenate(ctx, group, name, several).await?;
-                    let file = upload.finish_padded().await?;
-                    let stored_bytes = file.bytes.next_multiple_of(CHUNK_BYTES as u64);
-                    (file, stored_bytes)
-                }
-            });
+) -> BoxFuture<'a, Result<Output, Failure>> {
+    Box::pin(async move {
+        let sizes: Vec<u64> = inputs.iter().map(|input| input.bytes).collect();
+        check_output_size(name, sizes.iter().sum())?;
+        let runs = runs(&sizes);
+        if runs.len() != 1 {
+            let mut files = Vec::new();
+            for run in runs {
+                files.push(match &inputs[run] {
+                    [only] => (only.clone(), only.bytes),
+                    several => {
+                        // No record would list an unpadded last chunk, so erasing the output would leave its rows on disk.
+                        let upload = concatenate(ctx, group, name, several).await?;
+                        let file = upload.finish_padded().await?;
+                        let stored_bytes = file.bytes.next_multiple_of(CHUNK_BYTES as u64);
+                        (file, stored_bytes)
+                    }
+                });
+            }
+            return join(ctx, group, name, &files).await;
         }
-        return join(ctx, group, name, &files).await;
-    }
-    let only = match inputs.as_slice() {
-        [only] => only.clone(),
-        several => concatenate(ctx, group, name, several).await?.finish().await?,
-    };
-    let artifacts = ctx.artifacts.in_group(group);
-    let file = artifacts.open_multipart(std::slice::from_ref(&only)).await?;
-    let count = move || MergedFooter::default().add(&file, 0);
-    Ok(Output {
-        rows: ctx.compute.run(count).await?,
-        artifact: Artifact {
-            name: name.to_owned(),
-            ..only
-        },
-        parts: Vec::new(),
+        let only = match inputs.as_slice() {
+            [only] => only.clone(),
+            several => concatenate(ctx, group, name, several).await?.finish().await?,
+        };
+        let artifacts = ctx.artifacts.in_group(group);
+        let file = artifacts.open_multipart(std::slice::from_ref(&only)).await?;
+        let count = move || MergedFooter::default().add(&file, 0);
+        Ok(Output {
+            rows: ctx.compute.run(count).await?,
+            artifact: Artifact {
+                name: name.to_owned(),
+                ..only
+            },
+            parts: Vec::new(),
+        })
     })
 }
 
 /// Like [`assemble`] for files from [`Upload::finish_padded`]. Each becomes a part, and the output lists all their chunks.
-pub async fn join_padded(
-    ctx: &Context,
+pub fn join_padded<'a>(
+    ctx: &'a Context,
     group: GroupId,
-    name: &str,
+    name: &'a str,
     files: Vec<Artifact>,
-) -> Result<Output, Failure> {
-    let with_size = |file: Artifact| {
-        let stored_bytes = file.bytes.next_multiple_of(CHUNK_BYTES as u64);
-        (file, stored_bytes)
-    };
-    let files: Vec<(Artifact, u64)> = files.into_iter().map(with_size).collect();
-    join(ctx, group, name, &files).await
+) -> BoxFuture<'a, Result<Output, Failure>> {
+    Box::pin(async move {
+        let with_size = |file: Artifact| {
+            let stored_bytes = file.bytes.next_multiple_of(CHUNK_BYTES as u64);
+            (file, stored_bytes)
+        };
+        let files: Vec<(Artifact, u64)> = files.into_iter().map(with_size).collect();
+        join(ctx, group, name, &files).await
+    })
 }
 
 /// Groups inputs of these sizes into parts.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use covey_state::Digest;
+use futures::future::BoxFuture;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -37,13 +38,15 @@ impl CorruptChunks {
 }
 
 /// Scrubs all chunks periodically until `stop` is cancelled.
-pub async fn run_scrubber(artifacts: Artifacts, stop: CancellationToken) {
-    let mut passes = interval(SCRUB_INTERVAL);
-    while stop.run_until_cancelled(passes.tick()).await.is_some() {
-        if stop.run_until_cancelled(artifacts.check_all()).await.is_none() {
-            return;
+pub fn run_scrubber(artifacts: Artifacts, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut passes = interval(SCRUB_INTERVAL);
+        while stop.run_until_cancelled(passes.tick()).await.is_some() {
+            if stop.run_until_cancelled(artifacts.check_all()).await.is_none() {
+                return;
+            }
         }
-    }
+    })
 }
 
 impl Artifacts {
@@ -58,21 +61,23 @@ impl Artifacts {
     }
 
     /// Re-encrypts every chunk that uses an old data key. Unreadable chunks are left to the next scrub.
-    pub async fn renew_keys(&self) {
-        let mut throttle = interval(CHUNK_INTERVAL);
-        throttle.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for prefix in 0..=u8::MAX {
-            for digest in self.chunks_with_prefix(prefix).await {
-                let store = self.store.clone();
-                match blocking(move || store.reencrypt(digest)).await {
-                    Ok(false) => {}
-                    Ok(true) => drop(throttle.tick().await),
-                    Err(failure) => {
-                        tracing::warn!(%digest, error = chain(&failure), "a stored chunk still has an older data key");
+    pub fn renew_keys(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut throttle = interval(CHUNK_INTERVAL);
+            throttle.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            for prefix in 0..=u8::MAX {
+                for digest in self.chunks_with_prefix(prefix).await {
+                    let store = self.store.clone();
+                    match blocking(move || store.reencrypt(digest)).await {
+                        Ok(false) => {}
+                        Ok(true) => drop(throttle.tick().await),
+                        Err(failure) => {
+                            tracing::warn!(%digest, error = chain(&failure), "a stored chunk still has an older data key");
+                        }
                     }
                 }
             }
-        }
+        })
     }
 
     /// The stored chunks whose digests begin with this byte.

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use covey_state::registry::Artifact;
 use covey_state::{Digest, GroupId};
 use covey_storage::artifacts::CHUNK_BYTES;
+use futures::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
@@ -61,45 +62,51 @@ impl Upload {
     }
 
     /// Adds bytes to the end of the file.
-    pub async fn push(&mut self, bytes: Bytes) -> Result<(), Failure> {
-        self.bytes += bytes.len() as u64;
-        if self.bytes > FILE_BYTES_MAX {
-            let reason = format!("`{}` is larger than {FILE_BYTES_MAX} bytes", self.name);
-            return Err(Failure::invalid("data", reason));
-        }
-        self.hash.update(&bytes);
-        self.tail.extend_from_slice(&bytes);
-        while self.tail.len() >= CHUNK_BYTES {
-            let chunk = self.tail.split_to(CHUNK_BYTES).freeze();
-            self.send(chunk).await?;
-        }
-        Ok(())
+    pub fn push(&mut self, bytes: Bytes) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            self.bytes += bytes.len() as u64;
+            if self.bytes > FILE_BYTES_MAX {
+                let reason = format!("`{}` is larger than {FILE_BYTES_MAX} bytes", self.name);
+                return Err(Failure::invalid("data", reason));
+            }
+            self.hash.update(&bytes);
+            self.tail.extend_from_slice(&bytes);
+            while self.tail.len() >= CHUNK_BYTES {
+                let chunk = self.tail.split_to(CHUNK_BYTES).freeze();
+                self.send(chunk).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Stores the remaining bytes and returns the manifest.
-    pub async fn finish(mut self) -> Result<Artifact, Failure> {
-        if !self.tail.is_empty() {
-            let last = self.tail.split().freeze();
-            self.send(last).await?;
-        }
-        while !self.storing.is_empty() {
-            self.join_one().await?;
-        }
-        let digest = Digest::new(self.hash.finalize().into());
-        Ok(Artifact {
-            name: self.name,
-            bytes: self.bytes,
-            digest,
-            chunks: self.stored.into_values().collect(),
+    pub fn finish(mut self) -> BoxFuture<'static, Result<Artifact, Failure>> {
+        Box::pin(async move {
+            if !self.tail.is_empty() {
+                let last = self.tail.split().freeze();
+                self.send(last).await?;
+            }
+            while !self.storing.is_empty() {
+                self.join_one().await?;
+            }
+            let digest = Digest::new(self.hash.finalize().into());
+            Ok(Artifact {
+                name: self.name,
+                bytes: self.bytes,
+                digest,
+                chunks: self.stored.into_values().collect(),
+            })
         })
     }
 
     /// Like [`Self::finish`], but fills the last chunk with zeros. The manifest's size and digest exclude them.
-    pub async fn finish_padded(mut self) -> Result<Artifact, Failure> {
-        if !self.tail.is_empty() {
-            self.tail.resize(CHUNK_BYTES, 0);
-        }
-        self.finish().await
+    pub fn finish_padded(mut self) -> BoxFuture<'static, Result<Artifact, Failure>> {
+        Box::pin(async move {
+            if !self.tail.is_empty() {
+                self.tail.resize(CHUNK_BYTES, 0);
+            }
+            self.finish().await
+        })
     }
 
     /// Starts to store a chunk, after waiting for a free slot.

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use covey_storage::OperatorKey;
+use futures::future::BoxFuture;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -85,22 +86,26 @@ impl KeySource {
     }
 
     /// The keys, the current one first.
-    pub async fn read(&self) -> Result<Vec<OperatorKey>, Failure> {
-        let field = match self {
-            Self::File(_) => "key-file",
-            Self::Command(_) => "key-command",
-            Self::Environment => Self::VARIABLE,
-        };
-        let invalid = |reason: String| Failure::invalid(field, reason);
-        let text = match self {
-            Self::File(file) => {
-                let read = tokio::fs::read_to_string(file).await;
-                read.map_err(|error| invalid(format!("`{}` cannot be read: {error}", file.display())))?
-            }
-            Self::Command(command) => run_command(command).await.map_err(invalid)?,
-            Self::Environment => std::env::var(Self::VARIABLE).map_err(|error| invalid(error.to_string()))?,
-        };
-        OperatorKey::parse_all(&text).map_err(|error| invalid(error.to_string()))
+    pub fn read(&self) -> BoxFuture<'_, Result<Vec<OperatorKey>, Failure>> {
+        Box::pin(async move {
+            let field = match self {
+                Self::File(_) => "key-file",
+                Self::Command(_) => "key-command",
+                Self::Environment => Self::VARIABLE,
+            };
+            let invalid = |reason: String| Failure::invalid(field, reason);
+            let text = match self {
+                Self::File(file) => {
+                    let read = tokio::fs::read_to_string(file).await;
+                    read.map_err(|error| invalid(format!("`{}` cannot be read: {error}", file.display())))?
+                }
+                Self::Command(command) => run_command(command).await.map_err(invalid)?,
+                Self::Environment => {
+                    std::env::var(Self::VARIABLE).map_err(|error| invalid(error.to_string()))?
+                }
+            };
+            OperatorKey::parse_all(&text).map_err(|error| invalid(error.to_string()))
+        })
     }
 }
 

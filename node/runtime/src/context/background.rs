@@ -9,10 +9,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, oneshot};
 use tracing::Span;
 
 use super::slot::{Overdue, Slot};
+use crate::blocking::{Output, Work};
 use crate::error::Failure;
 
 /// The nice increment. On a contended CPU, such a thread gets a tenth of a request thread's time.
@@ -46,35 +48,48 @@ impl Background {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let permit = Arc::clone(&self.slots).acquire_owned().await;
-        let slot = Slot::new(permit.expect("the semaphore is never closed"));
-        if self.is_running(name) {
-            return Err(Failure::internal(name, "an earlier attempt is still running"));
-        }
-        let (sender, receiver) = oneshot::channel();
-        let (span, held) = (Span::current(), slot.clone());
-        let work = move || {
-            let _held = held;
-            lower_priority();
-            let result = catch_unwind(AssertUnwindSafe(|| span.in_scope(work)));
-            // An error means that the caller has stopped waiting.
-            let _ = sender.send(result);
-        };
-        let thread = std::thread::Builder::new().name("background".to_owned());
-        thread.spawn(work).map_err(|error| Failure::Unavailable {
-            what: format!("a thread for {name}"),
-            source: Some(error.into()),
-        })?;
-        match tokio::time::timeout(limit, receiver).await {
-            Ok(Ok(Ok(value))) => Ok(value),
-            Ok(Ok(Err(panic))) => Err(Failure::panicked(name, panic)),
-            Ok(Err(_)) => Err(Failure::internal(name, "its thread has ended")),
-            Err(_) => {
-                self.overdue().insert(name.to_owned(), slot.abandon());
-                let reason = format!("it did not end within {} s", limit.as_secs_f64());
-                Err(Failure::internal(name, reason))
+        self.run_erased(name, limit, Work::new(work))
+            .await
+            .map(Output::into_value)
+    }
+
+    fn run_erased<'a>(
+        &'a self,
+        name: &'a str,
+        limit: Duration,
+        work: Work,
+    ) -> BoxFuture<'a, Result<Output, Failure>> {
+        Box::pin(async move {
+            let permit = Arc::clone(&self.slots).acquire_owned().await;
+            let slot = Slot::new(permit.expect("the semaphore is never closed"));
+            if self.is_running(name) {
+                return Err(Failure::internal(name, "an earlier attempt is still running"));
             }
-        }
+            let (sender, receiver) = oneshot::channel();
+            let (span, held) = (Span::current(), slot.clone());
+            let work = move || {
+                let _held = held;
+                lower_priority();
+                let result = catch_unwind(AssertUnwindSafe(|| span.in_scope(|| work.run())));
+                // An error means that the caller has stopped waiting.
+                let _ = sender.send(result);
+            };
+            let thread = std::thread::Builder::new().name("background".to_owned());
+            thread.spawn(work).map_err(|error| Failure::Unavailable {
+                what: format!("a thread for {name}"),
+                source: Some(error.into()),
+            })?;
+            match tokio::time::timeout(limit, receiver).await {
+                Ok(Ok(Ok(value))) => Ok(value),
+                Ok(Ok(Err(panic))) => Err(Failure::panicked(name, panic)),
+                Ok(Err(_)) => Err(Failure::internal(name, "its thread has ended")),
+                Err(_) => {
+                    self.overdue().insert(name.to_owned(), slot.abandon());
+                    let reason = format!("it did not end within {} s", limit.as_secs_f64());
+                    Err(Failure::internal(name, reason))
+                }
+            }
+        })
     }
 
     /// Spawns a long-lived worker thread. It takes no slot, so the caller must limit the number of such threads.

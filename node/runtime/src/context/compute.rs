@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::runtime::{self, Handle, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
@@ -15,6 +16,7 @@ use tracing::Span;
 
 use super::background::lower_priority;
 use super::slot::{Overdue, Slot};
+use crate::blocking::{Output, Work};
 
 /// How long shutdown waits for running work.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,7 +89,16 @@ impl ComputePool {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        run(&self.job_threads.pool, permit(&self.jobs).await, work).await
+        self.run_erased(Work::new(work)).await.into_value()
+    }
+
+    fn run_erased(&self, work: Work) -> BoxFuture<'_, Output> {
+        Box::pin(async move {
+            run(&self.job_threads.pool, permit(&self.jobs).await, move || {
+                work.run()
+            })
+            .await
+        })
     }
 
     /// Like [`Self::run`], for work that a request or the cluster is waiting for.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use covey_cluster::{Consistency, Host};
 use covey_state::GroupId;
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::ControlWatch;
@@ -15,19 +16,21 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Requests the log position from the leader of group 0, with retries, and waits until the copy has reached it.
-pub async fn confirm_caught_up(host: Host, control: ControlWatch) {
-    loop {
-        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let read = host.read(GroupId::CONTROL, Consistency::Linearizable, deadline);
-        if let Ok(point) = read.await
-            && control
-                .wait_for(|snapshot| snapshot.index >= point.index, deadline)
-                .await
-                .is_ok()
-        {
-            return control.caught_up.store(true, Ordering::Release);
+pub fn confirm_caught_up(host: Host, control: ControlWatch) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+            let read = host.read(GroupId::CONTROL, Consistency::Linearizable, deadline);
+            if let Ok(point) = read.await
+                && control
+                    .wait_for(|snapshot| snapshot.index >= point.index, deadline)
+                    .await
+                    .is_ok()
+            {
+                return control.caught_up.store(true, Ordering::Release);
+            }
+            // sleep: no event reports a new replica or a new leader.
+            sleep(RETRY_DELAY).await;
         }
-        // sleep: no event reports a new replica or a new leader.
-        sleep(RETRY_DELAY).await;
-    }
+    })
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use covey_cluster::Host;
 use covey_state::GroupId;
 use covey_storage::StateDb;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -20,33 +21,39 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SLOW_READ_THRESHOLD: Duration = Duration::from_millis(5);
 
 /// Updates `snapshots` as long as it has receivers. While the replica is being rebuilt, the last copy stays in place.
-pub async fn run_updater(host: Host, statedb: StateDb, snapshots: watch::Sender<Arc<ControlState>>) {
-    let (mut newest, mut copies) = (0, None);
-    while !snapshots.is_closed() {
-        // A replica stopped by a fault still exists, but no longer applies entries.
-        let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();
-        let Some(mut applied) = host.applied(GroupId::CONTROL).filter(is_running) else {
-            // sleep: no event reports a new replica.
-            sleep(POLL_INTERVAL).await;
-            continue;
-        };
-        loop {
-            let index = *applied.borrow_and_update();
-            // A replica that is rebuilt goes through old states again, which must not replace a newer copy.
-            if index >= newest {
-                let started = Instant::now();
-                copies = update_once(&statedb, copies, index, &snapshots).await;
-                newest = index;
-                if started.elapsed() > SLOW_READ_THRESHOLD {
-                    // sleep: while a large catalog is declared, repeated copying must leave CPU time for other work.
-                    sleep(started.elapsed()).await;
+pub fn run_updater(
+    host: Host,
+    statedb: StateDb,
+    snapshots: watch::Sender<Arc<ControlState>>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut newest, mut copies) = (0, None);
+        while !snapshots.is_closed() {
+            // A replica stopped by a fault still exists, but no longer applies entries.
+            let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();
+            let Some(mut applied) = host.applied(GroupId::CONTROL).filter(is_running) else {
+                // sleep: no event reports a new replica.
+                sleep(POLL_INTERVAL).await;
+                continue;
+            };
+            loop {
+                let index = *applied.borrow_and_update();
+                // A replica that is rebuilt goes through old states again, which must not replace a newer copy.
+                if index >= newest {
+                    let started = Instant::now();
+                    copies = update_once(&statedb, copies, index, &snapshots).await;
+                    newest = index;
+                    if started.elapsed() > SLOW_READ_THRESHOLD {
+                        // sleep: while a large catalog is declared, repeated copying must leave CPU time for other work.
+                        sleep(started.elapsed()).await;
+                    }
+                }
+                if applied.changed().await.is_err() {
+                    break;
                 }
             }
-            if applied.changed().await.is_err() {
-                break;
-            }
         }
-    }
+    })
 }
 
 /// Publishes the current state. `index` was applied before, so the copy is at least that new. Returns `None` after a failure, so
@@ -58,7 +65,7 @@ async fn update_once(
     snapshots: &watch::Sender<Arc<ControlState>>,
 ) -> Option<Copies> {
     let statedb = statedb.clone();
-    let read = tokio::task::spawn_blocking(move || {
+    let read = crate::blocking::spawn(move || {
         let (view, changed) = statedb.control_changes();
         Copies::advance(previous, &view, changed, index).map_err(Failure::from)
     });

@@ -9,7 +9,7 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_proto::node::v1::{ReadRecordsReply, ReadRecordsRequest};
 use covey_state::{GroupId, Key, NodeId, Record};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
@@ -30,64 +30,69 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl GroupClient {
     /// The records at `keys` in each of the groups, in the order of both.
-    pub async fn get_in_groups(
-        &self,
-        caller: &Caller,
-        groups: &[GroupId],
-        keys: &[Key],
+    pub fn get_in_groups<'a>(
+        &'a self,
+        caller: &'a Caller,
+        groups: &'a [GroupId],
+        keys: &'a [Key],
         consistency: Consistency,
-    ) -> Result<Vec<Vec<Option<Record>>>, Failure> {
-        let request = |group| build_read_request(group, consistency, keys.iter().map(encode).collect(), None);
-        let mut replies = self.read_batches(caller, groups, consistency, request).await;
-        let mut reads = Vec::with_capacity(groups.len());
-        for &group in groups {
-            let reply = replies.remove(&group);
-            reads.push(async move {
-                let Some(reply) = reply else {
-                    return self.get_many(caller, group, keys.to_vec(), consistency).await;
-                };
-                let mut records = Vec::with_capacity(keys.len());
-                for bytes in &reply.records {
-                    records.push((!bytes.is_empty()).then(|| decode_record(bytes)).transpose()?);
-                }
-                Ok(records)
-            });
-        }
-        stream::iter(reads)
-            .buffered(CONCURRENT_GROUPS_MAX)
-            .try_collect()
-            .await
+    ) -> BoxFuture<'a, Result<Vec<Vec<Option<Record>>>, Failure>> {
+        Box::pin(async move {
+            let request =
+                |group| build_read_request(group, consistency, keys.iter().map(encode).collect(), None);
+            let mut replies = self.read_batches(caller, groups, consistency, request).await;
+            let mut reads = Vec::with_capacity(groups.len());
+            for &group in groups {
+                let reply = replies.remove(&group);
+                reads.push(async move {
+                    let Some(reply) = reply else {
+                        return self.get_many(caller, group, keys.to_vec(), consistency).await;
+                    };
+                    let mut records = Vec::with_capacity(keys.len());
+                    for bytes in &reply.records {
+                        records.push((!bytes.is_empty()).then(|| decode_record(bytes)).transpose()?);
+                    }
+                    Ok(records)
+                });
+            }
+            stream::iter(reads)
+                .buffered(CONCURRENT_GROUPS_MAX)
+                .try_collect()
+                .await
+        })
     }
 
     /// All records of a range, group by group and in key order. More than `LIST_RECORDS_MAX` records are rejected.
-    pub async fn scan_groups(
-        &self,
-        caller: &Caller,
-        groups: &[GroupId],
-        (from, in_range): (&Key, RangePredicate),
+    pub fn scan_groups<'a>(
+        &'a self,
+        caller: &'a Caller,
+        groups: &'a [GroupId],
+        (from, in_range): (&'a Key, RangePredicate),
         consistency: Consistency,
-    ) -> Result<Vec<(Key, Record)>, Failure> {
-        let request =
-            |group| build_read_request(group, consistency, Vec::new(), Some((from, BATCH_RECORDS_MAX)));
-        let mut replies = self.read_batches(caller, groups, consistency, request).await;
-        let mut records = Vec::new();
-        // One group at a time, so that the limit also bounds the memory.
-        for &group in groups {
-            match replies
-                .remove(&group)
-                .filter(|reply| reply.keys.len() < BATCH_RECORDS_MAX)
-            {
-                Some(reply) => records.extend(decode_range(&reply, from, in_range)?),
-                None => records.extend(
-                    self.scan_all(caller, group, from.clone(), in_range, consistency)
-                        .await?,
-                ),
+    ) -> BoxFuture<'a, Result<Vec<(Key, Record)>, Failure>> {
+        Box::pin(async move {
+            let request =
+                |group| build_read_request(group, consistency, Vec::new(), Some((from, BATCH_RECORDS_MAX)));
+            let mut replies = self.read_batches(caller, groups, consistency, request).await;
+            let mut records = Vec::new();
+            // One group at a time, so that the limit also bounds the memory.
+            for &group in groups {
+                match replies
+                    .remove(&group)
+                    .filter(|reply| reply.keys.len() < BATCH_RECORDS_MAX)
+                {
+                    Some(reply) => records.extend(decode_range(&reply, from, in_range)?),
+                    None => records.extend(
+                        self.scan_all(caller, group, from.clone(), in_range, consistency)
+                            .await?,
+                    ),
+                }
+                if records.len() > LIST_RECORDS_MAX {
+                    return Err(list_limit_error());
+                }
             }
-            if records.len() > LIST_RECORDS_MAX {
-                return Err(list_limit_error());
-            }
-        }
-        Ok(records)
+            Ok(records)
+        })
     }
 
     /// The replies for those groups without a local replica that their nearest node could serve.

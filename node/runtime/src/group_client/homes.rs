@@ -12,6 +12,7 @@ use covey_state::slot::{Span, slot_of};
 use covey_state::source::SourceCommand;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Rejection};
 use covey_storage::GroupView;
+use futures::future::BoxFuture;
 
 use super::GroupClient;
 use super::read::read_blocking;
@@ -111,19 +112,24 @@ impl GroupClient {
     }
 
     /// This node's catalog, once it has every project that was created before the call.
-    pub async fn sync_catalog(&self, caller: &Caller) -> Result<Arc<ControlState>, Failure> {
-        let control = &self.parts.control;
-        if control.current().version() < ClusterVersion::V3 {
-            return Ok(control.current());
-        }
-        let fresh = self
-            .choose_consistency(caller, GroupId::CONTROL, Consistency::Linearizable)
-            .await?;
-        let read = self.parts.host.read(GroupId::CONTROL, fresh, caller.deadline);
-        let index = read.await?.index;
-        control
-            .wait_for(move |catalog| catalog.index >= index, caller.deadline)
-            .await
+    pub fn sync_catalog<'a>(
+        &'a self,
+        caller: &'a Caller,
+    ) -> BoxFuture<'a, Result<Arc<ControlState>, Failure>> {
+        Box::pin(async move {
+            let control = &self.parts.control;
+            if control.current().version() < ClusterVersion::V3 {
+                return Ok(control.current());
+            }
+            let fresh = self
+                .choose_consistency(caller, GroupId::CONTROL, Consistency::Linearizable)
+                .await?;
+            let read = self.parts.host.read(GroupId::CONTROL, fresh, caller.deadline);
+            let index = read.await?.index;
+            control
+                .wait_for(move |catalog| catalog.index >= index, caller.deadline)
+                .await
+        })
     }
 
     /// Fails if this node is outside the regions of the object with this name, and so must not write its data to disk.
@@ -158,23 +164,25 @@ impl GroupClient {
     }
 
     /// The violations of the residency rule among these flows, if a namespace had the `assumed` regions.
-    pub async fn violations(
-        &self,
-        caller: &Caller,
+    pub fn violations<'a>(
+        &'a self,
+        caller: &'a Caller,
         flows: Vec<Flow>,
         assumed: Option<(String, Regions)>,
-    ) -> Result<Vec<Violation>, Failure> {
-        let (view, _) = self
-            .view(GroupId::CONTROL, Consistency::Local, caller.deadline)
-            .await?;
-        let check = move |view: &GroupView| {
-            let mut rule = Rule::read(view)?;
-            if let Some((namespace, regions)) = &assumed {
-                rule.assume(namespace, regions);
-            }
-            rule.violations(&flows)
-        };
-        read_blocking(check, view).await
+    ) -> BoxFuture<'a, Result<Vec<Violation>, Failure>> {
+        Box::pin(async move {
+            let (view, _) = self
+                .view(GroupId::CONTROL, Consistency::Local, caller.deadline)
+                .await?;
+            let check = move |view: &GroupView| {
+                let mut rule = Rule::read(view)?;
+                if let Some((namespace, regions)) = &assumed {
+                    rule.assume(namespace, regions);
+                }
+                rule.violations(&flows)
+            };
+            read_blocking(check, view).await
+        })
     }
 
     /// Checks that a command creates the object `name` in the group of that name, from inputs that its project may use, within

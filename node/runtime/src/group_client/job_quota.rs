@@ -3,6 +3,7 @@
 use covey_cluster::Consistency;
 use covey_state::project::{Project, project_of, qualify};
 use covey_state::{GroupId, Key, Rejection};
+use futures::future::BoxFuture;
 
 use super::{GroupClient, same_kind};
 use crate::caller::Caller;
@@ -10,14 +11,20 @@ use crate::error::Failure;
 
 impl GroupClient {
     /// The number of pending and running jobs of a project other than the default one.
-    pub async fn running_jobs(&self, caller: &Caller, project: &str) -> Result<u64, Failure> {
-        let prefix = qualify(project, "");
-        let groups: Vec<GroupId> = self.home(&prefix).roots().collect();
-        let (from, fresh) = (Key::OpenJob(prefix), Consistency::Linearizable);
-        let open = self
-            .scan_groups(caller, &groups, (&from, same_project), fresh)
-            .await?;
-        Ok(open.len() as u64)
+    pub fn running_jobs<'a>(
+        &'a self,
+        caller: &'a Caller,
+        project: &'a str,
+    ) -> BoxFuture<'a, Result<u64, Failure>> {
+        Box::pin(async move {
+            let prefix = qualify(project, "");
+            let groups: Vec<GroupId> = self.home(&prefix).roots().collect();
+            let (from, fresh) = (Key::OpenJob(prefix), Consistency::Linearizable);
+            let open = self
+                .scan_groups(caller, &groups, (&from, same_project), fresh)
+                .await?;
+            Ok(open.len() as u64)
+        })
     }
 
     /// Rejects a new job of a project that is at its quota. The retry of a submission is not a new job.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_state::GroupId;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -69,35 +69,39 @@ impl QuorumMonitor {
     }
 
     /// Runs until it is cancelled.
-    pub async fn run(self) {
-        let mut ticks = interval(CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut suspects = BTreeSet::new();
-        let (mut saved, mut saved_at) = (self.flags(), Instant::now());
-        loop {
-            ticks.tick().await;
-            let mut stale = self.find_stale_replicas().await;
-            // A replica must be stale in two checks, because a new one is unconfirmed until its first heartbeat.
-            let previous = std::mem::replace(&mut suspects, stale.keys().copied().collect());
-            stale.retain(|group, _| previous.contains(group));
-            self.publish(&stale);
-            let flags = self.flags();
-            if flags != saved || saved_at.elapsed() >= SAVE_INTERVAL {
-                (saved, saved_at) = (flags, Instant::now());
-                self.save().await;
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut ticks = interval(CHECK_INTERVAL);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut suspects = BTreeSet::new();
+            let (mut saved, mut saved_at) = (self.flags(), Instant::now());
+            loop {
+                ticks.tick().await;
+                let mut stale = self.find_stale_replicas().await;
+                // A replica must be stale in two checks, because a new one is unconfirmed until its first heartbeat.
+                let previous = std::mem::replace(&mut suspects, stale.keys().copied().collect());
+                stale.retain(|group, _| previous.contains(group));
+                self.publish(&stale);
+                let flags = self.flags();
+                if flags != saved || saved_at.elapsed() >= SAVE_INTERVAL {
+                    (saved, saved_at) = (flags, Instant::now());
+                    self.save().await;
+                }
             }
-        }
+        })
     }
 
     /// Writes the checkpoint. If that fails, the previous one remains, which only overstates staleness.
-    pub async fn save(&self) {
-        let (path, checkpoint) = (self.path.clone(), self.checkpoint());
-        let write =
-            move || -> Result<(), BoxError> { Ok(replace(&path, &serde_json::to_vec(&checkpoint)?)?) };
-        let written = tokio::task::spawn_blocking(write).await;
-        if let Err(error) = written.unwrap_or_else(|panic| Err(panic.into())) {
-            tracing::warn!(%error, path = %self.path.display(), "cannot store the quorum confirmations");
-        }
+    pub fn save(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (path, checkpoint) = (self.path.clone(), self.checkpoint());
+            let write =
+                move || -> Result<(), BoxError> { Ok(replace(&path, &serde_json::to_vec(&checkpoint)?)?) };
+            let written = crate::blocking::spawn(write).await;
+            if let Err(error) = written.unwrap_or_else(|panic| Err(panic.into())) {
+                tracing::warn!(%error, path = %self.path.display(), "cannot store the quorum confirmations");
+            }
+        })
     }
 
     /// Records the confirmation of every initialized replica, and returns the staleness of the stale ones.

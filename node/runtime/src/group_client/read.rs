@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use covey_cluster::Consistency;
 use covey_state::{Fault, GroupId, Key, Record, Rejection, StateReader};
 use covey_storage::GroupView;
+use futures::future::BoxFuture;
 use tracing::Span;
 
 use super::GroupClient;
@@ -52,21 +53,23 @@ impl GroupClient {
     }
 
     /// The records at `keys`, in the same order and from one consistent view.
-    pub async fn get_many(
-        &self,
-        caller: &Caller,
+    pub fn get_many<'a>(
+        &'a self,
+        caller: &'a Caller,
         group: GroupId,
         keys: Vec<Key>,
         consistency: Consistency,
-    ) -> Result<Vec<Option<Record>>, Failure> {
-        if !may_fall_back(caller, consistency) {
-            return self.read_keys(caller, group, keys, consistency).await;
-        }
-        let read = move |caller: Caller, consistency: Consistency| {
-            let keys = keys.clone();
-            async move { self.read_keys(&caller, group, keys, consistency).await }
-        };
-        Box::pin(self.with_fallback(caller, group, read)).await
+    ) -> BoxFuture<'a, Result<Vec<Option<Record>>, Failure>> {
+        Box::pin(async move {
+            if !may_fall_back(caller, consistency) {
+                return self.read_keys(caller, group, keys, consistency).await;
+            }
+            let read = move |caller: Caller, consistency: Consistency| {
+                let keys = keys.clone();
+                async move { self.read_keys(&caller, group, keys, consistency).await }
+            };
+            Box::pin(self.with_fallback(caller, group, read)).await
+        })
     }
 
     async fn read_keys(
@@ -92,28 +95,30 @@ impl GroupClient {
         clippy::too_many_arguments,
         reason = "a range has a start, an end and a limit"
     )]
-    pub async fn scan(
-        &self,
-        caller: &Caller,
+    pub fn scan<'a>(
+        &'a self,
+        caller: &'a Caller,
         group: GroupId,
         from: Key,
         in_range: RangePredicate,
         limit: usize,
         consistency: Consistency,
-    ) -> Result<Vec<(Key, Record)>, Failure> {
-        let scan = Scan {
-            from,
-            in_range,
-            limit,
-        };
-        if !may_fall_back(caller, consistency) {
-            return self.read_range(caller, group, scan, consistency).await;
-        }
-        let read = move |caller: Caller, consistency: Consistency| {
-            let scan = scan.clone();
-            async move { self.read_range(&caller, group, scan, consistency).await }
-        };
-        Box::pin(self.with_fallback(caller, group, read)).await
+    ) -> BoxFuture<'a, Result<Vec<(Key, Record)>, Failure>> {
+        Box::pin(async move {
+            let scan = Scan {
+                from,
+                in_range,
+                limit,
+            };
+            if !may_fall_back(caller, consistency) {
+                return self.read_range(caller, group, scan, consistency).await;
+            }
+            let read = move |caller: Caller, consistency: Consistency| {
+                let scan = scan.clone();
+                async move { self.read_range(&caller, group, scan, consistency).await }
+            };
+            Box::pin(self.with_fallback(caller, group, read)).await
+        })
     }
 
     async fn read_range(
@@ -151,23 +156,25 @@ impl GroupClient {
     /// All records of one group, in key order, beginning at `from` and ending when `in_range` is false. They are read page by page,
     /// and each page has at least the given consistency. More than `LIST_RECORDS_MAX` records are rejected.
     #[allow(clippy::too_many_arguments, reason = "a range has a start and an end")]
-    pub async fn scan_all(
-        &self,
-        caller: &Caller,
+    pub fn scan_all<'a>(
+        &'a self,
+        caller: &'a Caller,
         group: GroupId,
         from: Key,
         in_range: RangePredicate,
         consistency: Consistency,
-    ) -> Result<Vec<(Key, Record)>, Failure> {
-        let mut records: Vec<(Key, Record)> = Vec::new();
-        let mut pages = self.pages(caller, group, (from, in_range), consistency);
-        while let Some(page) = pages.next().await? {
-            records.extend(page);
-            if records.len() > LIST_RECORDS_MAX {
-                return Err(list_limit_error());
+    ) -> BoxFuture<'a, Result<Vec<(Key, Record)>, Failure>> {
+        Box::pin(async move {
+            let mut records: Vec<(Key, Record)> = Vec::new();
+            let mut pages = self.pages(caller, group, (from, in_range), consistency);
+            while let Some(page) = pages.next().await? {
+                records.extend(page);
+                if records.len() > LIST_RECORDS_MAX {
+                    return Err(list_limit_error());
+                }
             }
-        }
-        Ok(records)
+            Ok(records)
+        })
     }
 
     /// Reads a range page by page, with no limit on the number of records.
@@ -191,14 +198,20 @@ impl GroupClient {
 
     /// All records of the same kind as `from`, beginning at `from`, with linearizable consistency. If `from` has a name, only the
     /// records of that name are included; if the name is empty, those of every name in [`Self::listed_groups`].
-    pub async fn list(&self, caller: &Caller, from: Key) -> Result<Vec<(Key, Record)>, Failure> {
-        let fresh = Consistency::Linearizable;
-        if from.name().is_some_and(|name| !name.is_empty()) {
-            let group = self.group_of_key(&from);
-            return self.scan_all(caller, group, from, same_named, fresh).await;
-        }
-        let groups = self.listed_groups(caller);
-        self.scan_groups(caller, &groups, (&from, same_kind), fresh).await
+    pub fn list<'a>(
+        &'a self,
+        caller: &'a Caller,
+        from: Key,
+    ) -> BoxFuture<'a, Result<Vec<(Key, Record)>, Failure>> {
+        Box::pin(async move {
+            let fresh = Consistency::Linearizable;
+            if from.name().is_some_and(|name| !name.is_empty()) {
+                let group = self.group_of_key(&from);
+                return self.scan_all(caller, group, from, same_named, fresh).await;
+            }
+            let groups = self.listed_groups(caller);
+            self.scan_groups(caller, &groups, (&from, same_kind), fresh).await
+        })
     }
 }
 
@@ -244,7 +257,7 @@ where
     F: FnOnce(&GroupView) -> Result<T, Fault> + Send + 'static,
 {
     let span = Span::current();
-    let result = tokio::task::spawn_blocking(move || span.in_scope(|| read(&view))).await;
+    let result = crate::blocking::spawn(move || span.in_scope(|| read(&view))).await;
     let result = result.map_err(|error| Failure::internal("reading the state of a group", error))?;
     result.map_err(Failure::from)
 }

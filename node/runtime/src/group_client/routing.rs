@@ -11,7 +11,7 @@ use covey_cluster::Consistency;
 use covey_state::slot::Span;
 use covey_state::split::{Cut, ShardState, SlotTable, SplitCommand};
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use tokio::time::Instant;
 
 use super::GroupClient;
@@ -104,27 +104,29 @@ impl GroupClient {
             Err(Failure::Rejected(Rejection::Moved(group))) => group,
             result => return result.map(Some),
         };
-        Box::pin(self.follow_split(caller, group, last_cut(slots, group))).await?;
+        self.follow_split(caller, group, last_cut(slots, group)).await?;
         Ok(None)
     }
 
     /// Waits for a catalog in which `group` has a cut after the log index `known`. Such a cut must have committed.
-    pub async fn follow_split(
-        &self,
-        caller: &Caller,
+    pub fn follow_split<'a>(
+        &'a self,
+        caller: &'a Caller,
         group: GroupId,
         known: u64,
-    ) -> Result<Arc<ControlState>, Failure> {
-        let has_cut = move |catalog: &ControlState| last_cut(&catalog.slots, group) > known;
-        let found = tokio::select! {
-            found = self.parts.control.wait_for(has_cut, caller.deadline) => found,
-            never = self.keep_publishing(group) => match never {},
-        };
-        found.map_err(|failure| match failure {
-            Failure::DeadlineExceeded { .. } => Failure::DeadlineExceeded {
-                what: format!("the split of group {group}"),
-            },
-            other => other,
+    ) -> BoxFuture<'a, Result<Arc<ControlState>, Failure>> {
+        Box::pin(async move {
+            let has_cut = move |catalog: &ControlState| last_cut(&catalog.slots, group) > known;
+            let found = tokio::select! {
+                found = self.parts.control.wait_for(has_cut, caller.deadline) => found,
+                never = self.keep_publishing(group) => match never {},
+            };
+            found.map_err(|failure| match failure {
+                Failure::DeadlineExceeded { .. } => Failure::DeadlineExceeded {
+                    what: format!("the split of group {group}"),
+                },
+                other => other,
+            })
         })
     }
 
@@ -141,41 +143,50 @@ impl GroupClient {
     }
 
     /// Proposes an idempotent command to every group of a namespace, including those that are split off meanwhile.
-    pub async fn broadcast(&self, caller: &Caller, span: Span, command: &Command) -> Result<(), Failure> {
-        let mut groups: Vec<GroupId> = span.roots().collect();
-        while !groups.is_empty() {
-            let mut proposals = Vec::with_capacity(groups.len());
-            for group in groups {
-                proposals.push(async move {
-                    self.propose_unique(caller, group, command.clone()).await?;
-                    self.cuts(caller, group).await
-                });
+    pub fn broadcast<'a>(
+        &'a self,
+        caller: &'a Caller,
+        span: Span,
+        command: &'a Command,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let mut groups: Vec<GroupId> = span.roots().collect();
+            while !groups.is_empty() {
+                let mut proposals = Vec::with_capacity(groups.len());
+                for group in groups {
+                    proposals.push(async move {
+                        self.propose_unique(caller, group, command.clone()).await?;
+                        self.cuts(caller, group).await
+                    });
+                }
+                let cuts = try_join_all(proposals).await?;
+                groups = cuts.into_iter().flatten().map(|cut| cut.child).collect();
             }
-            let cuts = try_join_all(proposals).await?;
-            groups = cuts.into_iter().flatten().map(|cut| cut.child).collect();
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Like [`Self::get_many`], for the keys of entities. Fails with [`Rejection::Moved`] if the group no longer owns one.
-    pub async fn get_owned(
-        &self,
-        caller: &Caller,
+    pub fn get_owned<'a>(
+        &'a self,
+        caller: &'a Caller,
         group: GroupId,
         keys: Vec<Key>,
         consistency: Consistency,
-    ) -> Result<Vec<Option<Record>>, Failure> {
-        if self.parts.control.current().version() < ClusterVersion::V3 {
-            return self.get_many(caller, group, keys, consistency).await;
-        }
-        let with_shard: Vec<Key> = keys.iter().cloned().chain([Key::Shard]).collect();
-        let mut records = self.get_many(caller, group, with_shard, consistency).await?;
-        match records.pop().flatten() {
-            Some(Record::Shard(state)) if keys.iter().any(|key| state.shard.excludes(key)) => {
-                Err(Rejection::Moved(group).into())
+    ) -> BoxFuture<'a, Result<Vec<Option<Record>>, Failure>> {
+        Box::pin(async move {
+            if self.parts.control.current().version() < ClusterVersion::V3 {
+                return self.get_many(caller, group, keys, consistency).await;
             }
-            _ => Ok(records),
-        }
+            let with_shard: Vec<Key> = keys.iter().cloned().chain([Key::Shard]).collect();
+            let mut records = self.get_many(caller, group, with_shard, consistency).await?;
+            match records.pop().flatten() {
+                Some(Record::Shard(state)) if keys.iter().any(|key| state.shard.excludes(key)) => {
+                    Err(Rejection::Moved(group).into())
+                }
+                _ => Ok(records),
+            }
+        })
     }
 
     async fn stored_cuts(&self, caller: &Caller, group: GroupId) -> Result<Vec<Cut>, Failure> {

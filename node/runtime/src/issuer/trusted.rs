@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_oidc::{Client, Provider, Registration};
 use covey_state::Digest;
+use futures::future::BoxFuture;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
@@ -142,26 +143,28 @@ impl Issuer {
     }
 
     /// Refreshes the keys until the node stops. The previous keys stay in use while that fails.
-    pub async fn run_key_refresh(self: Arc<Self>) {
-        let (cooldown, interval) = match self.source {
-            Source::File(_) => (Duration::ZERO, RELOAD_INTERVAL),
-            Source::Web(_) | Source::Discovery(_) => (FETCH_COOLDOWN, FETCH_INTERVAL),
-        };
-        loop {
-            let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
-            let loaded = self.source.load().await;
-            let pause = if loaded.is_ok() {
-                interval
-            } else {
-                interval.min(RETRY_INTERVAL)
+    pub fn run_key_refresh(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (cooldown, interval) = match self.source {
+                Source::File(_) => (Duration::ZERO, RELOAD_INTERVAL),
+                Source::Web(_) | Source::Discovery(_) => (FETCH_COOLDOWN, FETCH_INTERVAL),
             };
-            self.state().update(loaded, &self.settings.issuer);
-            self.ended.send_replace(number);
-            // sleep: rate-limits requests to the provider, regardless of incoming tokens.
-            sleep(cooldown).await;
-            // An error means that the interval elapsed.
-            let _ = timeout(pause, self.wanted.notified()).await;
-        }
+            loop {
+                let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
+                let loaded = self.source.load().await;
+                let pause = if loaded.is_ok() {
+                    interval
+                } else {
+                    interval.min(RETRY_INTERVAL)
+                };
+                self.state().update(loaded, &self.settings.issuer);
+                self.ended.send_replace(number);
+                // sleep: rate-limits requests to the provider, regardless of incoming tokens.
+                sleep(cooldown).await;
+                // An error means that the interval elapsed.
+                let _ = timeout(pause, self.wanted.notified()).await;
+            }
+        })
     }
 
     /// Waits until a load that starts after this call has ended, or an earlier one makes `is_resolved` true.

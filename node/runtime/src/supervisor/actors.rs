@@ -34,16 +34,22 @@ where
 }
 
 /// Starts the actors and restarts them until the node stops.
-pub async fn supervise(node: NodeId, subsystem: &str, factories: Vec<ActorFactory>) -> Result<(), Failure> {
-    let name = Some(format!("{node}-{subsystem}-supervisor"));
-    // The root actor of the node is found by its name. When it stops, it also stops the actors that are linked to it.
-    let started = match ractor::registry::where_is(format!("{node}/root")) {
-        Some(root) => Actor::spawn_linked(name, SubsystemSupervisor, factories, root).await,
-        None => Actor::spawn(name, SubsystemSupervisor, factories).await,
-    };
-    started
-        .map(drop)
-        .map_err(|error| Failure::internal(format!("starting {subsystem}"), error.to_string()))
+pub fn supervise(
+    node: NodeId,
+    subsystem: &str,
+    factories: Vec<ActorFactory>,
+) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(async move {
+        let name = Some(format!("{node}-{subsystem}-supervisor"));
+        // The root actor of the node is found by its name. When it stops, it also stops the actors that are linked to it.
+        let started = match ractor::registry::where_is(format!("{node}/root")) {
+            Some(root) => Actor::spawn_linked(name, SubsystemSupervisor, factories, root).await,
+            None => Actor::spawn(name, SubsystemSupervisor, factories).await,
+        };
+        started
+            .map(drop)
+            .map_err(|error| Failure::internal(format!("starting {subsystem}"), error.to_string()))
+    })
 }
 
 /// The actor type of the supervisor.

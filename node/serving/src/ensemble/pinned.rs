@@ -19,6 +19,7 @@ use covey_state::outputs::OutputColumn;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::value::embedding;
 use covey_state::{ClusterVersion, Value};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::active::{OutputSchema, check_output_schemas, combined_version};
@@ -68,40 +69,42 @@ struct PinnedEnsemble {
 }
 
 /// The versions that a deployment serves, or is about to serve. Before cluster version 3, an ensemble is rejected.
-pub async fn select_models(
-    context: &Context,
-    caller: &Caller,
-    name: &str,
-) -> Result<ModelSelection, Failure> {
-    let catalog = context.control.current();
-    let record = catalog.deployments.get(name);
-    let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
-    let spec = record.effective_spec();
-    let is_ensemble = spec.ensemble.as_ref().is_some_and(|it| !it.members().is_empty());
-    if !is_ensemble || catalog.version() < ClusterVersion::V3 {
-        let (primary, service) = version_of(context, caller, name).await?;
-        let deployment = (!spec.outputs.is_empty()).then(|| Box::new(spec));
-        return Ok(ModelSelection {
+pub fn select_models<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    name: &'a str,
+) -> BoxFuture<'a, Result<ModelSelection, Failure>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
+        let record = catalog.deployments.get(name);
+        let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
+        let spec = record.effective_spec();
+        let is_ensemble = spec.ensemble.as_ref().is_some_and(|it| !it.members().is_empty());
+        if !is_ensemble || catalog.version() < ClusterVersion::V3 {
+            let (primary, service) = version_of(context, caller, name).await?;
+            let deployment = (!spec.outputs.is_empty()).then(|| Box::new(spec));
+            return Ok(ModelSelection {
+                primary,
+                service,
+                deployment,
+            });
+        }
+        let primary = resolve(context, caller, &spec.primary()).await?;
+        let mut versions = vec![registry::version(context, caller, &primary.model, primary.number).await?];
+        let mut pinned = spec.clone();
+        pinned.target = Target::Version(primary.number);
+        for member in members_mut(&mut pinned) {
+            let id = resolve(context, caller, member).await?;
+            member.target = Target::Version(id.number);
+            versions.push(registry::version(context, caller, &id.model, id.number).await?);
+        }
+        let combined = combined_version(&catalog, &spec, &versions.iter().collect::<Vec<_>>())?.spec;
+        let service = combined.service.zip(combined.service_revision);
+        Ok(ModelSelection {
             primary,
-            service,
-            deployment,
-        });
-    }
-    let primary = resolve(context, caller, &spec.primary()).await?;
-    let mut versions = vec![registry::version(context, caller, &primary.model, primary.number).await?];
-    let mut pinned = spec.clone();
-    pinned.target = Target::Version(primary.number);
-    for member in members_mut(&mut pinned) {
-        let id = resolve(context, caller, member).await?;
-        member.target = Target::Version(id.number);
-        versions.push(registry::version(context, caller, &id.model, id.number).await?);
-    }
-    let combined = combined_version(&catalog, &spec, &versions.iter().collect::<Vec<_>>())?.spec;
-    let service = combined.service.zip(combined.service_revision);
-    Ok(ModelSelection {
-        primary,
-        service: service.map(|(name, revision)| DefaultService { name, revision }),
-        deployment: Some(Box::new(pinned)),
+            service: service.map(|(name, revision)| DefaultService { name, revision }),
+            deployment: Some(Box::new(pinned)),
+        })
     })
 }
 
@@ -123,23 +126,25 @@ fn members_mut(spec: &mut Deployment) -> Vec<&mut Member> {
 
 impl PinnedDeployment {
     /// Loads the versions that this node does not serve already.
-    pub async fn load(
-        context: &Context,
-        caller: &Caller,
-        selection: &ModelSelection,
-    ) -> Result<Self, Failure> {
-        let spec = selection.deployment.as_deref();
-        let ensemble = spec.and_then(|spec| spec.ensemble.as_ref());
-        if let Some(both) = spec.zip(ensemble.filter(|it| !it.members().is_empty())) {
-            let loaded = PinnedEnsemble::load(context, caller, both, selection.service.as_ref()).await?;
-            return Ok(Self(Models::Ensemble(Box::new(loaded))));
-        }
-        let mut single =
-            PinnedVersion::load(context, caller, &selection.primary, selection.service.as_ref()).await?;
-        if let Some(spec) = spec {
-            single = single.with_outputs(context, spec)?;
-        }
-        Ok(Self(Models::Single(Box::new(single))))
+    pub fn load<'a>(
+        context: &'a Context,
+        caller: &'a Caller,
+        selection: &'a ModelSelection,
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
+        Box::pin(async move {
+            let spec = selection.deployment.as_deref();
+            let ensemble = spec.and_then(|spec| spec.ensemble.as_ref());
+            if let Some(both) = spec.zip(ensemble.filter(|it| !it.members().is_empty())) {
+                let loaded = PinnedEnsemble::load(context, caller, both, selection.service.as_ref()).await?;
+                return Ok(Self(Models::Ensemble(Box::new(loaded))));
+            }
+            let mut single =
+                PinnedVersion::load(context, caller, &selection.primary, selection.service.as_ref()).await?;
+            if let Some(spec) = spec {
+                single = single.with_outputs(context, spec)?;
+            }
+            Ok(Self(Models::Single(Box::new(single))))
+        })
     }
 
     /// The primary version, with the service and the inputs of all models and outputs.

@@ -1,5 +1,6 @@
 //! The authorization code flow with PKCE. The browser holds the state between the two steps, so any node can run either.
 
+use futures::future::BoxFuture;
 use openidconnect::core::CoreAuthenticationFlow;
 use openidconnect::{
     AuthorizationCode, CsrfToken, Nonce, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, TokenResponse as _,
@@ -38,31 +39,33 @@ impl Client {
     ///
     /// # Errors
     /// If the URL is invalid, or discovery fails.
-    pub async fn authorize(&self, redirect_uri: &str) -> Result<Authorization, Error> {
-        let redirect = redirect_url(redirect_uri)?;
-        let metadata = self.provider.metadata().await?;
-        let endpoint = required(metadata.authorization_endpoint.clone(), "authorization_endpoint")?;
-        // The browser navigates to it, so it must not have a scheme such as `javascript:`.
-        self.provider.endpoint(endpoint.as_str())?;
-        let client = self
-            .library_client()
-            .set_auth_uri(endpoint)
-            .set_redirect_uri(redirect);
-        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        let (url, state, nonce) = client
-            .authorize_url(
-                CoreAuthenticationFlow::AuthorizationCode,
-                CsrfToken::new_random,
-                Nonce::new_random,
-            )
-            .add_scopes(self.scopes())
-            .set_pkce_challenge(challenge)
-            .url();
-        Ok(Authorization {
-            url: url.to_string(),
-            state: state.secret().clone(),
-            nonce: nonce.secret().clone(),
-            verifier: verifier.secret().clone(),
+    pub fn authorize<'a>(&'a self, redirect_uri: &'a str) -> BoxFuture<'a, Result<Authorization, Error>> {
+        Box::pin(async move {
+            let redirect = redirect_url(redirect_uri)?;
+            let metadata = self.provider.metadata().await?;
+            let endpoint = required(metadata.authorization_endpoint.clone(), "authorization_endpoint")?;
+            // The browser navigates to it, so it must not have a scheme such as `javascript:`.
+            self.provider.endpoint(endpoint.as_str())?;
+            let client = self
+                .library_client()
+                .set_auth_uri(endpoint)
+                .set_redirect_uri(redirect);
+            let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+            let (url, state, nonce) = client
+                .authorize_url(
+                    CoreAuthenticationFlow::AuthorizationCode,
+                    CsrfToken::new_random,
+                    Nonce::new_random,
+                )
+                .add_scopes(self.scopes())
+                .set_pkce_challenge(challenge)
+                .url();
+            Ok(Authorization {
+                url: url.to_string(),
+                state: state.secret().clone(),
+                nonce: nonce.secret().clone(),
+                verifier: verifier.secret().clone(),
+            })
         })
     }
 
@@ -70,33 +73,35 @@ impl Client {
     ///
     /// # Errors
     /// If the provider rejects the code, or the ID token belongs to another login.
-    pub async fn redeem(&self, grant: CodeGrant) -> Result<Tokens, Error> {
-        let redirect = redirect_url(&grant.redirect_uri)?;
-        let endpoint = self.token_endpoint().await?;
-        let client = self
-            .library_client()
-            .set_token_uri(endpoint)
-            .set_redirect_uri(redirect);
-        let response = client
-            .exchange_code(AuthorizationCode::new(grant.code))
-            .set_pkce_verifier(PkceCodeVerifier::new(grant.verifier))
-            .request_async(&self.provider)
-            .await
-            .map_err(Error::from_request)?;
-        let id_token = response.id_token();
-        let id_token = id_token.ok_or_else(|| Error::Unusable("it has no ID token".to_owned()))?;
-        // TLS authenticates a token from the token endpoint (OpenID Connect Core 3.1.3.7). Nodes verify the signature of the
-        // selected token when it is used.
-        let verifier = client
-            .id_token_verifier()
-            .insecure_disable_signature_check()
-            .set_other_audience_verifier_fn(|_| true);
-        let nonce = Nonce::new(grant.nonce);
-        if let Err(error) = id_token.claims(&verifier, &nonce) {
-            let reason = printable(&error.to_string());
-            return Err(Error::Unusable(format!("its ID token is invalid: {reason}")));
-        }
-        self.tokens(&response)
+    pub fn redeem(&self, grant: CodeGrant) -> BoxFuture<'_, Result<Tokens, Error>> {
+        Box::pin(async move {
+            let redirect = redirect_url(&grant.redirect_uri)?;
+            let endpoint = self.token_endpoint().await?;
+            let client = self
+                .library_client()
+                .set_token_uri(endpoint)
+                .set_redirect_uri(redirect);
+            let response = client
+                .exchange_code(AuthorizationCode::new(grant.code))
+                .set_pkce_verifier(PkceCodeVerifier::new(grant.verifier))
+                .request_async(&self.provider)
+                .await
+                .map_err(Error::from_request)?;
+            let id_token = response.id_token();
+            let id_token = id_token.ok_or_else(|| Error::Unusable("it has no ID token".to_owned()))?;
+            // TLS authenticates a token from the token endpoint (OpenID Connect Core 3.1.3.7). Nodes verify the signature of the
+            // selected token when it is used.
+            let verifier = client
+                .id_token_verifier()
+                .insecure_disable_signature_check()
+                .set_other_audience_verifier_fn(|_| true);
+            let nonce = Nonce::new(grant.nonce);
+            if let Err(error) = id_token.claims(&verifier, &nonce) {
+                let reason = printable(&error.to_string());
+                return Err(Error::Unusable(format!("its ID token is invalid: {reason}")));
+            }
+            self.tokens(&response)
+        })
     }
 }
 
