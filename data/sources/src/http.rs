@@ -10,7 +10,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, Response};
 
 /// Builds a client with the credentials' CA and certificate. `timeout` covers a whole request.
-pub(crate) fn client(has_tls: bool, credentials: &Credentials, timeout: Duration) -> Result<Client, String> {
+pub fn client(has_tls: bool, credentials: &Credentials, timeout: Duration) -> Result<Client, String> {
     covey_tls::external::install_crypto_provider();
     let builder = Client::builder()
         .redirect(Policy::none())
@@ -29,10 +29,7 @@ pub(crate) fn client(has_tls: bool, credentials: &Credentials, timeout: Duration
 }
 
 /// Adds the credentials' password or bearer token, if any.
-pub(crate) fn authorize(
-    request: RequestBuilder,
-    credentials: &Credentials,
-) -> Result<RequestBuilder, String> {
+pub fn authorize(request: RequestBuilder, credentials: &Credentials) -> Result<RequestBuilder, String> {
     let password = credentials.password.as_ref().map(|it| it.expose());
     Ok(match (&credentials.username, credentials.bearer_token()?) {
         (Some(username), _) => request.basic_auth(username, password),
@@ -42,7 +39,7 @@ pub(crate) fn authorize(
 }
 
 /// Sends a request, and returns the response with its body of at most `bytes_max`.
-pub(crate) async fn send(request: RequestBuilder, bytes_max: usize) -> Result<(Response, Vec<u8>), String> {
+pub async fn send(request: RequestBuilder, bytes_max: usize) -> Result<(Response, Vec<u8>), String> {
     let describe = |error: reqwest::Error| causes(&error.without_url());
     let mut response = request.send().await.map_err(describe)?;
     let mut body = Vec::new();

@@ -1,24 +1,54 @@
-//! Reads Kafka topics with librdkafka, and decodes their messages into rows.
+//! The interface to Kafka, which `covey-kafka` implements and registers at startup.
 //!
-//! A [`Consumer`] connects to the brokers, and each [`Partition`] yields the committed messages from an offset. A
-//! [`MessageDecoder`] turns them into rows, with schemas from a [`SchemaRegistry`].
+//! A [`Consumer`] connects to the brokers, and each [`Partition`] yields the committed messages from an offset. A [`Decoder`]
+//! turns them into rows.
 
-mod avro;
-mod client;
 mod clock;
 mod consumer;
-mod debezium;
-mod logical;
-mod native;
-mod partition;
-mod payload;
-mod protobuf;
-mod registry;
-mod rows;
+mod decoder;
 
-pub use client::ConsumerConfig;
-pub use clock::ChangeClock;
-pub use consumer::{Consumer, TopicMetadata};
-pub use partition::{BatchLimit, FetchError, Partition};
-pub use registry::{SchemaRegistry, Schemas};
-pub use rows::{DecodedRows, MessageBatch, MessageDecoder};
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+use covey_files::FileReadError;
+use covey_files::connection::Credentials;
+
+pub use self::clock::ChangeClock;
+pub use self::consumer::{BatchLimit, Consumer, ConsumerConfig, FetchError, Partition, TopicMetadata};
+pub use self::decoder::{BatchDecoder, DecodedRows, Decoder, DecoderConfig};
+use crate::MissingFeature;
+
+static CONNECTOR: OnceLock<&'static dyn Connector> = OnceLock::new();
+
+/// Creates consumers and decoders.
+#[async_trait]
+pub trait Connector: Sync {
+    /// Creates a consumer, which connects in the background and reconnects automatically.
+    ///
+    /// # Errors
+    /// If the configuration is invalid, or a certificate cannot be read.
+    async fn consumer(&self, config: ConsumerConfig) -> Result<Arc<dyn Consumer>, FileReadError>;
+
+    /// Creates a decoder, with the URL and credentials of its schema registry, if any. Sends no request.
+    ///
+    /// # Errors
+    /// If a certificate cannot be read, or the credentials are of a kind that is not supported.
+    fn decoder(
+        &self,
+        config: DecoderConfig,
+        registry: Option<(String, Credentials)>,
+    ) -> Result<Box<dyn Decoder>, FileReadError>;
+}
+
+/// Sets the connector of this process. Later calls have no effect.
+pub fn register(connector: &'static dyn Connector) {
+    CONNECTOR.get_or_init(|| connector);
+}
+
+/// The registered connector.
+///
+/// # Errors
+/// If this build has none.
+pub fn connector() -> Result<&'static dyn Connector, MissingFeature> {
+    CONNECTOR.get().copied().ok_or(MissingFeature::Kafka)
+}

@@ -3,23 +3,22 @@
 //! This crate finds files and messages; `covey-files` parses them into rows. Invariants: nothing outside the given address and
 //! its [`Access`] is read, whatever a table's metadata says; a table's files are read only through its log.
 //! Backups in an object store are written and read through [`Bucket`].
+//!
+//! Topics and table logs are read by `covey-kafka` and `covey-lake`, which the binary registers in [`kafka`] and [`lake`].
 
 mod bucket;
-#[cfg(feature = "lake")]
-mod delta;
-#[cfg(any(feature = "kafka", feature = "lake"))]
-mod http;
-#[cfg_attr(not(feature = "lake"), path = "iceberg_disabled.rs")]
-mod iceberg;
-#[cfg(feature = "kafka")]
+pub mod http;
 pub mod kafka;
-mod store;
+pub mod lake;
+mod missing_feature;
+pub mod store;
 mod table;
 
 pub use bucket::{Bucket, ObjectReader, ObjectWriter};
 pub use covey_files::address::{Address, StorageLocation, TopicName};
+pub use missing_feature::MissingFeature;
 pub use store::Access;
 pub use table::{
-    COMMITS_MAX, Commit, CommitKind, DataFile, FetchedFile, Listing, SkippedFile, Snapshot, Table,
-    TableVersion,
+    COMMITS_MAX, Commit, CommitKind, DataFile, Deletes, FetchedFile, Listing, SkippedFile, Snapshot, Table,
+    TableLog, TableVersion,
 };

@@ -3,8 +3,6 @@
 //! A path is relative to the directory, or an absolute address. Invariant: a file outside the directory is read only if the
 //! store's [`Access`] allows it.
 
-#![cfg_attr(not(feature = "lake"), allow(dead_code))]
-
 mod local;
 mod objects;
 
@@ -23,9 +21,9 @@ use object_store::aws::AmazonS3;
 pub(crate) use self::objects::connect;
 
 /// Maximum number of files in a directory, log or table.
-pub(crate) const FILES_MAX: usize = 1_000_000;
+pub const FILES_MAX: usize = 1_000_000;
 /// The directory of a Delta table's transaction log.
-pub(crate) const DELTA_LOG: &str = "_delta_log";
+pub const DELTA_LOG: &str = "_delta_log";
 /// Maximum size of table metadata that is read at a time.
 const METADATA_BYTES_MAX: u64 = 256 << 20;
 
@@ -50,11 +48,11 @@ impl Access {
 
 /// A readable directory.
 #[derive(Debug)]
-pub(crate) struct Store {
+pub struct Store {
     /// The directory as the user named it.
-    pub(crate) directory: StorageLocation,
+    pub directory: StorageLocation,
     /// The directory with symlinks resolved.
-    pub(crate) root: StorageLocation,
+    pub root: StorageLocation,
     pub(crate) access: Access,
     /// Clients by bucket name.
     buckets: Mutex<BTreeMap<String, AmazonS3>>,
@@ -62,20 +60,20 @@ pub(crate) struct Store {
 
 /// A listed file.
 #[derive(Debug, Clone)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// Slash-separated path relative to the directory.
-    pub(crate) path: String,
+    pub path: String,
     /// Changes with its content.
-    pub(crate) version: String,
+    pub version: String,
     /// Its size.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 /// The result of a listing.
 #[derive(Debug, Default)]
-pub(crate) struct Contents {
+pub struct Contents {
     /// The files, sorted by path.
-    pub(crate) entries: Vec<Entry>,
+    pub entries: Vec<Entry>,
     /// The paths that cannot be read, each with the reason.
     pub(crate) unreadable: Vec<(String, &'static str)>,
     /// A directory that has a Delta log, if any.
@@ -89,7 +87,8 @@ enum Target {
 }
 
 impl Store {
-    pub(crate) fn open(directory: StorageLocation, access: Access) -> Result<Self, FileReadError> {
+    /// Opens a directory or a single file. Fails if a local one does not exist.
+    pub fn open(directory: StorageLocation, access: Access) -> Result<Self, FileReadError> {
         Ok(Self {
             root: resolve_root(&directory)?,
             directory,
@@ -104,7 +103,7 @@ impl Store {
     }
 
     /// Recursively lists a subdirectory; empty if it does not exist. Skips the names that writers use for marker files.
-    pub(crate) async fn list(&self, subdirectory: &str) -> Result<Contents, FileReadError> {
+    pub async fn list(&self, subdirectory: &str) -> Result<Contents, FileReadError> {
         let name = subdirectory.to_owned();
         let listed = match self.resolve(subdirectory)? {
             Target::Local(path) => blocking(move || local::walk(&path, &name)).await,
@@ -117,11 +116,7 @@ impl Store {
     }
 
     /// The files directly in a subdirectory whose names are greater than `after`, sorted by path.
-    pub(crate) async fn children(
-        &self,
-        subdirectory: &str,
-        after: &str,
-    ) -> Result<Vec<Entry>, FileReadError> {
+    pub async fn children(&self, subdirectory: &str, after: &str) -> Result<Vec<Entry>, FileReadError> {
         let after = after.to_owned();
         let listed = match self.resolve(subdirectory)? {
             Target::Local(path) => blocking(move || local::children(&path, &after)).await,
@@ -137,11 +132,7 @@ impl Store {
     }
 
     /// At least `count` of the names directly in a subdirectory, or all of them.
-    pub(crate) async fn some_names(
-        &self,
-        subdirectory: &str,
-        count: usize,
-    ) -> Result<Vec<String>, FileReadError> {
+    pub async fn some_names(&self, subdirectory: &str, count: usize) -> Result<Vec<String>, FileReadError> {
         let names = self.resolve(subdirectory)?.names(count).await;
         names.map_err(|error| self.io_error(subdirectory, &error))
     }
@@ -159,7 +150,7 @@ impl Store {
     }
 
     /// A file's size and version; `None` if there is no such file. The empty path is the address itself.
-    pub(crate) async fn head(&self, path: &str) -> Result<Option<Entry>, FileReadError> {
+    pub async fn head(&self, path: &str) -> Result<Option<Entry>, FileReadError> {
         let name = path.to_owned();
         let entry = match self.resolve(path)? {
             Target::Local(file) => blocking(move || local::head(&file, name)).await,
@@ -169,7 +160,7 @@ impl Store {
     }
 
     /// Opens a file. A remote object is first copied to an anonymous temporary file.
-    pub(crate) async fn file(&self, path: &str) -> Result<File, FileReadError> {
+    pub async fn file(&self, path: &str) -> Result<File, FileReadError> {
         let file = match self.resolve(path)? {
             Target::Local(file) => blocking(move || local::open(&file)).await,
             Target::Object(bucket, key) => objects::download(&bucket, &key).await,
@@ -178,7 +169,7 @@ impl Store {
     }
 
     /// Reads a part of a file, which must be inside the file.
-    pub(crate) async fn range(&self, path: &str, range: Range<u64>) -> Result<Bytes, FileReadError> {
+    pub async fn range(&self, path: &str, range: Range<u64>) -> Result<Bytes, FileReadError> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
@@ -193,7 +184,7 @@ impl Store {
     }
 
     /// A file's name for messages.
-    pub(crate) fn display_name(&self, path: &str) -> String {
+    pub fn display_name(&self, path: &str) -> String {
         if is_absolute(path) {
             return path.to_owned();
         }
@@ -201,13 +192,13 @@ impl Store {
     }
 
     /// The error for a corrupt file.
-    pub(crate) fn corrupt_error(&self, path: &str, reason: &dyn std::fmt::Display) -> FileReadError {
+    pub fn corrupt_error(&self, path: &str, reason: &dyn std::fmt::Display) -> FileReadError {
         let message = format!("file `{}` cannot be read: {reason}", self.display_name(path));
         FileReadError::new(message, "check that the table opens elsewhere")
     }
 
     /// The error for a file outside the directory.
-    pub(crate) fn outside_error(&self, path: &str) -> FileReadError {
+    pub fn outside_error(&self, path: &str) -> FileReadError {
         let message = format!("`{path}` is not a file within `{}`", self.directory);
         let hint =
             "move the file into that directory; a table may also name files that --allow-source permits";
@@ -215,7 +206,7 @@ impl Store {
     }
 
     /// The relative path of an absolute address inside the directory.
-    pub(crate) fn relative_path(&self, address: &str) -> Option<String> {
+    pub fn relative_path(&self, address: &str) -> Option<String> {
         let address = parse_absolute(address)?.to_string();
         [&self.root, &self.directory].into_iter().find_map(|root| {
             let rest = address.strip_prefix(root.to_string().trim_end_matches('/'))?;
@@ -290,7 +281,7 @@ impl Target {
 }
 
 /// The location of a relative path in a directory.
-pub(crate) fn child(directory: &StorageLocation, path: &str) -> StorageLocation {
+pub fn child(directory: &StorageLocation, path: &str) -> StorageLocation {
     match directory {
         StorageLocation::Local(root) => StorageLocation::Local(root.join(path).components().collect()),
         StorageLocation::Bucket { name, prefix } => StorageLocation::Bucket {
@@ -301,7 +292,7 @@ pub(crate) fn child(directory: &StorageLocation, path: &str) -> StorageLocation 
 }
 
 /// Whether a path is an address rather than relative to a directory.
-pub(crate) fn is_absolute(path: &str) -> bool {
+pub fn is_absolute(path: &str) -> bool {
     path.starts_with('/') || path.starts_with("file:/") || path.contains("://")
 }
 

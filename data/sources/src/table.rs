@@ -1,7 +1,5 @@
 //! Resolves an address to its data files: all tabular files in a directory, or those of a table's snapshot.
 
-#![cfg_attr(not(feature = "lake"), allow(dead_code, unused_imports))]
-
 mod directory;
 mod file;
 mod snapshot;
@@ -11,11 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use covey_files::FileReadError;
 use covey_files::address::StorageLocation;
+use covey_files::connection::Credentials;
+use covey_state::source::IcebergCatalog;
 
-pub(crate) use self::file::Deletes;
-pub use self::file::{DataFile, FetchedFile};
-pub(crate) use self::snapshot::TableLog;
-pub use self::snapshot::{COMMITS_MAX, Commit, CommitKind, Snapshot, TableVersion};
+pub use self::file::{DataFile, Deletes, FetchedFile};
+pub use self::snapshot::{COMMITS_MAX, Commit, CommitKind, Snapshot, TableLog, TableVersion};
+use crate::lake;
 use crate::store::{Access, Store};
 
 /// A plain directory, Delta Lake table or Iceberg table, detected from its contents at every read.
@@ -56,12 +55,7 @@ impl Table {
     /// If a local directory does not exist.
     pub fn open(directory: StorageLocation, access: Access) -> Result<Self, FileReadError> {
         let store = Arc::new(Store::open(directory, access)?);
-        let logs: Vec<Box<dyn TableLog>> = vec![
-            #[cfg(feature = "lake")]
-            Box::new(crate::delta::Reader::new(Arc::clone(&store))),
-            #[cfg(feature = "lake")]
-            Box::new(crate::iceberg::Reader::new(Arc::clone(&store))),
-        ];
+        let logs = lake::logs(&store);
         Ok(Self {
             store: Some(store),
             logs,
@@ -69,13 +63,22 @@ impl Table {
         })
     }
 
-    /// A table that is found through a catalog.
-    pub(crate) fn with_log(log: Box<dyn TableLog>) -> Self {
-        Self {
+    /// Opens an Iceberg table that a REST catalog manages, and that must be stored in `directory`. Sends no request.
+    ///
+    /// # Errors
+    /// If this build has no table formats, or as [`lake::TableFormats::catalog_log`].
+    pub fn open_catalog(
+        directory: StorageLocation,
+        access: Access,
+        catalog: &IcebergCatalog,
+        credentials: Credentials,
+    ) -> Result<Self, FileReadError> {
+        let log = lake::formats()?.catalog_log(directory, access, catalog, credentials)?;
+        Ok(Self {
             store: None,
             logs: vec![log],
             is_outside_tables: AtomicBool::new(true),
-        }
+        })
     }
 
     /// Whether its directory is gone or its symlink has changed, so that it must be opened again.

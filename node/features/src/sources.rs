@@ -12,7 +12,6 @@ mod reader;
 mod session;
 mod share;
 mod status;
-#[cfg_attr(not(feature = "kafka"), path = "sources/topic_disabled.rs")]
 mod topic;
 
 use std::collections::BTreeMap;

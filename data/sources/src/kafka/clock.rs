@@ -16,12 +16,12 @@ pub struct ChangeClock {
 
 impl ChangeClock {
     /// The created time of the next change: `at`, unless that is not after all earlier ones.
-    pub(super) fn next(self, at: Option<Timestamp>) -> Option<Timestamp> {
+    pub fn next(self, at: Option<Timestamp>) -> Option<Timestamp> {
         at.max(self.last.map(|last| last.plus_micros(1)))
     }
 
     /// Notes a row's created time. One after `latest` is rejected with its row, and must not delay the following rows.
-    pub(super) fn observe(&mut self, created: Timestamp, latest: Timestamp) {
+    pub fn observe(&mut self, created: Timestamp, latest: Timestamp) {
         if created <= latest {
             self.last = self.last.max(Some(created));
         }

@@ -1,42 +1,25 @@
-//! A long-lived connection to the brokers of one topic. Partitions are assigned manually, and the caller tracks offsets.
-//!
-//! Invariant: no blocking librdkafka call runs on an async thread. A service thread per consumer polls its events, changes its
-//! assignment in order and finally destroys it; each request to a broker has a thread of its own, so it cannot delay shutdown.
+//! The interface of a Kafka consumer. Partitions are assigned manually, and the caller tracks offsets.
 
-use std::collections::BTreeMap;
-use std::ffi::CString;
-use std::fmt;
 use std::ops::Range;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
 
+use async_trait::async_trait;
 use covey_files::FileReadError;
+use covey_files::address::TopicName;
+use covey_files::connection::Credentials;
 use covey_state::Timestamp;
-use rdkafka::consumer::{CommitMode, Consumer as _};
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::{Offset, TopicPartitionList};
-use tokio::sync::{Semaphore, oneshot};
+use covey_state::dead_letter::RawMessage;
 
-use super::client::{Client, ConsumerConfig};
-use super::native;
-
-/// The timeout of a request to a broker.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of concurrent requests of a consumer.
-const REQUESTS_IN_FLIGHT_MAX: usize = 64;
-/// How often the service thread polls for logs, connection errors and token requests.
-const SERVICE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a connection error is quoted as the cause of failed requests. librdkafka repeats an error only every 30 seconds.
-const CAUSE_LIFETIME: Duration = Duration::from_secs(60);
-
-/// A consumer of one topic. Clones share it.
-#[derive(Clone)]
-pub struct Consumer {
-    // Declared first, so that it is released before the service thread sees the channel close.
-    pub(super) shared: Arc<Shared>,
-    tasks: mpsc::Sender<Task>,
+/// What a consumer reads, and how.
+#[derive(Debug, Clone)]
+pub struct ConsumerConfig {
+    /// The brokers and the topic.
+    pub topic: TopicName,
+    /// How to authenticate.
+    pub credentials: Credentials,
+    /// The consumer group to which offsets are published.
+    pub group: String,
+    /// The memory for the prefetched messages of one partition. A larger record batch exceeds it until it is consumed.
+    pub prefetch_bytes: u64,
 }
 
 /// The current metadata of a topic.
@@ -48,225 +31,81 @@ pub struct TopicMetadata {
     pub partitions: i32,
 }
 
-pub(super) struct Shared {
-    pub(super) client: Arc<Client>,
-    pub(super) topic: String,
-    requests: Arc<Semaphore>,
-    turns: Mutex<BTreeMap<i32, Arc<tokio::sync::Mutex<()>>>>,
-    /// The latest connection error, which explains timeouts.
-    cause: Mutex<Option<(Instant, String)>>,
+/// The limits of one [`Partition::take`].
+#[derive(Debug, Clone, Copy)]
+pub struct BatchLimit {
+    /// The maximum number of messages.
+    pub messages: usize,
+    /// The size after which no further message is added.
+    pub bytes: usize,
+    /// The first offset that is not included.
+    pub until: i64,
 }
 
-type Task = Box<dyn FnOnce(&Shared) + Send>;
+/// Why a partition cannot be read further.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FetchError {
+    /// The broker does not have the next offset.
+    OutOfRange,
+    /// Any other error, such as a corrupt batch or a missing permission.
+    Failed(FileReadError),
+}
 
-impl Consumer {
-    /// Creates a consumer, which connects in the background and reconnects automatically.
-    ///
-    /// # Errors
-    /// If the configuration is invalid, or a certificate cannot be read.
-    pub async fn new(config: ConsumerConfig) -> Result<Self, FileReadError> {
-        let (topic, (reply, created)) = (config.topic.topic.clone(), oneshot::channel());
-        spawn(&topic, move || match config.create() {
-            Ok(client) => {
-                let (shared, (tasks, received)) =
-                    (Arc::new(Shared::new(client, config.topic.topic)), mpsc::channel());
-                let consumer = Self {
-                    shared: Arc::clone(&shared),
-                    tasks,
-                };
-                drop(reply.send(Ok(consumer)));
-                serve(&shared, &received);
-            }
-            Err(error) => drop(reply.send(Err(topic_error(&config.topic.topic, &error)))),
-        })?;
-        created.await.map_err(|error| topic_error(&topic, &error))?
-    }
-
+/// A long-lived connection to the brokers of one topic.
+#[async_trait]
+pub trait Consumer: Send + Sync {
     /// The name of the topic.
-    pub fn topic(&self) -> &str {
-        &self.shared.topic
-    }
+    fn topic(&self) -> &str;
 
     /// Requests the topic's metadata.
     ///
     /// # Errors
     /// If no broker responds, or the topic does not exist or is not readable.
-    pub async fn metadata(&self) -> Result<TopicMetadata, FileReadError> {
-        let metadata = self.request(|Shared { client, topic, .. }| {
-            let metadata = client.fetch_metadata(Some(topic.as_str()), REQUEST_TIMEOUT)?;
-            let Some(found) = metadata.topics().first() else {
-                return Ok(None);
-            };
-            match found.error().map(RDKafkaErrorCode::from) {
-                Some(RDKafkaErrorCode::UnknownTopicOrPartition) => return Ok(None),
-                Some(code) => return Err(KafkaError::MetadataFetch(code)),
-                None => {}
-            }
-            let mut leaders = found.partitions().iter().map(|partition| partition.leader());
-            let name = CString::new(topic.as_str())?;
-            let leader = leaders.find(|leader| *leader >= 0);
-            Ok(Some(TopicMetadata {
-                id: leader.and_then(|leader| native::topic_id(client, &name, leader, REQUEST_TIMEOUT)),
-                partitions: i32::try_from(found.partitions().len()).unwrap_or(i32::MAX),
-            }))
-        });
-        metadata.await?.ok_or_else(|| {
-            let message = format!("topic `{}` does not exist or is not readable", self.topic());
-            FileReadError::new(message, "check its name")
-        })
-    }
+    async fn metadata(&self) -> Result<TopicMetadata, FileReadError>;
 
     /// Requests a partition's range of offsets, from the oldest retained message up to the first open transaction or the end.
     ///
     /// # Errors
     /// If the partition's leader does not respond.
-    pub async fn offsets(&self, partition: i32) -> Result<Range<i64>, FileReadError> {
-        let watermarks = self.request(move |Shared { client, topic, .. }| {
-            client.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)
-        });
-        watermarks.await.map(|(low, high)| low..high)
-    }
+    async fn offsets(&self, partition: i32) -> Result<Range<i64>, FileReadError>;
 
     /// Requests the offset of a partition's first message at or after a timestamp, if there is one.
     ///
     /// # Errors
     /// If the partition's leader does not respond.
-    pub async fn offset_at(&self, partition: i32, at: Timestamp) -> Result<Option<i64>, FileReadError> {
-        let millis = at.micros().max(0).saturating_add(999) / 1_000;
-        self.request(move |shared| {
-            let times = shared.list(&[(partition, millis)])?;
-            let found = shared.client.offsets_for_times(times, REQUEST_TIMEOUT)?;
-            let Some(entry) = found.find_partition(&shared.topic, partition) else {
-                return Err(KafkaError::MetadataFetch(RDKafkaErrorCode::UnknownPartition));
-            };
-            entry.error()?;
-            Ok(entry.offset().to_raw().filter(|offset| *offset >= 0))
-        })
-        .await
-    }
+    async fn offset_at(&self, partition: i32, at: Timestamp) -> Result<Option<i64>, FileReadError>;
 
     /// Commits the next offsets of partitions to the consumer group. They are never read back.
     ///
     /// # Errors
     /// If the group's coordinator does not respond or rejects them.
-    pub async fn publish(&self, offsets: Vec<(i32, i64)>) -> Result<(), FileReadError> {
-        self.request(move |shared| shared.client.commit(&shared.list(&offsets)?, CommitMode::Sync))
-            .await
-    }
+    async fn publish(&self, offsets: Vec<(i32, i64)>) -> Result<(), FileReadError>;
 
-    /// Queues a short call for the service thread, which runs calls in order.
-    pub(super) fn enqueue(&self, task: impl FnOnce(&Shared) + Send + 'static) {
-        // The thread runs until the last sender is dropped.
-        drop(self.tasks.send(Box::new(task)));
-    }
-
-    async fn request<T: Send + 'static>(
-        &self,
-        call: impl FnOnce(&Shared) -> KafkaResult<T> + Send + 'static,
-    ) -> Result<T, FileReadError> {
-        let (consumer, (reply, response)) = (self.clone(), oneshot::channel());
-        let permit = Arc::clone(&self.shared.requests).acquire_owned().await;
-        spawn(self.topic(), move || {
-            drop(reply.send(call(&consumer.shared)));
-            // Moves the whole consumer into the thread, which keeps the service thread running.
-            drop((permit, consumer));
-        })?;
-        let response = response
-            .await
-            .map_err(|error| topic_error(self.topic(), &error))?;
-        response.map_err(|error| self.shared.explain(&error))
-    }
+    /// Starts prefetching a partition at an offset, once its earlier assignment has been dropped.
+    ///
+    /// # Errors
+    /// If the client rejects the assignment.
+    async fn assign(&self, partition: i32, offset: i64) -> Result<Box<dyn Partition>, FileReadError>;
 }
 
-impl fmt::Debug for Consumer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Consumer({})", self.topic())
-    }
-}
+/// An assigned partition, which returns each committed message once, in ascending order. Dropping it ends the assignment.
+#[async_trait]
+pub trait Partition: Send + Sync {
+    /// The offset at which reading continues. It passes transaction markers, aborted messages and compaction gaps.
+    fn position(&self) -> i64;
 
-impl Shared {
-    fn new(client: Client, topic: String) -> Self {
-        Self {
-            client: Arc::new(client),
-            topic,
-            requests: Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)),
-            turns: Mutex::default(),
-            cause: Mutex::default(),
-        }
-    }
+    /// Whether everything that the broker had committed at the last fetch has been returned.
+    fn is_at_end(&self) -> bool;
 
-    /// The lock that an assignment of this partition holds.
-    pub(super) fn turn(&self, partition: i32) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(turns.entry(partition).or_default())
-    }
+    /// Whether the last [`Self::take`] left messages in the queue.
+    fn has_more(&self) -> bool;
 
-    /// A list of partitions of the topic, each with an offset.
-    pub(super) fn list(&self, offsets: &[(i32, i64)]) -> KafkaResult<TopicPartitionList> {
-        let mut list = TopicPartitionList::new();
-        for (partition, offset) in offsets {
-            list.add_partition_offset(&self.topic, *partition, Offset::Offset(*offset))?;
-        }
-        Ok(list)
-    }
+    /// Waits until [`Self::take`] may have something new.
+    async fn ready(&self);
 
-    /// Handles pending events. A timeout of zero would stop at the first log line.
-    fn poll_events(&self) {
-        while let Some(event) = self.client.poll(Duration::from_millis(1)) {
-            let Err(error) = event else { continue };
-            let description = self.client.context().describe(&error);
-            // This error only summarizes the preceding ones.
-            if error.rdkafka_error_code() != Some(RDKafkaErrorCode::AllBrokersDown) {
-                *self.cause() = Some((Instant::now(), description));
-            }
-        }
-    }
-
-    /// Adds the latest connection error to the error of a request.
-    fn explain(&self, error: &KafkaError) -> FileReadError {
-        let cause = self
-            .cause()
-            .clone()
-            .filter(|(at, _)| at.elapsed() < CAUSE_LIFETIME);
-        match cause {
-            Some((_, cause)) => topic_error(
-                &self.topic,
-                &format!("{error}, after: {}", without_duration(&cause)),
-            ),
-            None => topic_error(&self.topic, error),
-        }
-    }
-
-    fn cause(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
-        self.cause.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The body of the service thread. It holds the last reference to the client, whose destructor blocks.
-fn serve(shared: &Arc<Shared>, tasks: &mpsc::Receiver<Task>) {
-    loop {
-        shared.poll_events();
-        match tasks.recv_timeout(SERVICE_INTERVAL) {
-            Ok(task) => task(shared),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
-    }
-}
-
-fn spawn(topic: &str, work: impl FnOnce() + Send + 'static) -> Result<(), FileReadError> {
-    let thread = thread::Builder::new().name("kafka".to_owned()).spawn(work);
-    thread.map(drop).map_err(|error| topic_error(topic, &error))
-}
-
-/// Removes the timing that librdkafka appends, so that a lasting error keeps its wording and is stored once.
-fn without_duration(description: &str) -> &str {
-    description
-        .split_once(" (after ")
-        .map_or(description, |(cause, _)| cause)
-}
-
-pub(super) fn topic_error(topic: &str, error: &dyn fmt::Display) -> FileReadError {
-    let hint = "check the brokers, and the source's `connection` or the COVEY_KAFKA_* environment variables";
-    FileReadError::new(format!("topic `{topic}`: {error}"), hint)
+    /// Copies prefetched messages without waiting for more.
+    ///
+    /// # Errors
+    /// If the partition has failed, and all messages before the failure have been returned.
+    fn take(&mut self, limit: BatchLimit) -> Result<Vec<RawMessage>, FetchError>;
 }

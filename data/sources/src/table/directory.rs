@@ -9,10 +9,9 @@ use covey_files::address::StorageLocation;
 use covey_files::{FileReadError, is_table, skip_reason_by_name};
 
 use super::{DataFile, Listing, SkippedFile};
+use crate::lake::iceberg_names::METADATA;
 use crate::store::{Contents, DELTA_LOG, Entry, Store, child};
 
-/// The directory of an Iceberg table's metadata.
-const ICEBERG_METADATA: &str = "metadata";
 /// How many names of a directory are examined to recognize Iceberg metadata.
 const PROBED_NAMES: usize = 100;
 
@@ -56,9 +55,7 @@ pub(super) async fn list(store: &Arc<Store>) -> Result<Listing, FileReadError> {
 pub(super) async fn check_outside_tables(store: &Store) -> Result<(), FileReadError> {
     for ancestor in ancestors(&store.root) {
         let log = store.probe(&child(&ancestor, DELTA_LOG), 1).await?;
-        let metadata = store
-            .probe(&child(&ancestor, ICEBERG_METADATA), PROBED_NAMES)
-            .await?;
+        let metadata = store.probe(&child(&ancestor, METADATA), PROBED_NAMES).await?;
         let is_manifest =
             |name: &str| name.ends_with(".avro") && (name.starts_with("snap-") || name.contains("-m"));
         let format = match metadata
@@ -106,7 +103,7 @@ fn check_contains_no_table(store: &Store, contents: &Contents) -> Result<(), Fil
     let iceberg_table = contents.entries.iter().find_map(|entry| {
         let (directory, name) = entry.path.rsplit_once('/')?;
         let (table, last) = directory.rsplit_once('/').unwrap_or(("", directory));
-        (last == ICEBERG_METADATA && is_iceberg_metadata(name)).then_some(table)
+        (last == METADATA && is_iceberg_metadata(name)).then_some(table)
     });
     let (format, table) = match (contents.delta_table.as_deref(), iceberg_table) {
         (Some(table), _) => ("Delta", table),
@@ -115,13 +112,9 @@ fn check_contains_no_table(store: &Store, contents: &Contents) -> Result<(), Fil
     };
     let name = store.display_name(table);
     Err(match table {
-        "" if cfg!(feature = "lake") => FileReadError::new(
+        "" => FileReadError::new(
             format!("the {format} table `{name}` has no commit"),
             "retry when its first commit is complete",
-        ),
-        "" => FileReadError::new(
-            format!("the {format} table `{name}` needs the Cargo feature `lake`"),
-            "rebuild Covey with `--features lake`",
         ),
         _ => FileReadError::new(
             format!("`{}` contains the {format} table `{name}`", store.directory),

@@ -25,15 +25,15 @@ pub struct DataFile {
     /// A snapshot's partition values by column name, without nulls. They replace the defaults of the columns.
     pub constants: Vec<(String, String)>,
     /// How a snapshot's columns are found in the file; `None` in a plain directory.
-    pub(crate) columns: Option<Arc<[TableField]>>,
+    pub columns: Option<Arc<[TableField]>>,
     /// The rows that the snapshot has deleted from the file.
-    pub(crate) deletes: Option<Arc<dyn Deletes>>,
+    pub deletes: Option<Arc<dyn Deletes>>,
     pub(crate) store: Arc<Store>,
 }
 
 /// Deletion vectors or delete files.
 #[async_trait]
-pub(crate) trait Deletes: Debug + Send + Sync {
+pub trait Deletes: Debug + Send + Sync {
     /// The zero-based positions of the deleted rows in a fetched data file.
     async fn positions(&self, fetched: &File) -> Result<RoaringTreemap, FileReadError>;
 }
@@ -47,7 +47,8 @@ pub struct FetchedFile {
 }
 
 impl DataFile {
-    pub(crate) fn new(store: Arc<Store>, path: String) -> Self {
+    /// A file without a version, partition values, column mapping or deleted rows.
+    pub fn new(store: Arc<Store>, path: String) -> Self {
         Self {
             path,
             version: String::new(),

@@ -86,7 +86,7 @@ pub trait Snapshot: Debug + Send + Sync {
 
 /// The history of a table in one format.
 #[async_trait]
-pub(crate) trait TableLog: Debug + Send + Sync {
+pub trait TableLog: Debug + Send + Sync {
     /// The current snapshot; `None` if there is no table of this format.
     async fn latest(&self) -> Result<Option<Box<dyn Snapshot>>, FileReadError>;
 

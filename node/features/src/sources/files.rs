@@ -18,7 +18,7 @@ use covey_files::connection::Credentials;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
-use covey_sources::{Access, Address, Commit, CommitKind, DataFile, StorageLocation, Table};
+use covey_sources::{Access, Address, Commit, CommitKind, DataFile, StorageLocation, Table, lake};
 use covey_state::source::{IcebergCatalog, Source, TableMode};
 
 use super::session::IngestSession;
@@ -40,7 +40,7 @@ pub(super) struct ReaderState {
 /// Checks that this node may use the source's catalog, if it has one.
 pub(super) fn check(context: &Context, source: &Source) -> Result<(), Failure> {
     match &source.options.catalog {
-        Some(catalog) => catalog_credentials(context, catalog).map(drop),
+        Some(catalog) => catalog_credentials(context, catalog).and_then(|_| check_catalog_support()),
         None => Ok(()),
     }
 }
@@ -72,6 +72,11 @@ fn open(session: &IngestSession, directory: StorageLocation) -> Result<Table, In
     };
     let credentials = catalog_credentials(&session.context, catalog)?;
     Ok(Table::open_catalog(directory, access, catalog, credentials)?)
+}
+
+fn check_catalog_support() -> Result<(), Failure> {
+    let supported = lake::formats().map(drop);
+    supported.map_err(|missing| Failure::invalid("catalog", missing.to_string()))
 }
 
 fn catalog_credentials(context: &Context, catalog: &IcebergCatalog) -> Result<Credentials, Failure> {
@@ -165,4 +170,18 @@ fn no_table_error(session: &IngestSession, hint: &str) -> IngestError {
         session.record.source.from
     );
     FileReadError::new(message, hint).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn catalog_is_rejected_in_a_build_without_table_formats() {
+        let Err(Failure::Invalid { field, reason }) = check_catalog_support() else {
+            panic!("expected an invalid field");
+        };
+        assert_eq!(field, "catalog");
+        assert!(reason.contains("Cargo feature `lake`"), "{reason}");
+    }
 }

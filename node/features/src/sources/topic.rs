@@ -63,8 +63,9 @@ pub(super) struct ReaderState {
 /// The partitions that this node reads, each with its checkpoint.
 type OwnPartitions = BTreeMap<i32, Checkpoint>;
 
-/// Checks that this node may use the source's schema registry and connection.
+/// Checks that this node supports Kafka, and may use the source's schema registry and connection.
 pub(super) fn check(context: &Context, source: &Source) -> Result<(), Failure> {
+    settings::connector()?;
     settings::broker_credentials(context, source)?;
     settings::registry(context, source).map(drop)
 }
@@ -100,7 +101,7 @@ pub(super) async fn decode(
         last: None,
         is_running: checkpoint.is_some_and(|checkpoint| checkpoint.clock.is_running),
     };
-    let decoding = Arc::new(Decoding::new(context, source, view)?);
+    let decoding = Decoding::new(context, source, view)?;
     let mut order: Vec<usize> = (0..messages.len()).collect();
     order.sort_by_key(|index| messages[*index].offset);
     let ascending = order.iter().map(|index| messages[*index].clone()).collect();

@@ -52,8 +52,8 @@ pub(super) struct FetchContext {
     requires_registry: bool,
     /// Whether equal rows are one event. Otherwise their number matters, which only reading all messages gives.
     has_event_key: bool,
-    consumer: Consumer,
-    decoding: Arc<Decoding>,
+    consumer: Arc<dyn Consumer>,
+    decoding: Decoding,
     batches: Arc<Semaphore>,
 }
 
@@ -102,7 +102,7 @@ struct Fetch {
 
 impl FetchContext {
     /// The context for a session and all later ones with the same fingerprint.
-    pub(super) fn new(session: &IngestSession, consumer: Consumer) -> Result<Self, IngestError> {
+    pub(super) fn new(session: &IngestSession, consumer: Arc<dyn Consumer>) -> Result<Self, IngestError> {
         let decoding = Decoding::new(&session.context, &session.record.source, &session.view)?;
         Ok(Self {
             context: session.context.clone(),
@@ -111,7 +111,7 @@ impl FetchContext {
             requires_registry: session.has_details() && !decoding.has_registry(),
             has_event_key: !session.view.definition.event_key.is_empty(),
             consumer,
-            decoding: Arc::new(decoding),
+            decoding,
             batches: Arc::new(Semaphore::new(BATCHES_MAX)),
         })
     }
@@ -132,7 +132,7 @@ impl FetchContext {
     }
 
     fn row_bytes(&self) -> u64 {
-        MESSAGE_BYTES + VALUE_BYTES * self.decoding.decoder.selection.types.len() as u64
+        MESSAGE_BYTES + VALUE_BYTES * self.decoding.decoder.config().selection.types.len() as u64
     }
 
     /// The limits of a batch that ends at `until` or earlier. Half of its memory is for content.
@@ -258,7 +258,7 @@ impl Fetch {
         else {
             return Ok(None);
         };
-        let partition = Partition::assign(&self.shared.consumer, self.number, offset).await?;
+        let partition = self.shared.consumer.assign(self.number, offset).await?;
         let read = timeout(WAIT_TIMEOUT, self.take_all(partition, offset + 1)).await;
         let (_, messages) =
             read.map_err(|_| Failure::unavailable(format!("offset {offset} of partition {}", self.number)))??;
@@ -268,7 +268,7 @@ impl Fetch {
     /// Sends the batch in flight again, if there is one, and then new batches.
     async fn send_batches(&self, checkpoint: &Checkpoint) -> Result<(), Stop> {
         let (shared, offsets) = (&self.shared, checkpoint.offsets);
-        let mut partition = Partition::assign(&shared.consumer, self.number, offsets.next).await?;
+        let mut partition = shared.consumer.assign(self.number, offsets.next).await?;
         let (mut clock, mut has_sent) = (checkpoint.clock, false);
         while let Ok(slot) = self.events.reserve().await {
             let from = partition.position();
@@ -319,9 +319,9 @@ impl Fetch {
     /// Takes the prefetched messages, outside the async threads.
     async fn take(
         &self,
-        mut partition: Partition,
+        mut partition: Box<dyn Partition>,
         limit: BatchLimit,
-    ) -> Result<(Partition, Vec<RawMessage>), Stop> {
+    ) -> Result<(Box<dyn Partition>, Vec<RawMessage>), Stop> {
         let taken = blocking(move || {
             let messages = partition.take(limit);
             (partition, messages)
@@ -342,9 +342,9 @@ impl Fetch {
     /// Waits for all messages before an offset.
     async fn take_all(
         &self,
-        mut partition: Partition,
+        mut partition: Box<dyn Partition>,
         until: i64,
-    ) -> Result<(Partition, Vec<RawMessage>), Stop> {
+    ) -> Result<(Box<dyn Partition>, Vec<RawMessage>), Stop> {
         let mut messages = Vec::new();
         while partition.position() < until {
             partition.ready().await;

@@ -2,13 +2,11 @@
 //!
 //! Invariant: credentials go only to the addresses that the operator bound them to.
 
-use std::sync::Arc;
-
 use covey_files::connection::{Connection, Credentials};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_sources::Address;
-use covey_sources::kafka::{ChangeClock, DecodedRows, MessageBatch, MessageDecoder, SchemaRegistry};
+use covey_sources::kafka::{self, ChangeClock, Connector, DecodedRows, Decoder, DecoderConfig};
 use covey_state::ClusterVersion;
 use covey_state::catalog::InstalledView;
 use covey_state::dead_letter::RawMessage;
@@ -18,8 +16,8 @@ use crate::sources::{IngestError, columns};
 
 /// Decodes messages for one source and one schema of its view.
 pub(super) struct Decoding {
-    pub(super) decoder: MessageDecoder,
-    registry: Option<SchemaRegistry>,
+    pub(super) decoder: Box<dyn Decoder>,
+    has_registry: bool,
     context: Context,
     future_tolerance_micros: i64,
 }
@@ -43,16 +41,16 @@ impl Decoding {
             .iter()
             .map(|key| &key.name)
             .chain(&definition.event_key);
-        let registry =
-            registry(context, source)?.map(|(url, credentials)| SchemaRegistry::new(&url, credentials));
+        let registry = registry(context, source)?;
+        let config = DecoderConfig {
+            selection: columns(source, view),
+            format: options.format,
+            envelope: options.envelope,
+            identity: identity.filter(|_| can_delete).cloned().collect(),
+        };
         Ok(Self {
-            decoder: MessageDecoder {
-                selection: columns(source, view),
-                format: options.format,
-                envelope: options.envelope,
-                identity: identity.filter(|_| can_delete).cloned().collect(),
-            },
-            registry: registry.transpose()?,
+            has_registry: registry.is_some(),
+            decoder: connector()?.decoder(config, registry)?,
             context: context.clone(),
             future_tolerance_micros: definition.future_tolerance_micros,
         })
@@ -60,32 +58,20 @@ impl Decoding {
 
     /// Whether the source has a schema registry.
     pub(super) const fn has_registry(&self) -> bool {
-        self.registry.is_some()
+        self.has_registry
     }
 
     /// Fetches the schemas of some messages, and decodes them outside the async threads.
     pub(super) async fn decode(
-        self: &Arc<Self>,
+        &self,
         partition: i32,
         messages: Vec<RawMessage>,
         mut clock: ChangeClock,
     ) -> Result<Decoded, IngestError> {
-        let schemas = match &self.registry {
-            Some(registry) => Some(registry.schemas(self.decoder.schema_ids(&messages)).await?),
-            None => None,
-        };
-        let (decoding, latest) = (
-            Arc::clone(self),
-            self.context.clock.now().plus_micros(self.future_tolerance_micros),
-        );
+        let decoder = self.decoder.prepare(&messages).await?;
+        let latest = self.context.clock.now().plus_micros(self.future_tolerance_micros);
         let decoded = blocking(move || {
-            let batch = MessageBatch {
-                partition,
-                messages: &messages,
-                schemas: schemas.as_ref(),
-                latest,
-            };
-            let rows = decoding.decoder.decode(batch, &mut clock);
+            let rows = decoder.decode(partition, &messages, latest, &mut clock);
             Decoded {
                 messages,
                 rows,
@@ -94,6 +80,11 @@ impl Decoding {
         });
         Ok(decoded.await?)
     }
+}
+
+/// The Kafka connector, if this build has one.
+pub(super) fn connector() -> Result<&'static dyn Connector, Failure> {
+    kafka::connector().map_err(|missing| Failure::invalid("from", missing.to_string()))
 }
 
 /// Runs a short step of a batch on a blocking thread. The job pool would queue it behind long jobs.
@@ -168,4 +159,18 @@ fn connection<'a>(
     let name = source.options.connection.as_deref();
     name.map(|name| Ok((name, context.config.connections.get(name)?)))
         .transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_is_rejected_in_a_build_without_kafka() {
+        let Err(Failure::Invalid { field, reason }) = connector() else {
+            panic!("expected an invalid field");
+        };
+        assert_eq!(field, "from");
+        assert!(reason.contains("Cargo feature `kafka`"), "{reason}");
+    }
 }

@@ -35,7 +35,7 @@ const PREFETCHING: Purpose = Purpose {
 
 /// The consumer of one source. Dropping it stops its tasks.
 pub(super) struct Subscription {
-    pub(super) consumer: Consumer,
+    pub(super) consumer: Arc<dyn Consumer>,
     /// The number of partitions among which its memory is divided.
     pub(super) capacity: usize,
     status: SharedStatus,
@@ -91,7 +91,7 @@ impl Subscription {
             group: group.clone(),
             prefetch_bytes,
         };
-        let consumer = Consumer::new(config).await?;
+        let consumer = settings::connector()?.consumer(config).await?;
         let metadata = consumer.metadata().await?;
         let status = SharedStatus(Arc::new(Mutex::new(Status {
             metadata,
@@ -132,7 +132,7 @@ impl SharedStatus {
     }
 }
 
-async fn watch_metadata(consumer: Consumer, status: SharedStatus, interval: Duration) {
+async fn watch_metadata(consumer: Arc<dyn Consumer>, status: SharedStatus, interval: Duration) {
     loop {
         // sleep: brokers do not announce changes to a topic.
         sleep(interval).await;
@@ -143,7 +143,7 @@ async fn watch_metadata(consumer: Consumer, status: SharedStatus, interval: Dura
     }
 }
 
-async fn publish_offsets(consumer: Consumer, status: SharedStatus, group: String) {
+async fn publish_offsets(consumer: Arc<dyn Consumer>, status: SharedStatus, group: String) {
     let (mut published, mut published_at, mut pause) = (Vec::new(), Instant::now(), PUBLISH_INTERVAL);
     loop {
         // sleep: one commit covers all batches of an interval.

@@ -1,0 +1,52 @@
+//! Reads Kafka topics with librdkafka, and decodes their JSON, Avro and Protobuf messages into rows.
+//!
+//! It implements [`covey_sources::kafka`]. Only the binary depends on this crate, so enabling it does not recompile the server.
+
+mod avro;
+mod client;
+mod consumer;
+mod debezium;
+mod decoder;
+mod logical;
+mod native;
+mod partition;
+mod payload;
+mod protobuf;
+mod registry;
+mod rows;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use covey_files::FileReadError;
+use covey_files::connection::Credentials;
+use covey_sources::kafka::{self, Connector, Consumer, ConsumerConfig, Decoder, DecoderConfig};
+
+use self::decoder::MessageDecoder;
+use self::registry::SchemaRegistry;
+
+/// Enables Kafka sources in this process. Idempotent.
+pub fn register() {
+    kafka::register(&Kafka);
+}
+
+struct Kafka;
+
+#[async_trait]
+impl Connector for Kafka {
+    async fn consumer(&self, config: ConsumerConfig) -> Result<Arc<dyn Consumer>, FileReadError> {
+        Ok(Arc::new(consumer::Consumer::new(config).await?))
+    }
+
+    fn decoder(
+        &self,
+        config: DecoderConfig,
+        registry: Option<(String, Credentials)>,
+    ) -> Result<Box<dyn Decoder>, FileReadError> {
+        let registry = registry.map(|(url, credentials)| SchemaRegistry::new(&url, credentials));
+        Ok(Box::new(MessageDecoder {
+            config: Arc::new(config),
+            registry: registry.transpose()?,
+        }))
+    }
+}

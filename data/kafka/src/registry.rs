@@ -1,0 +1,256 @@
+//! A client for Confluent-compatible schema registries, with a bounded cache.
+//!
+//! Invariants: only the registry's own statement that it has no such schema, or a schema that cannot be compiled, makes a message
+//! invalid. Every other failure is an error, after which the same messages are read again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use covey_files::FileReadError;
+use covey_files::connection::Credentials;
+use covey_sources::http;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::StatusCode;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use super::avro::AvroSchema;
+use super::protobuf::ProtobufSchema;
+
+/// The timeout of a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum size of a response, and of a schema together with its references.
+const SCHEMA_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of direct and indirect references of a schema.
+const REFERENCES_MAX: usize = 100;
+/// The maximum number of cached schemas, and the maximum size of their text.
+const CACHED_SCHEMAS_MAX: usize = 256;
+const CACHED_BYTES_MAX: usize = 4 << 20;
+/// The `error_code` for an unknown schema ID.
+const SCHEMA_NOT_FOUND: i64 = 40_403;
+/// The characters that are escaped in a subject.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// A schema registry.
+#[derive(Debug)]
+pub(super) struct SchemaRegistry {
+    url: String,
+    client: reqwest::Client,
+    credentials: Credentials,
+    /// Least recently used first.
+    cache: Mutex<VecDeque<Cached>>,
+    /// Held during requests, so that concurrent readers fetch a schema once.
+    loading: tokio::sync::Mutex<()>,
+}
+
+/// The schemas of some messages, by ID.
+#[derive(Debug, Default)]
+pub(super) struct Schemas(pub(super) BTreeMap<u32, Compiled>);
+
+/// A schema, or the reason why the messages that use it are invalid.
+pub(super) type Compiled = Arc<Result<Schema, String>>;
+
+/// A compiled schema.
+#[derive(Debug)]
+pub(super) enum Schema {
+    Avro(Box<AvroSchema>),
+    Protobuf(ProtobufSchema),
+    /// JSON Schema, which is not validated. It is kept if it names Kafka Connect's logical types.
+    Json(Option<Json>),
+}
+
+#[derive(Debug)]
+struct Cached {
+    id: u32,
+    bytes: usize,
+    schema: Compiled,
+}
+
+/// A schema as the registry returns it.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Document {
+    schema: String,
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    version: i64,
+}
+
+impl SchemaRegistry {
+    /// A client for a URL without a trailing slash. It does not connect yet.
+    ///
+    /// # Errors
+    /// If a certificate cannot be read, or the credentials are of a kind that is not supported.
+    pub(super) fn new(url: &str, credentials: Credentials) -> Result<Self, FileReadError> {
+        if credentials.client_id.is_some() {
+            return Err(registry_error(
+                url,
+                "`client_id` is not supported; use `username`, `token` or `token_file`",
+            ));
+        }
+        let client = http::client(url.starts_with("https://"), &credentials, REQUEST_TIMEOUT);
+        Ok(Self {
+            url: url.to_owned(),
+            client: client.map_err(|reason| registry_error(url, reason))?,
+            credentials,
+            cache: Mutex::default(),
+            loading: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Looks up schemas.
+    ///
+    /// # Errors
+    /// If the registry does not respond, or responds with an error.
+    pub(super) async fn schemas(&self, ids: BTreeSet<u32>) -> Result<Schemas, FileReadError> {
+        let mut schemas = Schemas::default();
+        for id in ids {
+            let schema = match self.cached(id) {
+                Some(schema) => schema,
+                None => self
+                    .load(id)
+                    .await
+                    .map_err(|reason| registry_error(&self.url, reason))?,
+            };
+            schemas.0.insert(id, schema);
+        }
+        Ok(schemas)
+    }
+
+    fn cached(&self, id: u32) -> Option<Compiled> {
+        let mut cache = self.cache();
+        let position = cache.iter().position(|cached| cached.id == id)?;
+        let cached = cache.remove(position)?;
+        let schema = Arc::clone(&cached.schema);
+        cache.push_back(cached);
+        Some(schema)
+    }
+
+    fn remember(&self, cached: Cached) {
+        let mut cache = self.cache();
+        cache.push_back(cached);
+        while cache.len() > CACHED_SCHEMAS_MAX
+            || cache.iter().map(|cached| cached.bytes).sum::<usize>() > CACHED_BYTES_MAX
+        {
+            cache.pop_front();
+        }
+    }
+
+    fn cache(&self) -> MutexGuard<'_, VecDeque<Cached>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fetches, compiles and caches a schema.
+    async fn load(&self, id: u32) -> Result<Compiled, String> {
+        let _loading = self.loading.lock().await;
+        if let Some(schema) = self.cached(id) {
+            return Ok(schema);
+        }
+        let Some(mut document) = self.get(&format!("schemas/ids/{id}")).await? else {
+            return Ok(Arc::new(Err("the schema registry does not have it".to_owned())));
+        };
+        let direct = document.references.take().unwrap_or_default();
+        let references = match document.schema_type.as_deref() == Some("JSON") {
+            true => Vec::new(),
+            false => self.references(direct, document.schema.len()).await?,
+        };
+        let bytes = document.schema.len() + references.iter().map(|(_, text)| text.len()).sum::<usize>();
+        let compiled = tokio::task::spawn_blocking(move || compile(&document, &references)).await;
+        let compiled = Arc::new(compiled.map_err(|error| format!("schema {id}: {error}"))?);
+        let schema = Arc::clone(&compiled);
+        self.remember(Cached { id, bytes, schema });
+        Ok(compiled)
+    }
+
+    /// Fetches references depth first. Returns each name and schema after those that it references itself.
+    async fn references(
+        &self,
+        direct: Vec<Reference>,
+        mut bytes: usize,
+    ) -> Result<Vec<(String, String)>, String> {
+        let (mut seen, mut ordered) = (BTreeSet::new(), Vec::new());
+        let mut path = vec![(None, direct.into_iter())];
+        while let Some((_, remaining)) = path.last_mut() {
+            let Some(Reference {
+                name,
+                subject,
+                version,
+            }) = remaining.next()
+            else {
+                ordered.extend(path.pop().and_then(|(finished, _)| finished));
+                continue;
+            };
+            if !seen.insert(name.clone()) {
+                continue;
+            }
+            if subject.chars().all(|character| character == '.') {
+                return Err(format!("reference `{name}` has the invalid subject `{subject}`"));
+            }
+            let resource = format!(
+                "subjects/{}/versions/{version}?deleted=true",
+                utf8_percent_encode(&subject, ESCAPED)
+            );
+            let document = self
+                .get(&resource)
+                .await?
+                .ok_or_else(|| format!("{resource} does not exist"))?;
+            bytes += document.schema.len();
+            if seen.len() > REFERENCES_MAX || bytes > SCHEMA_BYTES_MAX {
+                return Err(format!(
+                    "a schema has more than {REFERENCES_MAX} references or {SCHEMA_BYTES_MAX} bytes"
+                ));
+            }
+            path.push((
+                Some((name, document.schema)),
+                document.references.unwrap_or_default().into_iter(),
+            ));
+        }
+        Ok(ordered)
+    }
+
+    /// Fetches a schema's document; `None` if the registry does not have it.
+    async fn get(&self, resource: &str) -> Result<Option<Document>, String> {
+        let request = self.client.get(format!("{}/{resource}", self.url));
+        let sent = http::send(http::authorize(request, &self.credentials)?, SCHEMA_BYTES_MAX).await;
+        let (response, body) = sent.map_err(|reason| format!("{resource}: {reason}"))?;
+        let status = response.status();
+        if status == StatusCode::OK {
+            return serde_json::from_slice(&body)
+                .map(Some)
+                .map_err(|_| format!("{resource} is not a schema"));
+        }
+        let error: Json = serde_json::from_slice(&body).unwrap_or_default();
+        match status == StatusCode::NOT_FOUND && error["error_code"] == SCHEMA_NOT_FOUND {
+            true => Ok(None),
+            false => Err(format!("{resource} has status {status}")),
+        }
+    }
+}
+
+fn compile(document: &Document, references: &[(String, String)]) -> Result<Schema, String> {
+    let text = document.schema.as_str();
+    match document.schema_type.as_deref().unwrap_or("AVRO") {
+        "AVRO" => AvroSchema::parse(text, references).map(|schema| Schema::Avro(Box::new(schema))),
+        "PROTOBUF" => ProtobufSchema::compile(text, references).map(Schema::Protobuf),
+        "JSON" if text.contains("io.debezium.") || text.contains("org.apache.kafka.connect.") => {
+            serde_json::from_str(text)
+                .map(|schema| Schema::Json(Some(schema)))
+                .map_err(|error| error.to_string())
+        }
+        "JSON" => Ok(Schema::Json(None)),
+        other => Err(format!("its type `{other}` is not AVRO, PROTOBUF or JSON")),
+    }
+}
+
+fn registry_error(url: &str, reason: impl fmt::Display) -> FileReadError {
+    let hint = "check `schema_registry` and the source's `connection`; reading resumes automatically";
+    FileReadError::new(format!("schema registry `{url}`: {reason}"), hint)
+}
