@@ -1,4 +1,7 @@
 //! The host: this node's replicas of all groups, and access to every group of the cluster.
+//!
+//! An `async fn` is compiled in each crate that polls it, with all the generic code that it calls. Infrequent operations therefore go
+//! through a non-generic function that returns a boxed future, which keeps the Raft core in this crate. Proposals and reads do not.
 
 mod compaction;
 mod groups;
@@ -16,6 +19,7 @@ use bytes::Bytes;
 use covey_proto::peer::v1::peer_service_server::PeerServiceServer;
 use covey_state::{GroupId, NodeId};
 use covey_storage::{RaftDb, StateDb};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Status};
@@ -66,29 +70,31 @@ impl Host {
     ///
     /// # Errors
     /// When the configuration is invalid, or the stores as a whole cannot be read.
-    pub async fn start(
+    pub fn start(
         config: HostConfig,
         identity: Identity,
         stores: Stores,
         machine: Arc<dyn StateMachine>,
-    ) -> Result<Self, Error> {
-        let inner = Arc::new(Inner::new(config, identity, stores, machine)?);
-        // The heartbeats start first, so that groups that are opened early do not wait for the others.
-        heartbeat::start(&inner);
-        let unprepared = split::recover(&inner).await?;
-        groups::reopen(&inner, &unprepared).await?;
-        retention::start(&inner);
-        log_check::start(&inner);
-        split::start(&inner);
-        Ok(Self { inner })
+    ) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let inner = Arc::new(Inner::new(config, identity, stores, machine)?);
+            // The heartbeats start first, so that groups that are opened early do not wait for the others.
+            heartbeat::start(&inner);
+            let unprepared = split::recover(&inner).await?;
+            groups::reopen(&inner, &unprepared).await?;
+            retention::start(&inner);
+            log_check::start(&inner);
+            split::start(&inner);
+            Ok(Self { inner })
+        })
     }
 
     /// Makes `members` the first voters of a new group; each of them must have the group open. Idempotent.
     ///
     /// # Errors
     /// When the group cannot be opened here, or this node is not among the members.
-    pub async fn bootstrap_group(&self, group: GroupId, members: Vec<Peer>) -> Result<(), Error> {
-        groups::bootstrap(&self.inner, group, members).await
+    pub fn bootstrap_group(&self, group: GroupId, members: Vec<Peer>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(groups::bootstrap(&self.inner, group, members))
     }
 
     /// Whether this node's replica of a group was opened with [`Probation::UNTIL_BOOTSTRAP`], which has not ended yet.
@@ -103,16 +109,20 @@ impl Host {
     ///
     /// # Errors
     /// As [`Self::bootstrap_group`].
-    pub async fn bootstrap_prepared_group(&self, group: GroupId, members: Vec<Peer>) -> Result<(), Error> {
-        groups::bootstrap_prepared(&self.inner, group, members).await
+    pub fn bootstrap_prepared_group(
+        &self,
+        group: GroupId,
+        members: Vec<Peer>,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(groups::bootstrap_prepared(&self.inner, group, members))
     }
 
     /// Opens this node's replica of a group. A new one is empty and waits to be added to its group.
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn open_group(&self, group: GroupId) -> Result<(), Error> {
-        groups::open(&self.inner, group).await.map(drop)
+    pub fn open_group(&self, group: GroupId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { groups::open(&self.inner, group).await.map(drop) })
     }
 
     /// Opens an empty replica on a node that may have been a member of the group before. It neither votes nor campaigns until
@@ -120,16 +130,16 @@ impl Host {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn admit_group(&self, group: GroupId, probation: Probation) -> Result<(), Error> {
-        groups::admit(&self.inner, group, probation).await
+    pub fn admit_group(&self, group: GroupId, probation: Probation) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(groups::admit(&self.inner, group, probation))
     }
 
     /// Stops this node's replica of a group. Erase it only if this node is no longer a member.
     ///
     /// # Errors
     /// When the store fails; the replica is stopped regardless.
-    pub async fn close_group(&self, group: GroupId, wipe: Wipe) -> Result<(), Error> {
-        groups::close(&self.inner, group, wipe).await
+    pub fn close_group(&self, group: GroupId, wipe: Wipe) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(groups::close(&self.inner, group, wipe))
     }
 
     /// Marks the local replica as corrupt on behalf of a reader. The replica keeps running until it hits the corruption itself,
@@ -308,9 +318,16 @@ impl Host {
     ///
     /// # Errors
     /// [`Error::Rejected`] when this node is no longer the leader in that term.
-    pub async fn admit_learner(&self, group: GroupId, peer: Peer, probation: Probation) -> Result<(), Error> {
-        self.inner.transport.add_peer_if_unknown(&peer);
-        members::admit(&*self.inner.hosted(group)?, peer, probation.term).await
+    pub fn admit_learner(
+        &self,
+        group: GroupId,
+        peer: Peer,
+        probation: Probation,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.inner.transport.add_peer_if_unknown(&peer);
+            members::admit(&*self.inner.hosted(group)?, peer, probation.term).await
+        })
     }
 
     /// The group under this node's leadership in this term, for changes that a later leader must not make.
@@ -430,16 +447,20 @@ impl Host {
     }
 
     /// Stops every replica and ends every stream.
-    pub async fn shutdown(self) {
-        groups::shutdown(&self.inner).await;
+    pub fn shutdown(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            groups::shutdown(&self.inner).await;
+        })
     }
 
-    async fn change(&self, group: GroupId, change: Change, deadline: Instant) -> Result<(), Error> {
-        let call = ChangeCall {
-            group,
-            change,
-            promote_lag_max: self.inner.config.promote_lag_max,
-        };
-        call_leader(&self.inner, group, &call, deadline).await
+    fn change(&self, group: GroupId, change: Change, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let call = ChangeCall {
+                group,
+                change,
+                promote_lag_max: self.inner.config.promote_lag_max,
+            };
+            call_leader(&self.inner, group, &call, deadline).await
+        })
     }
 }

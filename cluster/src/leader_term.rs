@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use covey_state::{GroupId, NodeId};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
@@ -70,23 +71,27 @@ impl LeaderTerm {
         self.change(Change::TransferLeader(to), deadline.into()).await
     }
 
-    async fn change(&self, change: Change, deadline: Instant) -> Result<(), Error> {
-        let group = self.group;
-        let replica = self.host.inner.hosted(group)?;
-        let lag_max = self.host.inner.config.promote_lag_max;
-        let applying = members::apply_change(&replica, change, lag_max, deadline, Some(self.term));
-        let reject = |reason| Err(Error::Rejected { group, reason });
-        match timeout_at(deadline, applying).await {
-            Ok(Outcome::Done(())) => Ok(()),
-            Ok(Outcome::Busy(busy)) => Err(busy.into()),
-            Ok(Outcome::Ahead(_) | Outcome::NotLeader(_)) => reject(members::stale_term_message(self.term)),
-            Ok(Outcome::NotHosted) => reject("the replica has stopped".to_owned()),
-            Ok(Outcome::Unavailable(reason) | Outcome::Rejected(reason)) => reject(reason),
-            Err(_) => Err(Error::Deadline {
-                group,
-                operation: ChangeCall::NAME,
-                last_error: "the change was not committed".to_owned(),
-            }),
-        }
+    fn change(&self, change: Change, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let group = self.group;
+            let replica = self.host.inner.hosted(group)?;
+            let lag_max = self.host.inner.config.promote_lag_max;
+            let applying = members::apply_change(&replica, change, lag_max, deadline, Some(self.term));
+            let reject = |reason| Err(Error::Rejected { group, reason });
+            match timeout_at(deadline, applying).await {
+                Ok(Outcome::Done(())) => Ok(()),
+                Ok(Outcome::Busy(busy)) => Err(busy.into()),
+                Ok(Outcome::Ahead(_) | Outcome::NotLeader(_)) => {
+                    reject(members::stale_term_message(self.term))
+                }
+                Ok(Outcome::NotHosted) => reject("the replica has stopped".to_owned()),
+                Ok(Outcome::Unavailable(reason) | Outcome::Rejected(reason)) => reject(reason),
+                Err(_) => Err(Error::Deadline {
+                    group,
+                    operation: ChangeCall::NAME,
+                    last_error: "the change was not committed".to_owned(),
+                }),
+            }
+        })
     }
 }

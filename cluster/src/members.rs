@@ -11,6 +11,7 @@ use std::time::Duration;
 use covey_proto::peer::v1 as wire;
 use covey_proto::peer::v1::change_members_request::Change as WireChange;
 use covey_state::{GroupId, NodeId};
+use futures::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -86,59 +87,61 @@ impl LeaderCall for ChangeCall {
 }
 
 /// Makes a change if `replica` leads the group, and in `term` if one is given.
-pub(crate) async fn apply_change(
+pub(crate) fn apply_change(
     replica: &Replica,
     change: Change,
     promote_lag_max: u64,
     until: Instant,
     term: Option<u64>,
-) -> Outcome<()> {
-    replica.wake().await;
-    if let Err(to) = replica.raft.as_leader() {
-        return Outcome::not_leader(to);
-    }
-    if let Some(term) = term.filter(|term| *term != replica.status().term) {
-        return Outcome::Rejected(stale_term_message(term));
-    }
-    // The library checks the term again when it writes the entry.
-    let condition = term.map(|term| Precondition::CommittedLeaderId {
-        committed_leader_id: LeaderId {
-            term,
-            node_id: *replica.raft.node_id(),
-        },
-    });
-    match change {
-        Change::AddLearner(peer) => outcome(
-            replica
-                .raft
-                .add_learner(peer.node.get(), peer.into(), false)
-                .await,
-        ),
-        Change::ReplaceVoters {
-            voters,
-            retain_as_learners,
-        } => {
-            if let Err(failure) = wait_for_catch_up(replica, &voters, promote_lag_max, until).await {
-                return failure;
-            }
-            if let Some(successor) = pick_successor(&replica.status(), &voters) {
-                // A non-voting leader would keep leading indefinitely, so transfer leadership first.
-                return match transfer(replica, successor, until).await {
-                    Outcome::Done(()) => Outcome::NotLeader(replica.peer(successor)),
-                    failed => failed,
-                };
-            }
-            // The group may have quiesced during the wait.
-            replica.wake().await;
-            let voters: BTreeSet<u64> = voters.into_iter().map(NodeId::get).collect();
-            let changed = replica
-                .raft
-                .change_membership_if(voters, retain_as_learners, condition);
-            outcome(changed.await)
+) -> BoxFuture<'_, Outcome<()>> {
+    Box::pin(async move {
+        replica.wake().await;
+        if let Err(to) = replica.raft.as_leader() {
+            return Outcome::not_leader(to);
         }
-        Change::RemoveLearner(node) => remove_learner(replica, node, condition).await,
-        Change::TransferLeader(to) => transfer(replica, to, until).await,
-    }
+        if let Some(term) = term.filter(|term| *term != replica.status().term) {
+            return Outcome::Rejected(stale_term_message(term));
+        }
+        // The library checks the term again when it writes the entry.
+        let condition = term.map(|term| Precondition::CommittedLeaderId {
+            committed_leader_id: LeaderId {
+                term,
+                node_id: *replica.raft.node_id(),
+            },
+        });
+        match change {
+            Change::AddLearner(peer) => outcome(
+                replica
+                    .raft
+                    .add_learner(peer.node.get(), peer.into(), false)
+                    .await,
+            ),
+            Change::ReplaceVoters {
+                voters,
+                retain_as_learners,
+            } => {
+                if let Err(failure) = wait_for_catch_up(replica, &voters, promote_lag_max, until).await {
+                    return failure;
+                }
+                if let Some(successor) = pick_successor(&replica.status(), &voters) {
+                    // A non-voting leader would keep leading indefinitely, so transfer leadership first.
+                    return match transfer(replica, successor, until).await {
+                        Outcome::Done(()) => Outcome::NotLeader(replica.peer(successor)),
+                        failed => failed,
+                    };
+                }
+                // The group may have quiesced during the wait.
+                replica.wake().await;
+                let voters: BTreeSet<u64> = voters.into_iter().map(NodeId::get).collect();
+                let changed = replica
+                    .raft
+                    .change_membership_if(voters, retain_as_learners, condition);
+                outcome(changed.await)
+            }
+            Change::RemoveLearner(node) => remove_learner(replica, node, condition).await,
+            Change::TransferLeader(to) => transfer(replica, to, until).await,
+        }
+    })
 }
 
 /// Adds a learner, if `replica` leads in this term.

@@ -84,18 +84,23 @@ impl Proposals {
             !std::mem::replace(&mut queue.running, true)
         };
         if first {
-            let task = ProposalTask::new(self);
-            // Before the task starts, so that all groups of a request are announced before the first of them appends.
-            let slot = task.member.try_first();
-            if slot.as_ref().is_some_and(|slot| slot.paused_until().is_none()) {
-                self.log.announce_append();
-            }
-            // In a separate task, because the caller may give up while others still wait.
-            tokio::spawn(task.run(slot));
+            self.start_rounds();
         }
         receiver
             .await
             .unwrap_or_else(|_| Outcome::Unavailable("the proposal round was aborted".to_owned()))
+    }
+
+    /// Spawns the task that drains the queue. Not async, so that the task is compiled only in this crate.
+    fn start_rounds(self: &Arc<Self>) {
+        let task = ProposalTask::new(self);
+        // Before the task starts, so that all groups of a request are announced before the first of them appends.
+        let slot = task.member.try_first();
+        if slot.as_ref().is_some_and(|slot| slot.paused_until().is_none()) {
+            self.log.announce_append();
+        }
+        // In a separate task, because the caller may give up while others still wait.
+        tokio::spawn(task.run(slot));
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use covey_state::{GroupId, NodeId};
 use covey_storage::GroupLog;
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -93,15 +94,17 @@ impl Replica {
     ///
     /// # Errors
     /// [`Error::Corrupt`] when its store is corrupt, others when it is temporarily unreadable.
-    pub(crate) async fn open(inner: &Inner, group: GroupId) -> Result<Arc<Self>, Error> {
-        let corruption = CorruptionTracker::default();
-        let opened = Self::open_stores(inner, group, &corruption).await;
-        opened.map_err(|error| match corruption.reason() {
-            Some(reason) => Error::Corrupt {
-                group,
-                reason: reason.to_owned(),
-            },
-            None => error,
+    pub(crate) fn open(inner: &Inner, group: GroupId) -> BoxFuture<'_, Result<Arc<Self>, Error>> {
+        Box::pin(async move {
+            let corruption = CorruptionTracker::default();
+            let opened = Self::open_stores(inner, group, &corruption).await;
+            opened.map_err(|error| match corruption.reason() {
+                Some(reason) => Error::Corrupt {
+                    group,
+                    reason: reason.to_owned(),
+                },
+                None => error,
+            })
         })
     }
 
@@ -305,9 +308,11 @@ impl Replica {
     }
 
     /// Proposes a mark, if this replica leads.
-    pub(crate) async fn mark(&self) -> Outcome<Committed> {
-        self.wake().await;
-        self.rounds.propose(Request::Mark).await
+    pub(crate) fn mark(&self) -> BoxFuture<'_, Outcome<Committed>> {
+        Box::pin(async move {
+            self.wake().await;
+            self.rounds.propose(Request::Mark).await
+        })
     }
 
     /// Confirms with a quorum that this replica leads, and returns the index that a read must wait for.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use covey_state::{GroupId, NodeId};
 use covey_storage::{Position, Split};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -122,22 +122,24 @@ pub(crate) struct Comparison<'a> {
 
 impl Comparison<'_> {
     /// See [`crate::Host::verify`].
-    pub(crate) async fn run(&self, nodes: &[NodeId]) -> Result<Verification, Error> {
-        let call = MarkCall { group: self.group };
-        let mark = call_leader(self.inner, self.group, &call, self.deadline).await?;
-        let mut run = Run {
-            comparison: self,
-            position: mark.position,
-            compared: nodes.to_vec(),
-            findings: BTreeMap::new(),
-            done: Progress::default(),
-        };
-        run.compare_all().await;
-        let equal = run.compared.into_iter().map(|node| (node, Finding::Equal));
-        Ok(Verification {
-            position: run.position,
-            replicas: run.findings.into_iter().chain(equal).collect(),
-            compared: run.done,
+    pub(crate) fn run<'a>(&'a self, nodes: &'a [NodeId]) -> BoxFuture<'a, Result<Verification, Error>> {
+        Box::pin(async move {
+            let call = MarkCall { group: self.group };
+            let mark = call_leader(self.inner, self.group, &call, self.deadline).await?;
+            let mut run = Run {
+                comparison: self,
+                position: mark.position,
+                compared: nodes.to_vec(),
+                findings: BTreeMap::new(),
+                done: Progress::default(),
+            };
+            run.compare_all().await;
+            let equal = run.compared.into_iter().map(|node| (node, Finding::Equal));
+            Ok(Verification {
+                position: run.position,
+                replicas: run.findings.into_iter().chain(equal).collect(),
+                compared: run.done,
+            })
         })
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use covey_state::GroupId;
 use covey_storage::Error as StorageError;
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::Host;
@@ -21,12 +22,14 @@ impl Host {
     ///
     /// # Errors
     /// [`Error::NotHosted`] or [`Error::Stopped`] when no replica runs here.
-    pub async fn snapshot(&self, group: GroupId) -> Result<(), Error> {
-        let replica = self.inner.hosted(group)?;
-        let triggered = replica.raft.trigger().snapshot().await;
-        triggered.map_err(|fatal| Error::Stopped {
-            group,
-            reason: fatal.to_string(),
+    pub fn snapshot(&self, group: GroupId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let replica = self.inner.hosted(group)?;
+            let triggered = replica.raft.trigger().snapshot().await;
+            triggered.map_err(|fatal| Error::Stopped {
+                group,
+                reason: fatal.to_string(),
+            })
         })
     }
 
@@ -42,34 +45,45 @@ impl Host {
         through: u64,
         deadline: impl Into<Instant> + Send,
     ) -> Result<(), Error> {
-        let (replica, deadline) = (self.inner.hosted(group)?, deadline.into());
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        while !replica.is_purged(through)? {
-            // A replica that has left the node meanwhile is never purged.
-            self.inner.hosted(group)?;
-            replica.purge(through, PurgeMode::Force);
-            if timeout_at(deadline, ticks.tick()).await.is_err() {
-                return Err(Error::Deadline {
-                    group,
-                    operation: "purging the log",
-                    last_error: format!("entries up to {through} are still in use"),
-                });
+        self.compact_until(group, through, deadline.into()).await
+    }
+
+    fn compact_until(
+        &self,
+        group: GroupId,
+        through: u64,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let replica = self.inner.hosted(group)?;
+            let mut ticks = tokio::time::interval(POLL_INTERVAL);
+            while !replica.is_purged(through)? {
+                // A replica that has left the node meanwhile is never purged.
+                self.inner.hosted(group)?;
+                replica.purge(through, PurgeMode::Force);
+                if timeout_at(deadline, ticks.tick()).await.is_err() {
+                    return Err(Error::Deadline {
+                        group,
+                        operation: "purging the log",
+                        last_error: format!("entries up to {through} are still in use"),
+                    });
+                }
             }
-        }
-        // A partially received snapshot also holds old data.
-        if let Ok(mut partial) = replica.snapshots.partial.try_lock() {
-            *partial = None;
-        }
-        let (log, state) = (replica.log(), self.inner.stores.statedb.group(group));
-        // An erasure cannot delete the hidden leftovers of a split.
-        let purging = state.clone();
-        run_rewrite(group, move || purging.finish_purge()).await?;
-        self.wait_for_older_views(group, deadline).await?;
-        run_rewrite(group, move || {
-            log.compact()?;
-            state.compact(through)
+            // A partially received snapshot also holds old data.
+            if let Ok(mut partial) = replica.snapshots.partial.try_lock() {
+                *partial = None;
+            }
+            let (log, state) = (replica.log(), self.inner.stores.statedb.group(group));
+            // An erasure cannot delete the hidden leftovers of a split.
+            let purging = state.clone();
+            run_rewrite(group, move || purging.finish_purge()).await?;
+            self.wait_for_older_views(group, deadline).await?;
+            run_rewrite(group, move || {
+                log.compact()?;
+                state.compact(through)
+            })
+            .await
         })
-        .await
     }
 
     /// Compacts away the data of groups that have left this node, to make it unreadable and reclaim disk space.
@@ -77,37 +91,45 @@ impl Host {
     /// # Errors
     /// [`Error::Deadline`] when an older view stays open too long, others when the files cannot be written.
     pub async fn compact_erased(&self, deadline: impl Into<Instant> + Send) -> Result<(), Error> {
-        let (deadline, statedb) = (deadline.into(), self.inner.stores.statedb.clone());
-        for group in run_rewrite(GroupId::CONTROL, move || statedb.erased_groups()).await? {
-            self.wait_for_older_views(group, deadline).await?;
-            let log = self.inner.stores.raftdb.group(group);
+        self.compact_erased_until(deadline.into()).await
+    }
+
+    fn compact_erased_until(&self, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
             let statedb = self.inner.stores.statedb.clone();
-            run_rewrite(group, move || {
-                log.compact()?;
-                statedb.compact_erased(group)
-            })
-            .await?;
-            tracing::info!(%group, "removed all on-disk data of a group that has left this node");
-        }
-        Ok(())
+            for group in run_rewrite(GroupId::CONTROL, move || statedb.erased_groups()).await? {
+                self.wait_for_older_views(group, deadline).await?;
+                let log = self.inner.stores.raftdb.group(group);
+                let statedb = self.inner.stores.statedb.clone();
+                run_rewrite(group, move || {
+                    log.compact()?;
+                    statedb.compact_erased(group)
+                })
+                .await?;
+                tracing::info!(%group, "removed all on-disk data of a group that has left this node");
+            }
+            Ok(())
+        })
     }
 
     /// Rewrites database files that are encrypted with an old data key. Stops early on shutdown.
     ///
     /// # Errors
     /// When the files cannot be written.
-    pub async fn reencrypt(&self) -> Result<(), Error> {
-        let (raftdb, statedb) = (
-            self.inner.stores.raftdb.clone(),
-            self.inner.stores.statedb.clone(),
-        );
-        let closing = self.inner.closing();
-        run_rewrite(GroupId::CONTROL, move || {
-            let should_continue = || !*closing.borrow();
-            raftdb.reencrypt(&should_continue)?;
-            statedb.reencrypt(&should_continue)
+    pub fn reencrypt(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let (raftdb, statedb) = (
+                self.inner.stores.raftdb.clone(),
+                self.inner.stores.statedb.clone(),
+            );
+            let closing = self.inner.closing();
+            run_rewrite(GroupId::CONTROL, move || {
+                let should_continue = || !*closing.borrow();
+                raftdb.reencrypt(&should_continue)?;
+                statedb.reencrypt(&should_continue)
+            })
+            .await
         })
-        .await
     }
 
     /// Waits until all older views are dropped, since they pin data on disk. Views retained only for reuse are dropped here; a

@@ -11,6 +11,7 @@ use covey_proto::peer::v1 as wire;
 use covey_state::GroupId;
 use covey_state::split::Cut;
 use covey_storage::{Error as StorageError, GroupState};
+use futures::future::BoxFuture;
 use openraft::storage::RaftLogStorage as _;
 
 use super::{Host, Inner, groups};
@@ -47,15 +48,19 @@ impl Host {
     }
 
     /// The cuts that the local replica has applied.
-    pub(crate) async fn cuts(&self, group: GroupId) -> Result<Vec<Cut>, Error> {
-        let state = on_state(&self.inner, group, |state| state.shard_state()).await?;
-        Ok(state.map(|state| state.children).unwrap_or_default())
+    pub(crate) fn cuts(&self, group: GroupId) -> BoxFuture<'_, Result<Vec<Cut>, Error>> {
+        Box::pin(async move {
+            let state = on_state(&self.inner, group, |state| state.shard_state()).await?;
+            Ok(state.map(|state| state.children).unwrap_or_default())
+        })
     }
 
     /// Whether the group has a replica here, after any that is being opened.
-    pub(crate) async fn has_replica(&self, group: GroupId) -> bool {
-        let _guard = self.inner.lifecycle_lock.lock().await;
-        !is_absent(&self.inner, group)
+    pub(crate) fn has_replica(&self, group: GroupId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let _guard = self.inner.lifecycle_lock.lock().await;
+            !is_absent(&self.inner, group)
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use covey_proto::peer::v1::sum_reply::Outcome as Reply;
 use covey_proto::peer::v1::sum_request::Split as WireSplit;
 use covey_state::GroupId;
 use covey_storage::{Error as StorageError, GroupView, Position, RangeChecksum, RangeChecksums, Split};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::deadline_after;
@@ -22,15 +23,17 @@ use crate::read::wait_applied;
 const RANGES_MAX: usize = 64;
 
 /// Computes the requested checksums, marking the replica if its store is corrupt.
-pub(crate) async fn sum(inner: &Arc<Inner>, request: wire::SumRequest) -> wire::SumReply {
-    let outcome = match checksum_at_mark(inner, request).await {
-        Ok(summed) => Reply::Summed(summed),
-        Err(ChecksumError::Unavailable(reason)) => Reply::Missed(reason),
-        Err(ChecksumError::Corrupt(location)) => Reply::Damaged(location),
-    };
-    wire::SumReply {
-        outcome: Some(outcome),
-    }
+pub(crate) fn sum(inner: &Arc<Inner>, request: wire::SumRequest) -> BoxFuture<'_, wire::SumReply> {
+    Box::pin(async move {
+        let outcome = match checksum_at_mark(inner, request).await {
+            Ok(summed) => Reply::Summed(summed),
+            Err(ChecksumError::Unavailable(reason)) => Reply::Missed(reason),
+            Err(ChecksumError::Corrupt(location)) => Reply::Damaged(location),
+        };
+        wire::SumReply {
+            outcome: Some(outcome),
+        }
+    })
 }
 
 /// Why checksums could not be computed.
