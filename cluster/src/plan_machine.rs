@@ -1,4 +1,4 @@
-//! The state machine of Covey's groups: decodes an entry, lets `covey-state` plan it, and stages the changes.
+//! The state machine of Covey's groups: decodes an entry, plans it, and stages the changes.
 //!
 //! Invariant: changes depend only on the entry and the group's state, so every replica stages the same ones.
 
@@ -6,14 +6,23 @@ use bytes::Bytes;
 use covey_state::output::encode_outcome;
 use covey_state::request::DecodeError;
 use covey_state::version::TooNew;
-use covey_state::{Fault, Position, Request};
+use covey_state::{Fault, PlanFn, Position, Request};
 use covey_storage::{DataLocation, Error, GroupBatch};
 
 use crate::machine::{LogPosition, StateMachine};
 
 /// The state machine of every group. It has no state of its own.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct PlanMachine;
+#[derive(Debug, Clone, Copy)]
+pub struct PlanMachine {
+    plan: PlanFn,
+}
+
+impl PlanMachine {
+    /// A state machine that decides requests with `plan`.
+    pub const fn new(plan: PlanFn) -> Self {
+        Self { plan }
+    }
+}
 
 impl StateMachine for PlanMachine {
     fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
@@ -22,8 +31,8 @@ impl StateMachine for PlanMachine {
             group: position.group,
             index: position.index,
         };
-        let decision = covey_state::plan(batch, plan_position, &request)
-            .map_err(|fault| storage_error(position, fault))?;
+        let decision =
+            (self.plan)(batch, plan_position, &request).map_err(|fault| storage_error(position, fault))?;
         for change in decision.changes {
             batch.stage(change);
         }
@@ -89,6 +98,8 @@ mod tests {
 
     use super::*;
 
+    const MACHINE: PlanMachine = PlanMachine::new(covey_plan::plan);
+
     fn position(index: u64) -> LogPosition {
         LogPosition {
             group: GroupId::CONTROL,
@@ -134,14 +145,14 @@ mod tests {
             .unwrap()
             .group(GroupId::CONTROL);
         let mut batch = state.batch();
-        let response = PlanMachine
+        let response = MACHINE
             .apply(position(1), &init_request().encode(), &mut batch)
             .unwrap();
         let outcome = decode_outcome(&response).unwrap();
         assert_eq!(outcome, Ok(CommandOutput::Node(NodeId::new(1))));
         assert!(batch.get(&Key::Cluster).unwrap().is_some());
         assert_eq!(
-            PlanMachine
+            MACHINE
                 .apply(position(2), &init_request().encode(), &mut batch)
                 .unwrap(),
             response
@@ -160,7 +171,7 @@ mod tests {
         let mut request = init_request();
         request.version = ClusterVersion::new(ClusterVersion::CURRENT.get() + 1);
         for entry in [unknown_format, request.encode()] {
-            let fault = PlanMachine.apply(position(1), &entry, &mut batch).unwrap_err();
+            let fault = MACHINE.apply(position(1), &entry, &mut batch).unwrap_err();
             assert!(matches!(fault, Error::Newer { .. }), "{fault}");
             assert!(!crate::corruption::is_replica_corruption(&fault));
             assert!(batch.is_empty());

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use covey_state::{GroupId, Request, Timestamp};
+use covey_state::{GroupId, PlanFn, Request, Timestamp};
 use covey_storage::{Error as StorageError, GroupState};
 use openraft::EntryPayload;
 
@@ -77,7 +77,7 @@ pub fn next_index(state: &GroupState) -> Result<Option<u64>, Error> {
 /// # Errors
 /// When an entry is missing, corrupt or from a newer release, or the state cannot be read or written. Nothing after the last
 /// split is applied then.
-pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result<bool, Error> {
+pub fn replay(plan: PlanFn, state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result<bool, Error> {
     let group = state.id();
     let applied = state
         .applied()
@@ -106,7 +106,7 @@ pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result
                 term: id.leader_id.term,
                 index: id.index,
             };
-            let result = PlanMachine.apply(position, request, &mut batch);
+            let result = PlanMachine::new(plan).apply(position, request, &mut batch);
             result.map_err(Error::storage("apply an entry", group))?;
         }
         last = Some(id);

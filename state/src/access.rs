@@ -21,10 +21,10 @@ use std::str::FromStr;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::plan::is_label;
 use crate::project::SEPARATOR;
+use crate::validation::is_label;
 
-pub(crate) use self::built_in::is_built_in;
+pub use self::built_in::is_built_in;
 pub use self::built_in::{ADMIN, NODE, built_in};
 pub use self::command::{AccessCommand, AccessSettings};
 pub use self::decision::{HeldRole, Method, Principal, Rules, Verdict};

@@ -126,7 +126,7 @@ impl DeploymentRecord {
     }
 
     /// See [`ChangeApproval::basis`].
-    pub(crate) fn approval_basis(&self, change: &DeploymentChange) -> Digest {
+    pub fn approval_basis(&self, change: &DeploymentChange) -> Digest {
         let progress = self.progress.as_ref();
         let rollout = progress.map(|it| (it.number, it.stable, it.rolled_back));
         // Only the effect of a promotion by one step depends on the current step.

@@ -9,12 +9,14 @@
 //! Invariants: records contain names, never feature values, rejection messages or secrets; records expire oldest first.
 
 mod effect;
+mod target;
 
 use std::ops::ControlFlow;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+pub use self::target::target_key;
 use crate::access::{Action, Method, Object};
 use crate::command::Command;
 use crate::id::{Digest, Timestamp};
@@ -206,7 +208,7 @@ impl AuditRecord {
     }
 
     /// The key by which requests are aggregated.
-    pub(crate) fn aggregation_key(&self) -> Digest {
+    pub fn aggregation_key(&self) -> Digest {
         let parts = (
             &self.by,
             self.method,
@@ -256,9 +258,15 @@ pub struct AuditBook {
     pub kept_micros: i64,
 }
 
+impl Default for AuditBook {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl AuditBook {
     /// The bounds of an empty audit log.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let seal = Digest::of(&[]);
         Self {
             first: 1,
@@ -271,7 +279,7 @@ impl AuditBook {
     }
 
     /// Extends the chain by a record. Returns its number, and the record with its seal.
-    pub(crate) fn append(&mut self, record: AuditRecord) -> (u64, SealedRecord) {
+    pub fn append(&mut self, record: AuditRecord) -> (u64, SealedRecord) {
         let (number, seal) = (self.next, record.seal(self.seal));
         (self.next, self.seal) = (number + 1, seal);
         (number, SealedRecord { record, seal })

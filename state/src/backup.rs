@@ -116,7 +116,7 @@ impl ScheduleState {
     }
 
     /// The delay before the next attempt after a failure, in microseconds.
-    pub(crate) fn retry_micros(&self) -> i64 {
+    pub fn retry_micros(&self) -> i64 {
         let doublings = self.failures.saturating_sub(1).min(16);
         (RETRY_MICROS_MIN << doublings).min(RETRY_MICROS_MAX)
     }

@@ -159,7 +159,7 @@ impl<'a> BlockReader<'a> {
     }
 
     /// The size of everything but the event times, in bytes.
-    pub(crate) const fn value_bytes(&self) -> usize {
+    pub const fn value_bytes(&self) -> usize {
         self.rest.len()
     }
 

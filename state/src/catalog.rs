@@ -326,7 +326,7 @@ impl InstalledView {
     }
 
     /// The start of the oldest day that every replica still stores. A decision must not depend on earlier rows.
-    pub(crate) fn stored_since(&self, now: Timestamp) -> Timestamp {
+    pub fn stored_since(&self, now: Timestamp) -> Timestamp {
         self.retained_since(now)
             .map_or(Timestamp::MIN, |since| since.floor_to(DAY))
     }
@@ -371,7 +371,7 @@ impl FeatureView {
 
     /// The columns that a feature exposes: the column itself, or the aggregated column and the filter columns. A count does not
     /// expose the aggregated column.
-    pub(crate) fn exposed_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
+    pub fn exposed_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
         let mut windows = self.aggregates.iter();
         let window = windows.find(|window| window.name() == feature);
         let is_exposed = move |name: &str| match window {

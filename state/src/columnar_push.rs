@@ -18,8 +18,8 @@ use crate::block::MalformedBlock;
 use crate::block::column::{self, Column};
 use crate::block::packing::{self, Integers};
 use crate::id::{Timestamp, ViewId};
-use crate::plan::ROWS_MAX;
 use crate::row::IncomingRow;
+use crate::validation::ROWS_MAX;
 use crate::value::Value;
 
 /// The maximum number of decoded values, including keys.

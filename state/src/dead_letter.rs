@@ -283,7 +283,7 @@ impl DeadLetter {
 
 impl Provenance {
     /// Whether each row follows the stored versions of its event. A partition is read in order, and a replay checks the order.
-    pub(crate) const fn is_ordered(&self) -> bool {
+    pub const fn is_ordered(&self) -> bool {
         match self {
             Self::Source(read) => read.unit.is_partition(),
             Self::Replay(_) => true,
@@ -293,7 +293,7 @@ impl Provenance {
 
 impl SourceUnit {
     /// Whether it is a partition of a topic.
-    pub(crate) const fn is_partition(&self) -> bool {
+    pub const fn is_partition(&self) -> bool {
         self.file_version.is_none()
     }
 
@@ -381,7 +381,7 @@ impl ReplayedRow {
 }
 
 /// The id of the receipt that holds the original arrival of the event version that a replay stored at this position.
-pub(crate) fn version_receipt_id(position: LetterPosition) -> Digest {
+pub fn version_receipt_id(position: LetterPosition) -> Digest {
     digest(&("version", position))
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::change::Change;
+use crate::decision::{PlanFn, Position};
 use crate::key::Key;
 use crate::output::CommandOutput;
-use crate::plan::{Position, plan};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::request::Request;
@@ -35,11 +35,15 @@ impl<'a> DryRunState<'a> {
         }
     }
 
-    /// Returns the response that a request would get.
+    /// Returns the response that a request would get from `plan`.
     ///
     /// # Errors
     /// When the map cannot be read.
-    pub fn apply(&mut self, request: &Request) -> Result<Result<CommandOutput, Rejection>, Fault> {
+    pub fn apply(
+        &mut self,
+        plan: PlanFn,
+        request: &Request,
+    ) -> Result<Result<CommandOutput, Rejection>, Fault> {
         self.last.index += 1;
         let decision = plan(self, self.last, request)?;
         self.record(decision.changes);
@@ -47,7 +51,7 @@ impl<'a> DryRunState<'a> {
     }
 
     /// The records that the overlay adds or replaces.
-    pub(crate) fn into_puts(self) -> impl Iterator<Item = (Key, Record)> {
+    pub fn into_puts(self) -> impl Iterator<Item = (Key, Record)> {
         self.changed
             .into_iter()
             .filter_map(|(key, record)| Some((key, record?)))

@@ -47,11 +47,13 @@ impl EventVersion {
 
 impl Event {
     /// All versions.
+    #[inline]
     pub fn versions(&self) -> &[EventVersion] {
         &self.0
     }
 
     /// The current version.
+    #[inline]
     pub fn current(&self) -> Option<&EventVersion> {
         self.0.last()
     }

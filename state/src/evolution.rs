@@ -12,7 +12,7 @@ use crate::catalog::{Column, FeatureView, InstalledView};
 use crate::value::{DataType, Value};
 
 /// Separates the last name of a dropped column from its position. Declared names cannot contain it.
-pub(crate) const DROPPED: char = '#';
+pub const DROPPED: char = '#';
 
 /// How the rows and tiles of a changed view are stored.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -57,6 +57,7 @@ impl FeatureView {
 
 impl InstalledView {
     /// The columns and aggregates at their positions in rows and tiles.
+    #[inline]
     pub fn stored(&self) -> &FeatureView {
         self.storage
             .as_ref()
@@ -107,7 +108,7 @@ impl InstalledView {
     }
 
     /// Whether the stored column at this position is float32, or was widened from it.
-    pub(crate) fn holds_float32(&self, position: usize) -> bool {
+    pub fn holds_float32(&self, position: usize) -> bool {
         let narrow = self
             .storage
             .as_ref()
@@ -119,7 +120,8 @@ impl InstalledView {
     }
 
     /// Converts the values of widened columns to their stored form.
-    pub(crate) fn narrow(&self, values: &mut [Value]) {
+    #[inline]
+    pub fn narrow(&self, values: &mut [Value]) {
         for (position, data_type) in self.storage.iter().flat_map(|storage| &storage.narrow_types) {
             if let Some(value) = values.get_mut(*position)
                 && let Some(narrow) = value.stored_as(*data_type)

@@ -74,6 +74,6 @@ pub enum Expiry {
 }
 
 /// The start of the response cache bucket that contains `now`.
-pub(crate) const fn response_bucket(now: Timestamp) -> Timestamp {
+pub const fn response_bucket(now: Timestamp) -> Timestamp {
     now.floor_to(RESPONSE_BUCKET_MICROS)
 }

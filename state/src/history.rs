@@ -34,6 +34,7 @@ impl<'a> HistoryEntry<'a> {
     }
 
     /// The number of rows.
+    #[inline]
     pub const fn row_count(&self) -> usize {
         match self {
             Self::Row(_) => 1,
@@ -42,6 +43,7 @@ impl<'a> HistoryEntry<'a> {
     }
 
     /// The event time of the newest row.
+    #[inline]
     pub fn newest_time(&self) -> Timestamp {
         match self {
             Self::Row(row) => row.event_time,
@@ -94,7 +96,7 @@ pub(crate) fn scan(
 }
 
 /// Visits one entity's entries with the version of their oldest row, starting at the one that can contain `newest`.
-pub(crate) fn entries(
+pub fn entries(
     view: &(impl StateReader + ?Sized),
     scope: (&EntityKey, ViewId),
     newest: RowVersion,
@@ -112,7 +114,7 @@ pub(crate) fn entries(
 }
 
 /// Visits one entity's rows up to version `newest`, newest first. Unrequested columns may be null.
-pub(crate) fn rows(
+pub fn rows(
     view: &(impl StateReader + ?Sized),
     scope: (&EntityKey, ViewId),
     newest: RowVersion,

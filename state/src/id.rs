@@ -104,12 +104,14 @@ impl Timestamp {
 
     /// Adds `micros`, saturating on overflow.
     #[must_use]
+    #[inline]
     pub const fn plus_micros(self, micros: i64) -> Self {
         Self(self.0.saturating_add(micros))
     }
 
     /// Rounds down to a multiple of `step_micros`.
     #[must_use]
+    #[inline]
     pub const fn floor_to(self, step_micros: i64) -> Self {
         Self(self.0.div_euclid(step_micros).saturating_mul(step_micros))
     }

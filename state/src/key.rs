@@ -323,7 +323,7 @@ impl Key {
     }
 
     /// The key of an object's last version number.
-    pub(crate) fn last_number(kind: crate::graph::Kind, name: &str) -> Self {
+    pub fn last_number(kind: crate::graph::Kind, name: &str) -> Self {
         Self::LastNumber(kind.named(name).to_string())
     }
 }

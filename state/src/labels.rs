@@ -104,7 +104,7 @@ pub struct SubmittedLabel {
 
 impl SubmittedLabel {
     /// Whether it differs from a stored label. Names take precedence, because a class's index depends on the version.
-    pub(crate) fn differs(&self, number: f64, class: Option<&String>) -> bool {
+    pub fn differs(&self, number: f64, class: Option<&String>) -> bool {
         match (&self.class, class) {
             (Some(name), Some(stored)) => name != stored,
             (_, _) => self.number != number,

@@ -1,10 +1,7 @@
 //! Covey's replicated state machine, as pure data and pure functions.
 //!
-//! A group's replicated state is an ordered map from [`Key`] to [`Record`]. For a committed [`Request`], [`plan()`] reads that map
+//! A group's replicated state is an ordered map from [`Key`] to [`Record`]. For a committed [`Request`], `covey-plan` reads that map
 //! through a [`StateReader`] and returns [`Change`]s, the only way to modify it. There is no clock, file, socket or randomness here.
-//!
-//! Invariants: `plan` is deterministic; a retried request changes nothing and returns its original response; a rejection changes
-//! only the response cache; every predicate in [`invariants`] holds after every request.
 
 pub mod access;
 pub mod alerting;
@@ -22,6 +19,7 @@ pub mod comparison;
 pub mod custom_job;
 pub mod dataset;
 pub mod dead_letter;
+pub mod decision;
 pub mod deployment;
 pub mod dry_run;
 pub mod ensemble;
@@ -34,7 +32,6 @@ pub mod expiry;
 pub mod graph;
 pub mod history;
 pub mod id;
-pub mod invariants;
 pub mod job;
 pub mod key;
 pub mod labels;
@@ -50,7 +47,6 @@ pub mod outputs;
 mod packed;
 pub mod pipeline;
 pub mod placement;
-pub mod plan;
 pub mod prediction_log;
 pub mod producer;
 pub mod project;
@@ -82,6 +78,7 @@ pub mod topology;
 pub mod tracking;
 pub mod transformation;
 pub mod usage;
+pub mod validation;
 pub mod value;
 pub mod vector_index;
 pub mod version;
@@ -89,9 +86,9 @@ pub mod window;
 
 pub use change::Change;
 pub use command::Command;
+pub use decision::{Decision, PlanFn, Position};
 pub use id::{Digest, GroupId, NodeId, Timestamp, ViewId};
 pub use key::Key;
-pub use plan::{Decision, Position, plan};
 pub use record::Record;
 pub use rejection::Rejection;
 pub use request::{Request, RequestId};

@@ -108,7 +108,7 @@ impl Declarations {
 
 impl Deletion {
     /// The key of the deleted record; `None` if there are several.
-    pub(crate) fn key(&self) -> Option<Key> {
+    pub fn key(&self) -> Option<Key> {
         Some(match self.clone() {
             Self::Namespace(name) => Key::Namespace(name),
             Self::Entity(name) => Key::Entity(name),

@@ -63,7 +63,7 @@ pub struct Catalog<'a> {
 
 /// A list of names that is kept under [`crate::Key::Derived`] after the definition that held them has changed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum History {
+pub enum History {
     /// The request features that a service has marked `pii`.
     PiiRequests,
     /// The models that a deployment has served.
@@ -74,7 +74,7 @@ pub(crate) enum History {
 
 impl History {
     /// The first name of an object's keys. No transformation has a slash in its name.
-    pub(crate) fn of(self, object: &str) -> String {
+    pub fn of(self, object: &str) -> String {
         format!("{object}{}", self.suffix())
     }
 

@@ -115,7 +115,7 @@ impl Loads {
     }
 
     /// Retires the open load, if there is one.
-    pub(crate) fn abandon(&mut self, now: Timestamp) {
+    pub fn abandon(&mut self, now: Timestamp) {
         self.retired.extend(self.open.take().map(|(id, _)| (id, now)));
     }
 }

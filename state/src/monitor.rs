@@ -140,7 +140,7 @@ impl WindowCounts {
     }
 
     /// Keeps the first category names in byte order, which do not depend on the order of the deltas.
-    pub(crate) fn trim_names(&mut self) {
+    pub fn trim_names(&mut self) {
         for feature in &mut self.features {
             while feature.named.len() > NAMED_CATEGORIES_MAX {
                 feature.named.pop_last();

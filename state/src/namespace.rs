@@ -97,7 +97,7 @@ pub struct Namespace {
 
 impl Namespace {
     /// The name that holds the empty groups of a deleted namespace until a new one reuses them. Users cannot declare it.
-    pub(crate) fn deleted_name(&self) -> String {
+    pub fn deleted_name(&self) -> String {
         format!("(deleted {})", self.span.first)
     }
 

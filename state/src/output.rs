@@ -110,7 +110,7 @@ impl CommandOutput {
     }
 
     /// Marks a response with the shard of a split group.
-    pub(crate) fn within(self, shard: Option<Shard>) -> Self {
+    pub fn within(self, shard: Option<Shard>) -> Self {
         match shard {
             Some(shard) => Self::Fragment(shard, Box::new(self)),
             None => self,
@@ -137,7 +137,7 @@ pub struct DecodeOutcomeError(String);
 /// Encodes an outcome for the proposer of the request, whose node supports `version`.
 pub fn encode_outcome(outcome: &Result<CommandOutput, Rejection>, version: ClusterVersion) -> Vec<u8> {
     if version < ClusterVersion::V2 {
-        return postcard::to_allocvec(outcome)
+        return postcard::to_extend(outcome, Vec::new())
             .expect("a response contains only types that postcard can serialize");
     }
     let mut bytes = vec![NUMBERED_FIELDS_TAG];

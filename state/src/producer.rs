@@ -19,7 +19,7 @@ pub struct ProducerId(pub [u8; 8]);
 
 impl ProducerId {
     /// The producer that a client named in a request, if any.
-    pub(crate) fn of(request: &RequestId) -> Option<Self> {
+    pub fn of(request: &RequestId) -> Option<Self> {
         let name = match request {
             RequestId::Producer(name, ..) if !name.starts_with(SOURCE_PREFIX) => without_upload(name),
             RequestId::Producer(..) | RequestId::Unique(..) => return None,

@@ -25,14 +25,14 @@ use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
 
 pub use self::cover::Cover;
-pub(crate) use self::cover::Segment;
-pub(crate) use self::history::event_of;
+pub use self::cover::Segment;
+pub use self::history::event_of;
 use self::history::{History, typed};
 pub use self::history::{Scan, rows};
 pub use self::read_time::{AsOf, Cutoff, ReadTime};
 pub use self::sums::WindowSums;
 pub use self::sweep::{Sweep, SweepVisitor};
-pub(crate) use self::tiling::{Tiling, scans};
+pub use self::tiling::{Tiling, UseTile, scans};
 pub(crate) use self::visibility::RowVisibility;
 pub use self::window_plan::WindowPlan;
 pub use self::windows::{Windows, aggregates};

@@ -1,5 +1,7 @@
 //! The values of a group's replicated map, one variant per kind of key.
 
+mod codec;
+
 use std::collections::BTreeMap;
 use std::convert::identity;
 
@@ -310,6 +312,7 @@ macro_rules! kinds {
     };
     (@held $wrap:expr, $unwrap:expr, $($variant:ident($inner:ty);)*) => {$(
         impl From<$inner> for Record {
+            #[inline]
             fn from(inner: $inner) -> Self {
                 Self::$variant($wrap(inner))
             }
@@ -318,6 +321,7 @@ macro_rules! kinds {
         impl TryFrom<Record> for $inner {
             type Error = WrongKind;
 
+            #[inline]
             fn try_from(record: Record) -> Result<Self, WrongKind> {
                 if let Record::$variant(inner) = record {
                     Ok($unwrap(inner))

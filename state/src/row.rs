@@ -37,7 +37,8 @@ pub enum Columns<'a> {
 
 impl Columns<'_> {
     /// Whether the column at `position` is needed.
-    pub(crate) fn contains(self, position: usize) -> bool {
+    #[inline]
+    pub fn contains(self, position: usize) -> bool {
         match self {
             Self::All => true,
             // Positions are usually sorted.
@@ -94,6 +95,7 @@ impl RowVersion {
     }
 
     /// The maximum version with this event time.
+    #[inline]
     pub const fn newest_at(event_time: Timestamp) -> Self {
         Self {
             event_time,
@@ -122,6 +124,7 @@ impl Row {
     }
 
     /// This row's position in the last-write-wins order.
+    #[inline]
     pub const fn version(&self) -> RowVersion {
         RowVersion {
             event_time: self.event_time,

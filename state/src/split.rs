@@ -101,6 +101,7 @@ impl Shard {
     pub const BITS_MAX: u32 = SLOTS.trailing_zeros();
 
     /// Whether a slot is one of them.
+    #[inline]
     pub fn contains(self, slot: u16) -> bool {
         slot % (1u16 << self.bits.min(Self::BITS_MAX)) == self.residue
     }

@@ -46,7 +46,7 @@ pub fn members<'a>(
 }
 
 /// The type in which a field is decoded for two views; `None` if no type serves both.
-pub(crate) fn common_type(one: DataType, other: DataType) -> Option<DataType> {
+pub fn common_type(one: DataType, other: DataType) -> Option<DataType> {
     use DataType::{Float32, Float64, Int32, Int64};
     match (one, other) {
         (Int32, Int64) | (Int64, Int32) => Some(Int64),

@@ -21,7 +21,7 @@ use crate::value::Value;
 
 pub use self::distinct::{DISTINCT_EXACT_MAX, Distinct};
 pub use self::frequent::{FREQUENT_MAX, Frequent};
-pub(crate) use self::layout::Shape;
+pub use self::layout::Shape;
 pub use self::layout::{Layout, Source};
 pub use self::quantiles::{QUANTILE_EXACT_MAX, QuantileSketch};
 pub use self::recent::Recent;
@@ -89,6 +89,7 @@ pub struct Lists {
 
 impl Lists {
     /// Whether there are none.
+    #[inline]
     pub const fn is_empty(&self) -> bool {
         self.frequent.is_empty() && self.recent.is_empty()
     }
@@ -96,6 +97,7 @@ impl Lists {
 
 impl Details {
     /// Whether there are none.
+    #[inline]
     pub const fn is_empty(&self) -> bool {
         self.squares.is_empty() && self.distinct.is_empty() && self.ranked.is_empty() && self.lists.is_empty()
     }
@@ -171,7 +173,7 @@ impl Tile {
     }
 
     /// Approximate memory use, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let Details {
             squares,
             distinct,
@@ -243,7 +245,8 @@ impl Tile {
     }
 
     /// Carries over the replacements recorded in the tile that this one was rebuilt from.
-    pub(crate) fn keep_replacements_of(&mut self, stored: &Self) {
+    #[inline]
+    pub fn keep_replacements_of(&mut self, stored: &Self) {
         self.through = self.through.max(stored.through);
         self.known = self.known.max(stored.known);
     }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::value::Value;
 
 pub use calendar::{TimeUnit, is_time_zone, parse_utc};
-pub(crate) use float32::Float32Features;
+pub use float32::Float32Features;
 pub use formula::Formula;
 pub use function::Function;
 

@@ -92,12 +92,12 @@ impl Key {
 }
 
 /// Whether a view's rows are counted. The default project has no quota.
-pub(crate) fn counts_rows(view: &InstalledView) -> bool {
+pub fn counts_rows(view: &InstalledView) -> bool {
     view.definition.name.contains(SEPARATOR)
 }
 
 /// The key of the number of a view's rows with an event time on one day. [`Timestamp::MAX`] has the sum of all days.
-pub(crate) fn row_count_key(view: ViewId, day: Timestamp) -> Key {
+pub fn row_count_key(view: ViewId, day: Timestamp) -> Key {
     Key::StoredRows(format!("view:{}", view.get()), day)
 }
 

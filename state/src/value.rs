@@ -303,11 +303,13 @@ impl Value {
     }
 
     /// Whether there is no value.
+    #[inline]
     pub const fn is_null(&self) -> bool {
         matches!(self, Self::Null)
     }
 
     /// The value as a part of a key; `None` for null and for types that cannot be keys.
+    #[inline]
     pub fn key_part(&self) -> Option<KeyPart> {
         match self {
             Self::Int64(number) => Some(KeyPart::Int64(*number)),
@@ -342,6 +344,7 @@ impl Value {
     }
 
     /// Bit-for-bit equality, used to compare served features with training features.
+    #[inline]
     pub fn same_bits(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Float64(a), Self::Float64(b)) => a.to_bits() == b.to_bits(),

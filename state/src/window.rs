@@ -63,6 +63,7 @@ impl Hop {
     ];
 
     /// The width in microseconds.
+    #[inline]
     pub const fn micros(self) -> i64 {
         match self {
             Self::FiveMinutes => 5 * MINUTE,

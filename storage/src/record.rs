@@ -63,12 +63,9 @@ pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Ve
             },
         ) => pack_tile(tile, *known),
         small if version >= ClusterVersion::V2 && is_extensible(small) => {
-            let mut payload = vec![FORMAT_NUMBERED];
-            minicbor::encode(small, &mut payload).expect("writing to a Vec cannot fail");
-            payload
+            small.encode_numbered(vec![FORMAT_NUMBERED])
         }
-        other => postcard::to_extend(other, vec![FORMAT_POSITIONAL])
-            .expect("records hold only types that postcard can write"),
+        other => other.encode_positional(vec![FORMAT_POSITIONAL]),
     };
     checksum::seal(key, payload)
 }
@@ -127,7 +124,7 @@ const fn is_extensible(record: &Record) -> bool {
 pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeError> {
     let payload = checksum::unseal(key, value)?;
     match payload.split_first() {
-        Some((&FORMAT_POSITIONAL, body)) => postcard::from_bytes(body)
+        Some((&FORMAT_POSITIONAL, body)) => Record::decode_positional(body)
             .map_err(|error| format!("its record cannot be decoded: {error}").into()),
         Some((&FORMAT_ROW, body)) => {
             let row = PackedRow::new(body).and_then(|row| row.unpack())?;
@@ -138,7 +135,7 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeErr
         Some((&format @ (FORMAT_TILE | FORMAT_DETAILED_TILE | FORMAT_LIST_TILE), body)) => {
             Ok(Record::Tile(unpack_tile(body, format)?))
         }
-        Some((&FORMAT_NUMBERED, body)) => minicbor::decode(body).map_err(|error| {
+        Some((&FORMAT_NUMBERED, body)) => Record::decode_numbered(body).map_err(|error| {
             let reason = format!("its record cannot be decoded: {error}");
             match error.is_unknown_variant() {
                 true => RecordDecodeError::Newer(reason),

@@ -8,7 +8,6 @@ pub(crate) mod data_dir;
 mod encryption;
 mod flipped_tail;
 mod hot;
-mod hot_windows;
 mod in_place;
 mod install;
 mod keys;

@@ -24,7 +24,7 @@ impl StateMachine for Numbers {
     fn apply(&self, at: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, storage::Error> {
         // Encoded requests, which the split tests send, begin with a format byte.
         if entry.first().is_some_and(u8::is_ascii_control) {
-            return covey_cluster::PlanMachine.apply(at, entry, batch);
+            return covey_cluster::PlanMachine::new(covey_plan::plan).apply(at, entry, batch);
         }
         let entry = std::str::from_utf8(entry).unwrap();
         let (name, number) = entry.split_once('=').unwrap();

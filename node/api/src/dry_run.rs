@@ -9,14 +9,14 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::audit::target_key;
 use covey_state::dry_run::DryRunState;
 use covey_state::namespace::Namespace;
 use covey_state::output::CommandOutput;
-use covey_state::plan::target_key;
 use covey_state::topology::Placement;
 use covey_state::{
-    Change, ClusterVersion, Command, Fault, GroupId, Key, Position, Record, Rejection, Request, StateReader,
-    Timestamp,
+    Change, ClusterVersion, Command, Fault, GroupId, Key, PlanFn, Position, Record, Rejection, Request,
+    StateReader, Timestamp,
 };
 
 /// How the commands of a dry run would be applied.
@@ -59,7 +59,7 @@ pub(crate) async fn run(
         context.clock.now(),
         context.control.current().version(),
     );
-    let control = context.control.current();
+    let (control, plan) = (context.control.current(), context.plan_fn);
     let work = move || {
         let dry_run = DryRunState::new(
             &view,
@@ -70,6 +70,7 @@ pub(crate) async fn run(
         );
         let mut session = DryRunSession {
             dry_run,
+            plan,
             caller,
             control,
             at,
@@ -107,6 +108,7 @@ pub(crate) async fn run(
 /// A dry run and the fields that its requests share.
 struct DryRunSession<'a> {
     dry_run: DryRunState<'a>,
+    plan: PlanFn,
     caller: Caller,
     control: Arc<ControlState>,
     at: Timestamp,
@@ -174,7 +176,7 @@ impl DryRunSession<'_> {
             version: self.version,
         };
         match request.check_version() {
-            Ok(()) => self.dry_run.apply(&request),
+            Ok(()) => self.dry_run.apply(self.plan, &request),
             Err(rejection) => Ok(Err(rejection)),
         }
     }

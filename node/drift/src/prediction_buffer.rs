@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::plan::{FLUSH_DAYS_MAX, TEXT_BYTES_MAX};
 use covey_state::prediction_log::{ServedColumn, ServedRows};
 use covey_state::registry::VersionId;
+use covey_state::validation::{FLUSH_DAYS_MAX, TEXT_BYTES_MAX};
 use covey_state::value::Content;
 use covey_state::window::DAY;
 use covey_state::{Timestamp, Value};

@@ -58,6 +58,8 @@ pub struct NodeComponents {
     pub groups: GroupClient,
     /// This node's copy of the control group's state.
     pub control: ControlWatch,
+    /// The state transition function, for dry runs.
+    pub plan_fn: covey_state::PlanFn,
     /// The plans for reading feature services.
     pub plans: PlanCache,
     /// Results that are expensive to compute.

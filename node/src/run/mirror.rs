@@ -210,7 +210,12 @@ impl Mirror {
         };
         let mut has_new_group = false;
         for (group, page) in &pages {
-            replay(&self.stores.statedb.group(*group), &page.entries, until)?;
+            replay(
+                covey_plan::plan,
+                &self.stores.statedb.group(*group),
+                &page.entries,
+                until,
+            )?;
             let children = restore_splits::children(&self.stores, *group)?;
             has_new_group |= children.iter().any(|child| !pages.contains_key(child));
         }

@@ -105,7 +105,8 @@ async fn start_empty_host(config: &Config, scratch: &Path, identity: &Identity) 
         tls: config.tls.clone(),
         ..HostConfig::default()
     };
-    let host = Host::start(settings, local, stores, Arc::new(PlanMachine))
+    let machine = Arc::new(PlanMachine::new(covey_plan::plan));
+    let host = Host::start(settings, local, stores, machine)
         .await
         .context("cannot contact the other nodes")?;
     for seed in &identity.seeds {

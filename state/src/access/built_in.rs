@@ -19,7 +19,7 @@ pub fn built_in() -> &'static [Role] {
 }
 
 /// Whether a role is built in.
-pub(crate) fn is_built_in(name: &str) -> bool {
+pub fn is_built_in(name: &str) -> bool {
     built_in().iter().any(|role| role.name == name)
 }
 

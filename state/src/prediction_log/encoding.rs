@@ -14,8 +14,8 @@ use crate::block::MalformedBlock;
 use crate::block::column::{self, Column};
 use crate::block::packing::{self, Integers};
 use crate::id::Timestamp;
-use crate::plan::PREDICTIONS_MAX;
 use crate::registry::VersionId;
+use crate::validation::PREDICTIONS_MAX;
 use crate::value::{DataType, Value};
 
 /// The format byte of the columnar encoding.

@@ -45,7 +45,7 @@ impl LogSample {
     }
 
     /// The value of [`DeploymentRecord::earlier_log_sample`] once `next` has replaced the declaration of `record`.
-    pub(crate) fn earlier_share(
+    pub fn earlier_share(
         record: &DeploymentRecord,
         next: &Deployment,
         now: Timestamp,

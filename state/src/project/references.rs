@@ -12,10 +12,10 @@ use crate::deployment::Deployment;
 use crate::job::JobSpec;
 use crate::lifecycle::LifecycleCommand;
 use crate::pipeline::{Pipeline, PredictInput};
-use crate::plan::{abbreviate, check_object_name};
 use crate::registry::VersionSpec;
 use crate::rejection::Rejection;
 use crate::source::SourceCommand;
+use crate::validation::{abbreviate, check_object_name};
 use crate::version::ClusterVersion;
 
 /// An object that a command creates or changes, with the objects that it refers to.

@@ -22,11 +22,13 @@ pub struct Cover {
 
 /// A half-open range of event times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Segment {
-    pub(crate) from: Timestamp,
-    pub(crate) until: Timestamp,
+pub struct Segment {
+    /// The start, inclusive.
+    pub from: Timestamp,
+    /// The end, exclusive.
+    pub until: Timestamp,
     /// The index of the sum that it contributes to.
-    pub(crate) part: usize,
+    pub part: usize,
 }
 
 impl Cover {

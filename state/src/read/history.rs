@@ -331,7 +331,7 @@ impl ReplacedRow {
 }
 
 /// The values of a row's event key at `positions`; `None` if one is missing. Without an event key, a row is its own event.
-pub(crate) fn event_of(row: &Row, positions: &[usize]) -> Option<EntityKey> {
+pub fn event_of(row: &Row, positions: &[usize]) -> Option<EntityKey> {
     if positions.is_empty() {
         let id = [
             row.event_time.micros(),

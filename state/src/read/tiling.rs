@@ -19,26 +19,26 @@ use crate::window::Hop;
 const SKIPPED_TILES_MAX: i64 = 8;
 
 /// Receives a tile with its range, and returns whether it used the tile. Otherwise narrower tiles or rows take its place.
-pub(crate) type UseTile<'a> = &'a mut dyn FnMut(Segment, &StoredTile<'_>) -> Result<bool, Fault>;
+pub type UseTile<'a> = &'a mut dyn FnMut(Segment, &StoredTile<'_>) -> Result<bool, Fault>;
 
 /// The tiles of a view that can be used in one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Tiling {
+pub struct Tiling {
     /// Whether each width of [`Hop::WIDEST_FIRST`] is usable.
     usable: [bool; Hop::WIDEST_FIRST.len()],
     /// Whether every range with rows has a tile.
-    pub(crate) is_dense: bool,
+    pub is_dense: bool,
 }
 
 impl Tiling {
     /// The tiling of a view whose history has been converted; see [`Key::Columnar`].
-    pub(crate) const COLUMNAR: Self = Self {
+    pub const COLUMNAR: Self = Self {
         usable: [true; Hop::WIDEST_FIRST.len()],
         is_dense: false,
     };
 
     /// Until a view is converted, only the widths that its windows have always had are usable. Others may lack rows.
-    pub(crate) fn of(view: &dyn StateReader, installed: &InstalledView) -> Result<Self, Fault> {
+    pub fn of(view: &dyn StateReader, installed: &InstalledView) -> Result<Self, Fault> {
         if view.get(&Key::Columnar(installed.id))?.is_some() {
             return Ok(Self::COLUMNAR);
         }
@@ -61,13 +61,13 @@ impl Tiling {
     }
 
     /// The usable widths, widest first.
-    pub(crate) fn hops(self) -> impl Iterator<Item = Hop> {
+    pub fn hops(self) -> impl Iterator<Item = Hop> {
         let hops = Hop::WIDEST_FIRST.into_iter().zip(self.usable);
         hops.filter_map(|(hop, is_usable)| is_usable.then_some(hop))
     }
 
     /// The same tiling without `hop` and wider tiles.
-    pub(crate) fn below(mut self, hop: Hop) -> Self {
+    pub fn below(mut self, hop: Hop) -> Self {
         for (is_usable, other) in self.usable.iter_mut().zip(Hop::WIDEST_FIRST) {
             *is_usable &= other.micros() < hop.micros();
         }
@@ -75,7 +75,7 @@ impl Tiling {
     }
 
     /// Offers the tiles within the ascending `segments`. Returns the ranges that no used tile covers, in ascending order.
-    pub(crate) fn cover(
+    pub fn cover(
         self,
         view: &dyn StateReader,
         (entity, id): (&EntityKey, ViewId),
@@ -152,6 +152,6 @@ fn split_by_width(segments: &[Segment], width: i64) -> (Vec<Segment>, Vec<Segmen
 }
 
 /// Groups segments that are at most `max_gap` microseconds apart into one scan.
-pub(crate) fn scans(segments: &[Segment], max_gap: i64) -> impl Iterator<Item = &[Segment]> {
+pub fn scans(segments: &[Segment], max_gap: i64) -> impl Iterator<Item = &[Segment]> {
     segments.chunk_by(move |one, next| next.from <= one.until.plus_micros(max_gap))
 }

@@ -60,7 +60,7 @@ pub fn evaluate(current: &ActiveRollout, evidence: &Evidence, now: Timestamp) ->
 
 impl Limits {
     /// The comparisons of the quality limits that have not passed. A limit without a comparison has insufficient evidence.
-    pub(crate) fn unmet(&self, evidence: &Evidence) -> Vec<Comparison> {
+    pub fn unmet(&self, evidence: &Evidence) -> Vec<Comparison> {
         let comparison = |(metric, _): (&str, u64)| {
             let found = evidence
                 .comparisons

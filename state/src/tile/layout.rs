@@ -12,7 +12,7 @@ use crate::window::condition::{Condition, to_text};
 use crate::window::{Aggregate, Function, SECOND};
 
 /// See [`Layout::shape`].
-pub(crate) type Shape = (usize, [usize; 5]);
+pub type Shape = (usize, [usize; 5]);
 
 /// The input to one part of a tile: the values of a column in the rows that meet the conditions.
 #[derive(Debug, Clone, PartialEq)]
@@ -69,7 +69,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Drops the trailing parts that these aggregates do not need. Tiles that lack only those are then complete.
-    pub(crate) fn retain<'b>(mut self, aggregates: impl IntoIterator<Item = &'b Aggregate>) -> Self {
+    pub fn retain<'b>(mut self, aggregates: impl IntoIterator<Item = &'b Aggregate>) -> Self {
         let mut retained = Self::default();
         for aggregate in aggregates {
             let remaining = self.part(aggregate.function);
@@ -83,7 +83,7 @@ impl<'a> Layout<'a> {
     }
 
     /// The number of parts of each kind.
-    pub(crate) fn shape(&self) -> Shape {
+    pub fn shape(&self) -> Shape {
         (self.columns.len(), self.details().map(Vec::len))
     }
 
@@ -117,6 +117,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Whether the layout has no parts.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.columns.is_empty() && self.has_no_details()
     }
@@ -126,7 +127,8 @@ impl<'a> Layout<'a> {
     }
 
     /// Whether a tile has all parts. A tile written before some aggregates were declared does not.
-    pub(crate) fn is_complete(&self, tile: &Tile) -> bool {
+    #[inline]
+    pub fn is_complete(&self, tile: &Tile) -> bool {
         tile.columns.len() >= self.columns.len()
             && tile.details.squares.len() >= self.squares.len()
             && tile.details.distinct.len() >= self.distinct.len()
@@ -141,7 +143,7 @@ impl<'a> Layout<'a> {
     }
 
     /// The positions of the aggregated and filter columns.
-    pub(crate) fn positions(&self) -> impl Iterator<Item = usize> {
+    pub fn positions(&self) -> impl Iterator<Item = usize> {
         let sources = self.details().into_iter().chain([&self.columns]).flatten();
         sources.flat_map(|source| {
             source
@@ -153,7 +155,7 @@ impl<'a> Layout<'a> {
     }
 
     /// The name and contents of the first list of parts that `next` does not preserve.
-    pub(crate) fn incompatibility_with(&self, next: &Self) -> Option<(&'static str, Vec<String>)> {
+    pub fn incompatibility_with(&self, next: &Self) -> Option<(&'static str, Vec<String>)> {
         let parts = [
             ("aggregated columns", &self.columns, &next.columns),
             ("columns with a variance", &self.squares, &next.squares),

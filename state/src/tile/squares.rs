@@ -39,7 +39,7 @@ impl Squares {
     }
 
     /// The sample variance: the squared distances from the mean, divided by one less than the count. `None` for fewer than two values.
-    pub(crate) fn variance(&self) -> Option<f64> {
+    pub fn variance(&self) -> Option<f64> {
         if self.count < 2 {
             return None;
         }

@@ -68,6 +68,7 @@ impl StoredTile<'_> {
     }
 
     /// See [`Tile::known`].
+    #[inline]
     pub const fn known(&self) -> Option<Timestamp> {
         match self {
             Self::Decoded(tile) => tile.known,
@@ -76,7 +77,8 @@ impl StoredTile<'_> {
     }
 
     /// Whether it has all parts of the layout; see [`Layout::is_complete`].
-    pub(crate) fn is_complete_for(&self, layout: &Layout<'_>) -> bool {
+    #[inline]
+    pub fn is_complete_for(&self, layout: &Layout<'_>) -> bool {
         match self {
             Self::Decoded(tile) => layout.is_complete(tile),
             Self::Packed(tile) => layout.is_complete_with_columns(tile.columns),
@@ -84,7 +86,7 @@ impl StoredTile<'_> {
     }
 
     /// Merges this tile into `sum`.
-    pub(crate) fn add_to(&self, sum: &mut Tile) -> Result<(), MalformedTile> {
+    pub fn add_to(&self, sum: &mut Tile) -> Result<(), MalformedTile> {
         let tile = match self {
             Self::Decoded(tile) => {
                 sum.merge(tile);

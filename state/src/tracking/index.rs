@@ -46,7 +46,7 @@ impl IndexValue {
     }
 
     /// The index entries for a run's head.
-    pub(crate) fn of_head(run: &Run) -> [Self; 4] {
+    pub fn of_head(run: &Run) -> [Self; 4] {
         let text = |name, text| Self::text(TextField::Attribute, name, text);
         [
             Self::Started(Reverse(run.started_at)),
@@ -57,7 +57,7 @@ impl IndexValue {
     }
 
     /// The index entries for any other part of a run.
-    pub(crate) fn of_part(part: &RunPart, record: &Record) -> Vec<Self> {
+    pub fn of_part(part: &RunPart, record: &Record) -> Vec<Self> {
         match (part, record) {
             (RunPart::Param(name), Record::Text(text)) => vec![Self::text(TextField::Param, name, text)],
             (RunPart::Tag(name), Record::Text(text)) => vec![Self::text(TextField::Tag, name, text)],

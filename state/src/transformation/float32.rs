@@ -13,7 +13,7 @@ use crate::window::Function as Aggregation;
 
 /// The features of a service whose values may have been rounded to float32.
 #[derive(Debug, Default)]
-pub(crate) struct Float32Features {
+pub struct Float32Features {
     numbers: BTreeSet<String>,
     lists: BTreeSet<String>,
 }
@@ -48,7 +48,7 @@ impl Float32Features {
     }
 
     /// Adds the selected float32 columns, and the aggregates that return values of such a column.
-    pub(crate) fn add_view(&mut self, view: &InstalledView, selection: &ViewSelection) {
+    pub fn add_view(&mut self, view: &InstalledView, selection: &ViewSelection) {
         let is_selected = |name: &String| selection.features.is_empty() || selection.features.contains(name);
         for (position, column) in view.columns().filter(|(_, column)| is_selected(&column.name)) {
             if view.holds_float32(position) {
@@ -82,7 +82,7 @@ impl Float32Features {
     }
 
     /// Rewrites the comparisons of the service's next transformation.
-    pub(crate) fn resolve(&mut self, transformation: &mut Transformation) {
+    pub fn resolve(&mut self, transformation: &mut Transformation) {
         let resolved = self.rewritten(&transformation.expression);
         transformation.is_rounded |= resolved != transformation.expression;
         if self.is_float32(&resolved) {

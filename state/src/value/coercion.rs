@@ -61,7 +61,7 @@ impl Value {
     }
 
     /// The value that a float32 column stores for this number, if rounding changes it.
-    pub(crate) fn inexact_float32(&self) -> Option<f32> {
+    pub fn inexact_float32(&self) -> Option<f32> {
         let number = self.as_number()?;
         nearest_f32(number).filter(|single| f64::from(*single) != number)
     }

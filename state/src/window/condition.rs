@@ -82,7 +82,7 @@ pub struct Condition {
 
 impl Condition {
     /// Rejects a constant that is not comparable with the column's type.
-    pub(crate) fn check(&self, data_type: DataType) -> Result<(), String> {
+    pub fn check(&self, data_type: DataType) -> Result<(), String> {
         let compared = match data_type {
             DataType::Int32 => DataType::Int64,
             DataType::Float32 => DataType::Float64,

@@ -9,11 +9,11 @@ use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
 use anyhow::Context as _;
+use covey_plan::invariants::violations;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::history::HistoryEntry;
 use covey_state::id::ViewId;
-use covey_state::invariants::violations;
 use covey_state::monitor::WindowCounts;
 use covey_state::read::{AsOf, ReadTime, aggregates};
 use covey_state::split::Shard;

@@ -19,7 +19,7 @@ pub(crate) struct TracedMachine {
 
 impl StateMachine for TracedMachine {
     fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
-        let response = PlanMachine.apply(position, entry, batch)?;
+        let response = PlanMachine::new(covey_plan::plan).apply(position, entry, batch)?;
         let request = Request::decode(entry).ok();
         let made = request
             .as_ref()

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// The number of seeds that `make test` always runs, however long they take. `make sim` runs any number.
+/// The number of seeds that `make test-faults` always runs, however long they take. `make sim` runs any number.
 const SEEDS_MIN: u64 = 12;
 
 /// The number of seeds that it runs on a fast enough machine.

@@ -12,9 +12,9 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::graph::used_by;
-use covey_state::plan::check_name;
 use covey_state::project::{DEFAULT_PROJECT, Project, SEPARATOR, qualify};
 use covey_state::source::{Source, SourceRecord};
+use covey_state::validation::check_name;
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::try_join_all;
 

@@ -13,9 +13,9 @@ use covey_runtime::error::Failure;
 use covey_state::Value;
 use covey_state::dead_letter::{LetterDetail, RawContent, RawMessage, ReplayedRow};
 use covey_state::event::DELETED;
-use covey_state::plan::TEXT_BYTES_MAX;
 use covey_state::record::DeadLetter;
 use covey_state::source::{Source, TableMode};
+use covey_state::validation::TEXT_BYTES_MAX;
 use uuid::Uuid;
 
 use super::paging::{Page, Selection};

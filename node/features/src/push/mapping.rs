@@ -10,8 +10,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::{Column, InstalledView};
 use covey_state::event::DELETED;
-use covey_state::plan::VALUE_BYTES_MAX;
 use covey_state::row::IncomingRow;
+use covey_state::validation::VALUE_BYTES_MAX;
 use covey_state::{DataType, Timestamp, Value};
 
 /// The column with the time at which a fact was true.

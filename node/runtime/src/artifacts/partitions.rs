@@ -138,7 +138,7 @@ impl BatchCheckpoint {
 #[cfg(test)]
 mod tests {
     use covey_state::Digest;
-    use covey_state::plan::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX};
+    use covey_state::validation::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use covey_cluster::{ClockAhead, LogPosition, PlanMachine, StateMachine};
-use covey_state::Request;
+use covey_state::{PlanFn, Request};
 use covey_storage::{Error, GroupBatch};
 
 use super::Clock;
@@ -10,19 +10,23 @@ use super::Clock;
 /// Applies entries like [`PlanMachine`], and rejects entries from the future before they enter the log.
 #[derive(Debug, Clone)]
 pub struct TimedMachine {
+    machine: PlanMachine,
     clock: Clock,
 }
 
 impl TimedMachine {
-    /// A state machine that checks entries against `clock`.
-    pub const fn new(clock: Clock) -> Self {
-        Self { clock }
+    /// A state machine that decides entries with `plan` and checks them against `clock`.
+    pub const fn new(plan: PlanFn, clock: Clock) -> Self {
+        Self {
+            machine: PlanMachine::new(plan),
+            clock,
+        }
     }
 }
 
 impl StateMachine for TimedMachine {
     fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
-        PlanMachine.apply(position, entry, batch)
+        self.machine.apply(position, entry, batch)
     }
 
     fn admit(&self, entry: &[u8]) -> Result<(), ClockAhead> {
@@ -57,7 +61,8 @@ mod tests {
     #[tokio::test]
     async fn future_entries_are_rejected_and_past_ones_admitted() {
         let clock = Clock::new(NodeId::new(1), Duration::from_secs(10));
-        let (machine, now) = (TimedMachine::new(clock.clone()), clock.now());
+        let plan: PlanFn = |_, _, _| unreachable!("admission applies no entry");
+        let (machine, now) = (TimedMachine::new(plan, clock.clone()), clock.now());
         let day = 86_400_000_000;
         assert!(machine.admit(&entry(now.plus_micros(day))).is_err());
         for at in [now, now.plus_micros(-day)] {

@@ -167,20 +167,19 @@ pub fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure
 
 /// Encodes a record for another node, with numbered fields if that node supports them.
 pub fn encode_record(record: &Record, numbered: bool) -> Bytes {
-    if !numbered {
-        let bytes = postcard::to_allocvec(record);
-        return Bytes::from(bytes.expect("records are serializable with postcard"));
-    }
-    let mut bytes = vec![NUMBERED];
-    minicbor::encode(record, &mut bytes).expect("writing to a Vec cannot fail");
-    Bytes::from(bytes)
+    Bytes::from(match numbered {
+        true => record.encode_numbered(vec![NUMBERED]),
+        false => record.encode_positional(Vec::new()),
+    })
 }
 
 /// The inverse of [`encode_record`].
 pub fn decode_record(bytes: &[u8]) -> Result<Record, Failure> {
     const ACTION: &str = "decoding a record from a peer";
     match bytes.split_first() {
-        Some((&NUMBERED, body)) => minicbor::decode(body).map_err(|error| Failure::internal(ACTION, error)),
-        _ => postcard::from_bytes(bytes).map_err(|error| Failure::internal(ACTION, error)),
+        Some((&NUMBERED, body)) => {
+            Record::decode_numbered(body).map_err(|error| Failure::internal(ACTION, error))
+        }
+        _ => Record::decode_positional(bytes).map_err(|error| Failure::internal(ACTION, error)),
     }
 }

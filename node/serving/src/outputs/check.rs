@@ -11,8 +11,8 @@ use covey_runtime::revisions;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::ensemble::{Ensemble, Member};
 use covey_state::outputs::VERSION_COLUMN;
-use covey_state::plan::check_deployment;
 use covey_state::registry::ModelVersion;
+use covey_state::validation::check_deployment;
 use covey_state::{ClusterVersion, DataType};
 
 use super::{ModelResults, OutputPlan};

@@ -29,7 +29,7 @@ pub(in crate::run) async fn run<T>(
     let clock = Clock::new(identity.node_id, config.max_clock_skew);
     // There are no other clocks to compare with.
     clock.mark_compared();
-    let machine = Arc::new(TimedMachine::new(clock.clone()));
+    let machine = Arc::new(TimedMachine::new(covey_plan::plan, clock.clone()));
     let host = start_host((&config, &metrics), identity, &stores, machine).await?;
     let (catalog_tx, catalog) = ControlWatch::channel();
     let context = build_context(

@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use covey_plan::plan;
 use covey_state::output::CommandOutput;
 use covey_state::split::{SlotTable, SplitCommand};
 use covey_state::topology::NodeSpec;
 use covey_state::{
     ClusterVersion, Command, GroupId, Key, MemoryState, Position, Record, Request, RequestId, StateReader,
-    Timestamp, plan,
+    Timestamp,
 };
 
 use super::{BITS_MAX, SPAN};

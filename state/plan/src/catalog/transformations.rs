@@ -1,0 +1,139 @@
+//! Validates the transformations of feature services.
+//!
+//! Invariants: every transformation type-checks against the newest schemas; lineage is never deleted, because training sets and
+//! prediction logs retain derived values and may have to mask them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use covey_state::catalog::{FeatureService, FeatureView, InstalledView};
+use covey_state::key::Key;
+use covey_state::record::Record;
+use covey_state::transformation::{Float32Features, Formula, TRANSFORMATIONS_MAX};
+use covey_state::validation::{check_column_name, check_limit, check_text, ensure, invalid};
+use covey_state::value::DataType;
+use covey_state::version::ClusterVersion;
+
+use crate::draft::{Draft, PlanError};
+
+/// The types of features by their names in vectors.
+type Types = BTreeMap<String, DataType>;
+
+/// The service as it is stored: since cluster version 3, it compares float32 features with constants at float32 precision.
+pub(super) fn round_constants(
+    draft: &Draft<'_>,
+    service: &FeatureService,
+) -> Result<FeatureService, PlanError> {
+    let mut resolved = service.clone();
+    if draft.version < ClusterVersion::V3 || service.transformations.is_empty() {
+        return Ok(resolved);
+    }
+    let mut features = Float32Features::default();
+    for selection in &service.views {
+        let name = &selection.view;
+        let installed: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
+        features.add_view(&installed, selection);
+    }
+    for transformation in &mut resolved.transformations {
+        features.resolve(transformation);
+    }
+    Ok(resolved)
+}
+
+/// Validates the transformations of an otherwise valid service, and records their lineage.
+pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result<(), PlanError> {
+    let declared = &service.transformations;
+    if declared.is_empty() {
+        return Ok(());
+    }
+    check_limit(
+        declared.len(),
+        TRANSFORMATIONS_MAX,
+        "transformations of a service",
+    )?;
+    let (mut types, keys) = resolve_inputs(draft, service, None)?;
+    let mut origins: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (position, transformation) in declared.iter().enumerate() {
+        let (field, name) = (format!("transformations[{position}]"), &transformation.name);
+        check_column_name(&format!("{field}.name"), name)?;
+        let is_new = !types.contains_key(name) && !keys.contains(name);
+        ensure(is_new, &format!("{field}.name"), || {
+            format!("`{name}` is there twice")
+        })?;
+        let field = format!("{field}.expression");
+        check_text(&field, &transformation.text)?;
+        let formula = Formula::new(transformation, &|name| types.get(name).copied());
+        let formula = formula.map_err(|reason| invalid(field, reason))?;
+        types.insert(formula.name, formula.data_type);
+        let inputs = transformation.expression.features().into_iter();
+        let inputs = inputs.flat_map(|input| origins.get(input).cloned().unwrap_or_else(|| [input].into()));
+        origins.insert(name, inputs.collect());
+    }
+    for (name, inputs) in origins {
+        for input in inputs {
+            let key = Key::Derived(name.to_owned(), input.to_owned());
+            if draft.view().get(&key)?.is_none() {
+                draft.put(key, Record::Marker);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a new view version that would break a transformation.
+pub(super) fn check_view_change(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
+    let mut services = Vec::new();
+    draft.scan(&Key::Service(String::new()), &mut |_, record| {
+        let Record::Service(service) = record else {
+            return ControlFlow::Break(());
+        };
+        let reads_view = service.views.iter().any(|selection| selection.view == next.name);
+        services.extend((reads_view && !service.transformations.is_empty()).then_some(service));
+        ControlFlow::Continue(())
+    })?;
+    for service in services {
+        let (mut types, _) = resolve_inputs(draft, &service, Some(next))?;
+        for transformation in &service.transformations {
+            let formula = Formula::new(transformation, &|name| types.get(name).copied());
+            let formula = formula.map_err(|reason| {
+                let (name, service) = (&transformation.name, &service.name);
+                let reason =
+                    format!("transformation `{name}` of feature service `{service}` would break: {reason}");
+                super::breaks_service(draft, reason)
+            })?;
+            types.insert(formula.name, formula.data_type);
+        }
+    }
+    Ok(())
+}
+
+/// A service's input feature types and join key names, with `next` replacing the view of the same name.
+fn resolve_inputs(
+    draft: &Draft<'_>,
+    service: &FeatureService,
+    next: Option<&FeatureView>,
+) -> Result<(Types, BTreeSet<String>), PlanError> {
+    let request = service.request.iter();
+    let mut types: Types = request
+        .map(|feature| (feature.name.clone(), feature.data_type))
+        .collect();
+    let mut keys = BTreeSet::new();
+    for selection in &service.views {
+        let name = &selection.view;
+        let installed: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
+        let view = next
+            .filter(|next| next.name == *name)
+            .unwrap_or(&installed.definition);
+        for (position, feature) in view.feature_names().iter().enumerate() {
+            if selection.features.is_empty() || selection.features.contains(feature) {
+                types.insert(selection.name_of(feature), view.feature_type(position));
+            }
+        }
+        let names = installed
+            .join_keys
+            .iter()
+            .map(|key| selection.key_name(&key.name));
+        keys.extend(names.map(str::to_owned));
+    }
+    Ok((types, keys))
+}

@@ -1,0 +1,118 @@
+//! Erases an entity's rows up to an event time and keeps the later ones, for an imported suppression list.
+//!
+//! Invariants: the tiles that count an erased row are deleted, so reads use the remaining rows instead; expired rows never affect
+//! what is kept or counted, because replicas delete them at different times.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use covey_state::entity::EntityKey;
+use covey_state::event::Event;
+use covey_state::history;
+use covey_state::id::{Timestamp, ViewId};
+use covey_state::key::Key;
+use covey_state::record::Record;
+use covey_state::row::{Row, RowVersion};
+use covey_state::state_reader::Fault;
+use covey_state::window::Hop;
+
+use crate::catalog::newest_schema;
+use crate::draft::{Draft, PlanError};
+use crate::sealing::Sealer;
+
+/// Erases the rows whose event time is not after `until`, and returns the number of those that were in history.
+pub(crate) fn rows(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    entity: &EntityKey,
+    until: Timestamp,
+) -> Result<usize, PlanError> {
+    let version = draft.require::<u64>(&Key::SchemaHead(view), "view", &view.to_string())?;
+    let Some(head) = newest_schema(draft, view, Some(version))? else {
+        return Ok(0);
+    };
+    super::stored_rows::release(draft, (entity, &head), until)?;
+    let sealer = Sealer::new(&head, draft.now);
+    let (newest, mut kept, mut erased) = (RowVersion::newest_at(until), Vec::new(), 0);
+    // The first of these entries may be a block that also has later rows.
+    history::entries(draft.view(), (entity, view), newest, &mut |_, entry| {
+        for row in entry.rows()? {
+            match (row.event_time >= sealer.oldest, row.event_time > until) {
+                (true, true) => kept.push(row),
+                (true, false) => erased += 1,
+                (false, _) => {}
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    let latest = Key::Latest(entity.clone(), view);
+    if draft
+        .get::<Row>(&latest)?
+        .is_some_and(|row| row.event_time <= until)
+    {
+        draft.delete(latest);
+    }
+    // Rows are stored newest first.
+    let next = ViewId::new(view.get().saturating_add(1));
+    let (from, end) = (Reverse(newest), Reverse(RowVersion::newest_at(Timestamp::MAX)));
+    draft.delete_range(
+        Key::History(entity.clone(), view, from),
+        Key::History(entity.clone(), next, end),
+    );
+    draft.delete_range(
+        Key::Replaced(entity.clone(), view, from),
+        Key::Replaced(entity.clone(), next, end),
+    );
+    for hop in Hop::WIDEST_FIRST {
+        let tile = |start| Key::Tile(entity.clone(), view, hop, start);
+        draft.delete_range(tile(Timestamp::MIN), tile(until.plus_micros(1)));
+    }
+    sealer.put(draft, (entity, None), kept, BTreeSet::new())?;
+    events(draft, (entity, view), until, sealer.oldest)?;
+    Ok(erased)
+}
+
+/// Removes the erased versions from the entity's events. An event whose current version is erased loses all of them.
+fn events(
+    draft: &mut Draft<'_>,
+    (entity, view): (&EntityKey, ViewId),
+    until: Timestamp,
+    oldest: Timestamp,
+) -> Result<(), Fault> {
+    let mut stored = Vec::new();
+    let first = Key::Event(entity.clone(), view, EntityKey(Vec::new()));
+    draft.scan(&first, &mut |key, record| {
+        let is_own = matches!(&key, Key::Event(owner, id, _) if owner == entity && *id == view);
+        match record {
+            Record::Event(event) if is_own => {
+                stored.push((key, event));
+                ControlFlow::Continue(())
+            }
+            _ => ControlFlow::Break(()),
+        }
+    })?;
+    let mut has_events = false;
+    for (key, event) in stored {
+        let is_kept = event.current().is_some_and(|it| it.row.event_time > until)
+            && event.versions().iter().any(|it| it.row.event_time >= oldest);
+        let mut remaining = Event::default();
+        for version in event.versions().iter().filter(|it| it.row.event_time > until) {
+            if is_kept {
+                remaining.insert(*version);
+            } else {
+                draft.delete(Key::Replaced(entity.clone(), view, Reverse(version.row)));
+            }
+        }
+        has_events |= is_kept;
+        if !is_kept {
+            draft.delete(key);
+        } else if remaining != event {
+            draft.put(key, remaining);
+        }
+    }
+    if !has_events {
+        draft.delete(Key::Replacement(entity.clone(), view));
+    }
+    Ok(())
+}

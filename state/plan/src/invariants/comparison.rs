@@ -1,0 +1,35 @@
+//! Invariants of the score pairs of rollouts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_state::expiry::Expiry;
+use covey_state::key::Key;
+use covey_state::record::Record;
+use covey_state::state_reader::MemoryState;
+
+use super::ensure;
+
+/// Every score pair is counted in its deployment's pair set, which is scheduled for deletion.
+pub(super) fn score_pairs_are_counted_and_expire(view: &MemoryState) -> Result<(), String> {
+    let (mut stored, mut counted) = (BTreeMap::<&String, u64>::new(), BTreeMap::new());
+    let (mut expiring, mut due) = (BTreeSet::new(), BTreeSet::new());
+    for (key, record) in view.entries() {
+        match (key, record) {
+            (Key::ScorePair(deployment, _), _) => *stored.entry(deployment).or_default() += 1,
+            (Key::PairSet(deployment), Record::PairSet(set)) => {
+                counted.extend((set.pairs > 0).then_some((deployment, set.pairs)));
+                expiring.insert((deployment, set.until));
+            }
+            (Key::Due(at, Expiry::ScorePairs(deployment)), _) => {
+                due.insert((deployment, *at));
+            }
+            (_, _) => {}
+        }
+    }
+    ensure(stored == counted, || {
+        format!("stored {stored:?}, counted {counted:?}")
+    })?;
+    ensure(expiring.is_subset(&due), || {
+        format!("{expiring:?} is stored, {due:?} is due")
+    })
+}

@@ -1,0 +1,62 @@
+//! Invariants for cached responses, scheduled deletions and the clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_state::clock::GroupClock;
+use covey_state::expiry::Expiry;
+use covey_state::key::Key;
+use covey_state::record::Record;
+use covey_state::state_reader::MemoryState;
+
+use crate::invariants::ensure;
+
+/// Every request has at most one cached response, which is scheduled for deletion.
+pub(super) fn one_response_per_request(view: &MemoryState) -> Result<(), String> {
+    let (mut responses, mut due) = (BTreeMap::new(), BTreeMap::new());
+    let (mut spans, mut due_spans) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    for (key, record) in view.entries() {
+        match (key, record) {
+            (Key::Request(id), Record::Request(cached)) => {
+                responses.insert(id, cached.at);
+            }
+            (Key::RequestAge(at, id), _) => {
+                ensure(due.insert(id, *at).is_none(), || {
+                    format!("request {id} is scheduled to expire twice")
+                })?;
+            }
+            (Key::Answer(span, id), _) => {
+                ensure(seen.insert(id), || format!("request {id} has two responses"))?;
+                spans.insert(*span);
+            }
+            (Key::Due(_, Expiry::Answers(span)), _) => {
+                due_spans.insert(*span);
+            }
+            (_, _) => {}
+        }
+    }
+    ensure(responses == due, || {
+        format!("responses {responses:?} do not match scheduled deletions {due:?}")
+    })?;
+    ensure(spans.is_subset(&due_spans), || {
+        format!("response buckets {spans:?} exist, {due_spans:?} are scheduled for deletion")
+    })
+}
+
+/// The clock is not behind any time that it has issued, and `next_due` is not after the first scheduled deletion.
+pub(super) fn clock_is_not_behind(view: &MemoryState) -> Result<(), String> {
+    let mut clock = GroupClock::START;
+    for (key, record) in view.entries() {
+        match key {
+            Key::Clock => clock = GroupClock::try_from(record.clone()).map_err(|error| error.to_string())?,
+            Key::RequestAge(at, id) | Key::Answer(at, id) => ensure(clock.now >= *at, || {
+                format!("request {id} is at {at:?}, the clock is {clock:?}")
+            })?,
+            Key::Due(at, deletion) => ensure(clock.next_due <= *at, || {
+                format!("{deletion:?} is due at {at:?}, the clock is {clock:?}")
+            })?,
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,368 @@
+//! Handles rows in a view with an event key: a row replaces its event's earlier version, and a deletion removes the event.
+//!
+//! An event's current version is stored in history, and the others separately (see [`covey_state::event`]). Rows are processed event by
+//! event, then each key is written once.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use covey_state::catalog::InstalledView;
+use covey_state::dead_letter::LetterPosition;
+use covey_state::entity::EntityKey;
+use covey_state::event::{Event, EventVersion, Replacement};
+use covey_state::history;
+use covey_state::id::{Timestamp, ViewId};
+use covey_state::key::Key;
+use covey_state::output::RowWarning;
+use covey_state::read::event_of;
+use covey_state::row::{Columns, Row, RowVersion};
+use covey_state::state_reader::{Fault, StateReader};
+use covey_state::version::ClusterVersion;
+
+use super::identity::{Relation, RowIdentity, fill};
+use crate::draft::{Draft, PlanError};
+use crate::rows::{Batch, ValidRow};
+
+/// A command's changes other than the rows it adds to history.
+#[derive(Default)]
+pub(super) struct EventChanges {
+    /// The row versions that the command has superseded, by their entity's position in the batch.
+    pub(super) removed: BTreeMap<usize, BTreeSet<RowVersion>>,
+    /// Event times of replaced versions: a tile that covers one cannot serve a read from before the replacement.
+    pub(super) changed: Vec<(usize, Timestamp, Replacement)>,
+    /// Rows that repeat a known version.
+    pub(super) duplicates: u32,
+    /// The positions of the versions that an ordered row repeated while they were current, each with the last such row.
+    pub(super) confirmed: BTreeMap<LetterPosition, u32>,
+    /// See [`covey_state::output::CommandOutput::Rows`].
+    pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
+}
+
+impl EventChanges {
+    /// Adds a warning about the row at this position.
+    pub(super) fn warn(&mut self, warning: RowWarning, ordinal: u32) {
+        let (count, first) = self.warnings.entry(warning).or_insert((0, ordinal));
+        (*count, *first) = (*count + 1, ordinal.min(*first));
+    }
+}
+
+/// The event time before which stored rows and events count as absent, because some replicas may have deleted them.
+pub(super) fn oldest(draft: &Draft<'_>, head: &InstalledView) -> Timestamp {
+    match draft.version >= ClusterVersion::V3 {
+        true => head.stored_since(draft.now),
+        false => Timestamp::MIN,
+    }
+}
+
+/// Visits an entity's history rows that remain current, newest first, starting at event time `newest`.
+pub(super) fn visit_remaining(
+    view: &dyn StateReader,
+    (entity, schema): (&EntityKey, &InstalledView),
+    newest: Timestamp,
+    removed: &BTreeSet<RowVersion>,
+    visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
+) -> Result<(), Fault> {
+    view.history(
+        (entity, schema.id),
+        newest,
+        Columns::All,
+        &mut |row| match removed.contains(&row.version()) {
+            true => ControlFlow::Continue(()),
+            false => visit(row),
+        },
+    )
+}
+
+/// An event that the command updates.
+struct EventUpdate {
+    entity: usize,
+    key: Key,
+    event: Event,
+    /// The version that history holds.
+    previous_current: Option<RowVersion>,
+    /// Its stored rows.
+    stored: Vec<Row>,
+    /// Its new rows.
+    new: Vec<Row>,
+    /// The position of the command's last row for it, if that row repeats a replaced version.
+    superseded: Option<u32>,
+    /// See [`resolve_versions`].
+    is_ordered: bool,
+    /// See [`oldest`].
+    oldest: Timestamp,
+}
+
+/// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
+///
+/// `is_ordered` says that each row is known to follow the stored ones. It then restores a replaced version that it repeats, unless
+/// its own created time is older than the current one.
+pub(super) fn resolve_versions(
+    draft: &mut Draft<'_>,
+    (schema, head, identity): (&InstalledView, &InstalledView, &RowIdentity),
+    batch: &mut Batch,
+    (deleted, is_ordered): (&BTreeSet<u32>, bool),
+) -> Result<EventChanges, PlanError> {
+    let positions = schema.stored().event_positions();
+    if positions.is_empty() {
+        return Ok(EventChanges::default());
+    }
+    let mut changes = EventChanges::default();
+    let mut pending = load_events(draft, head, batch, &positions, is_ordered)?;
+    for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
+        let event = event_of(&row, &positions).unwrap_or(EntityKey(Vec::new()));
+        let pending = pending
+            .get_mut(&(entity, event))
+            .expect("every row's event was looked up");
+        let is_deletion = deleted.contains(&row.ordinal);
+        let (ordinal, created_time) = (row.ordinal, row.created_time);
+        let has_created_time = created_time != row.event_time;
+        if pending.add_version(identity, row, is_deletion) {
+            continue;
+        }
+        changes.duplicates += 1;
+        if let Some(current) = pending.event.current().map(|version| version.row)
+            && is_ordered
+            && (!has_created_time || created_time == current.created_time)
+        {
+            changes
+                .confirmed
+                .insert((current.log_index, current.ordinal), ordinal);
+        }
+    }
+    for ordinal in pending.values().filter_map(|pending| pending.superseded) {
+        changes.warn(RowWarning::Superseded, ordinal);
+    }
+    let mut replacements: BTreeMap<usize, Replacement> = BTreeMap::new();
+    for pending in pending.into_values().filter(|pending| !pending.new.is_empty()) {
+        let entity = pending.entity;
+        if let Some(replacement) = pending.write(draft, (schema.id, batch), &mut changes) {
+            let last = replacements.entry(entity).or_insert(replacement);
+            *last = last.fieldwise_max(replacement);
+        }
+    }
+    for (entity, replacement) in replacements {
+        let key = Key::Replacement(batch.entities[entity].clone(), schema.id);
+        let last = draft.get::<Replacement>(&key)?;
+        draft.put(
+            key,
+            last.map_or(replacement, |last| last.fieldwise_max(replacement)),
+        );
+    }
+    Ok(changes)
+}
+
+type Events = BTreeMap<(usize, EntityKey), EventUpdate>;
+
+/// Loads the stored state of the batch's events.
+fn load_events(
+    draft: &Draft<'_>,
+    head: &InstalledView,
+    batch: &Batch,
+    positions: &[usize],
+    is_ordered: bool,
+) -> Result<Events, PlanError> {
+    let (view, oldest) = (head.id, oldest(draft, head));
+    let is_retained = |event: &Event| event.versions().iter().any(|it| it.row.event_time >= oldest);
+    let event = |valid: &ValidRow| {
+        (
+            valid.entity,
+            event_of(&valid.row, positions).unwrap_or(EntityKey(Vec::new())),
+        )
+    };
+    let events: BTreeSet<(usize, EntityKey)> = batch.rows.iter().map(event).collect();
+    let key = |(entity, event): &(usize, EntityKey)| {
+        Key::Event(batch.entities[*entity].clone(), view, event.clone())
+    };
+    let keys: Vec<Key> = events.iter().map(key).collect();
+    let stored = draft.get_many::<Event>(&keys)?;
+    let mut updates = Events::new();
+    for (((entity, event), key), stored) in events.into_iter().zip(keys).zip(stored) {
+        let stored = stored.filter(is_retained).unwrap_or_default();
+        let pending = EventUpdate {
+            entity,
+            key,
+            stored: stored_rows(draft, (&batch.entities[entity], view), &stored)?,
+            previous_current: stored.current().map(|version| version.row),
+            event: stored,
+            new: Vec::new(),
+            superseded: None,
+            is_ordered,
+            oldest,
+        };
+        updates.insert((entity, event), pending);
+    }
+    Ok(updates)
+}
+
+/// An event's stored rows, oldest first.
+fn stored_rows(
+    draft: &Draft<'_>,
+    (entity, view): (&EntityKey, ViewId),
+    event: &Event,
+) -> Result<Vec<Row>, Fault> {
+    let Some((current, replaced)) = event.versions().split_last() else {
+        return Ok(Vec::new());
+    };
+    let live = replaced.iter().filter(|version| !version.deleted);
+    let keys: Vec<Key> = live
+        .map(|version| row_key(entity, view, version.row, false))
+        .collect();
+    let mut rows: Vec<Row> = draft.get_many::<Row>(&keys)?.into_iter().flatten().collect();
+    if !current.deleted {
+        rows.extend(history::find(draft.view(), (entity, view), current.row)?);
+    }
+    Ok(rows)
+}
+
+fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) -> Key {
+    match is_current {
+        true => Key::History(entity.clone(), view, Reverse(row)),
+        false => Key::Replaced(entity.clone(), view, Reverse(row)),
+    }
+}
+
+impl EventUpdate {
+    /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
+    fn add_version(&mut self, identity: &RowIdentity, mut row: Row, is_deletion: bool) -> bool {
+        let has_created_time = row.created_time != row.event_time;
+        let current = self.event.current().copied();
+        let repeated = if is_deletion {
+            None
+        } else {
+            self.repeated_version(identity, &mut row)
+        };
+        let takes_over = self.is_ordered
+            && current.is_some_and(|current| {
+                let is_current = match is_deletion {
+                    true => current.deleted,
+                    false => repeated == Some(current.row),
+                };
+                !is_current && (!has_created_time || row.created_time >= current.row.created_time)
+            });
+        let is_superseded = !has_created_time
+            && !takes_over
+            && repeated
+                .zip(current)
+                .is_some_and(|(repeated, current)| repeated != current.row);
+        self.superseded = is_superseded.then_some(row.ordinal);
+        let is_duplicate = match is_deletion {
+            true if has_created_time => {
+                let mut deletions = self.event.versions().iter().filter(|existing| existing.deleted);
+                deletions.any(|existing| existing.row.created_time == row.created_time)
+            }
+            true => current.is_some_and(|existing| existing.deleted),
+            false => repeated.is_some(),
+        };
+        if is_duplicate && !takes_over {
+            return false;
+        }
+        // A row without its own created time is treated as no older than the version it corrects.
+        if let (false, Some(existing)) = (has_created_time, current) {
+            row.created_time = row.created_time.max(existing.row.created_time);
+        }
+        self.event.insert(EventVersion {
+            row: row.version(),
+            deleted: is_deletion,
+        });
+        self.new.push(row);
+        true
+    }
+
+    /// The known version that `row` repeats, if any. A row that fills the current version inherits its other values instead.
+    fn repeated_version(&self, identity: &RowIdentity, row: &mut Row) -> Option<RowVersion> {
+        let has_created_time = row.created_time != row.event_time;
+        let has_times = |it: &&Row| {
+            it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
+        };
+        let retained = self.stored.iter().filter(|it| it.event_time >= self.oldest);
+        let versions: Vec<&Row> = retained.chain(&self.new).filter(has_times).collect();
+        let current = self.event.current()?.row;
+        if let Some(current) = versions.iter().find(|it| it.version() == current) {
+            match identity.compare(current, row) {
+                Relation::Same => return Some(current.version()),
+                Relation::Fills => {
+                    let mut merged = (*current).clone();
+                    fill(&mut merged, row.clone());
+                    row.values = merged.values;
+                    return None;
+                }
+                Relation::Ambiguous | Relation::Different => {}
+            }
+        }
+        // Filling a replaced version must not undo the correction. If it was only filled itself, the row is a new correction.
+        let was_filled = |old: &Row| {
+            versions
+                .iter()
+                .any(|it| it.log_index > old.log_index && identity.compare(old, it) == Relation::Fills)
+        };
+        let repeats = |old: &&&Row| match identity.compare(old, row) {
+            Relation::Same => true,
+            Relation::Fills => !was_filled(old),
+            Relation::Ambiguous | Relation::Different => false,
+        };
+        versions.iter().find(repeats).map(|old| old.version())
+    }
+
+    /// Writes the event and its rows, except the new current row, which stays in the batch. Returns the replacement if
+    /// the event has more than one version.
+    fn write(
+        self,
+        draft: &mut Draft<'_>,
+        (view, batch): (ViewId, &mut Batch),
+        changes: &mut EventChanges,
+    ) -> Option<Replacement> {
+        let (index, entity) = (self.entity, batch.entities[self.entity].clone());
+        let current = self.event.current().expect("a version was just added").row;
+        let version = |row: &Row| {
+            self.event
+                .versions()
+                .iter()
+                .find(|existing| existing.row == row.version())
+        };
+        // An expired row can be the entity's current row, whether or not this replica still has it in history.
+        if let Some(expired) = self
+            .previous_current
+            .filter(|it| *it != current && it.event_time < self.oldest)
+        {
+            changes.removed.entry(index).or_default().insert(expired);
+        }
+        for row in self.stored {
+            let (was_current, is_retained) = (
+                Some(row.version()) == self.previous_current,
+                version(&row).is_some(),
+            );
+            if was_current && row.version() != current {
+                draft.delete(row_key(&entity, view, row.version(), was_current));
+                changes.removed.entry(index).or_default().insert(row.version());
+                if is_retained {
+                    draft.put(row_key(&entity, view, row.version(), false), row);
+                }
+            } else if !was_current && !is_retained {
+                draft.delete(row_key(&entity, view, row.version(), false));
+            }
+        }
+        for row in self.new {
+            match version(&row) {
+                Some(existing) if existing.row == current && !existing.deleted => {
+                    batch.rows.push(ValidRow { entity: index, row });
+                }
+                Some(existing) if !existing.deleted => {
+                    draft.put(row_key(&entity, view, existing.row, false), row)
+                }
+                Some(_) | None => {}
+            }
+        }
+        let replacement = Replacement {
+            created_time: current.created_time,
+            log_index: draft.position.index,
+        };
+        let was_replaced = self.event.versions().len() > 1;
+        if was_replaced {
+            let times = self.event.versions().iter().map(|version| version.row.event_time);
+            changes.changed.extend(times.map(|at| (index, at, replacement)));
+        }
+        draft.put(self.key, self.event);
+        was_replaced.then_some(replacement)
+    }
+}

@@ -1,0 +1,290 @@
+//! Writes, evicts, updates and expires dead letters and their receipts.
+//!
+//! Invariants: [`LetterCounts`] equals the number and size of the dead letters that have a [`LetterDetail`]; a row that a source
+//! reads again does not become a second dead letter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use covey_state::dead_letter::{
+    Arrival, LETTER_BYTES_MAX, LETTERS_MAX, LetterCounts, LetterDetail, LetterOrigin, LetterPosition,
+    LetterUpdate, RECEIPT_BUCKET_MICROS, Receipt, SourcePositions, version_receipt_id,
+};
+use covey_state::expiry::Expiry;
+use covey_state::id::{Digest, Timestamp, ViewId};
+use covey_state::key::Key;
+use covey_state::output::{CommandOutput, RefusedRow};
+use covey_state::producer::ProducerId;
+use covey_state::record::{DeadLetter, Record};
+use covey_state::state_reader::Fault;
+use covey_state::validation::{check_limit, check_text};
+use covey_state::version::ClusterVersion;
+
+use super::{PushInput, ROWS_MAX};
+use crate::draft::{Draft, PlanResult};
+
+/// Stores the rejected rows of a push. Returns whether there are any.
+pub(super) fn put_pushed(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    incoming: &PushInput<'_>,
+    rejected: &[RefusedRow],
+) -> Result<bool, Fault> {
+    let letter = |row: &RefusedRow| (row.ordinal, new_letter(draft, incoming, row, None));
+    let letters = rejected.iter().map(letter).collect();
+    put_letters(draft, view, letters)
+}
+
+/// Stores the rejected rows of a source, except those that were stored before. Returns whether any is new.
+///
+/// Collects their receipts for [`put_read_receipts`]. A message that is read again arrives again, like the valid ones around it.
+pub(super) fn put_read(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    (incoming, read): (&PushInput<'_>, &SourcePositions),
+    rejected: &[RefusedRow],
+    receipts: &mut BTreeMap<Digest, Receipt>,
+) -> Result<bool, Fault> {
+    let index = draft.position.index;
+    let (mut letters, is_partition) = (Vec::new(), read.unit.is_partition());
+    for row in rejected {
+        let origin = LetterOrigin {
+            unit: read.unit.clone(),
+            position: read.positions[row.ordinal as usize],
+            raw: read.raw.get(&row.ordinal).cloned(),
+        };
+        let id = origin.unit.letter_id(view, origin.position, origin.raw.as_ref());
+        let stored = find_receipt(draft, id)?;
+        let has_letter = stored.is_some_and(|receipt| receipt.has_letter);
+        if receipts.contains_key(&id) || has_letter && !is_partition {
+            continue;
+        }
+        let receipt = Receipt {
+            arrival: stored
+                .filter(|_| !is_partition)
+                .map_or(Arrival::of((index, row.ordinal)), |receipt| receipt.arrival),
+            has_letter: true,
+        };
+        receipts.insert(id, receipt);
+        if !has_letter {
+            letters.push((row.ordinal, new_letter(draft, incoming, row, Some(origin))));
+        }
+    }
+    for row in &read.keyless {
+        let stored = find_receipt(draft, row.letter)?;
+        if stored.is_none() || is_partition {
+            let arrival = Arrival {
+                index,
+                ordinal: row.ordinal,
+                rank: row.rank,
+            };
+            receipts.entry(row.letter).or_insert(Receipt {
+                arrival,
+                has_letter: stored.is_some_and(|receipt| receipt.has_letter),
+            });
+        }
+    }
+    put_letters(draft, view, letters)
+}
+
+/// Stores the receipts of a source's command. A version that a message has `confirmed` counts as having arrived with that message.
+pub(super) fn put_read_receipts(
+    draft: &mut Draft<'_>,
+    mut receipts: BTreeMap<Digest, Receipt>,
+    confirmed: &BTreeMap<LetterPosition, u32>,
+) {
+    for (version, ordinal) in confirmed {
+        let receipt = Receipt {
+            arrival: Arrival::of((draft.position.index, *ordinal)),
+            has_letter: false,
+        };
+        receipts.insert(version_receipt_id(*version), receipt);
+    }
+    put_receipts(draft, receipts);
+}
+
+/// Handles [`covey_state::Command::UpdateLetters`], and returns how many dead letters it deleted.
+pub(crate) fn update_letters(draft: &mut Draft<'_>, update: &LetterUpdate) -> PlanResult {
+    check_limit(update.reasons.len(), ROWS_MAX, "dead letters in one command")?;
+    let mut removed = BTreeSet::new();
+    for (position, reason) in &update.reasons {
+        let Some(reason) = reason else {
+            removed.insert(*position);
+            continue;
+        };
+        check_text("reasons", reason)?;
+        let key = letter_key(update.view, *position);
+        if let Some(mut letter) = draft.get::<DeadLetter>(&key)? {
+            letter.reason.clone_from(reason);
+            draft.put(key, letter);
+        }
+    }
+    let count = remove_letters(draft, update.view, &removed)?;
+    Ok(CommandOutput::Number(count as u64))
+}
+
+/// Deletes dead letters, and returns how many existed.
+pub(crate) fn remove_letters(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    positions: &BTreeSet<LetterPosition>,
+) -> Result<usize, Fault> {
+    let before = stored_counts(draft, view)?;
+    let (mut counts, mut removed) = (before, 0);
+    for position in positions {
+        let key = letter_key(view, *position);
+        if let Some(letter) = draft.get::<DeadLetter>(&key)? {
+            subtract(&mut counts, &letter);
+            draft.delete(key);
+            removed += 1;
+        }
+    }
+    if counts != before {
+        draft.put(Key::LetterCounts(view), counts);
+    }
+    Ok(removed)
+}
+
+/// Deletes the dead letters of the entry with this index. The command of this decision may have changed the counts already.
+pub(crate) fn expire_letters(draft: &mut Draft<'_>, view: ViewId, index: u64) -> Result<(), Fault> {
+    let key = Key::LetterCounts(view);
+    let is_cleared = matches!(draft.pending_change(&key), Some(None));
+    if draft.version >= ClusterVersion::V3 && !is_cleared {
+        let pending = draft.take_pending(&key).map(LetterCounts::try_from).transpose()?;
+        let before = stored_counts(draft, view)?;
+        let mut counts = pending.unwrap_or(before);
+        visit(draft, view, counts.first.max((index, 0)), |position, letter| {
+            if position.0 != index {
+                return ControlFlow::Break(());
+            }
+            counts.expired += subtract(&mut counts, letter);
+            ControlFlow::Continue(())
+        })?;
+        if counts != before {
+            draft.put(key, counts);
+        }
+    }
+    draft.delete_range(letter_key(view, (index, 0)), letter_key(view, (index + 1, 0)));
+    Ok(())
+}
+
+/// Deletes the receipts in the bucket that starts at this time.
+pub(crate) fn expire_receipts(draft: &mut Draft<'_>, bucket: Timestamp) {
+    let first = |bucket| Key::Receipt(bucket, Digest::new([0; 32]));
+    draft.delete_range(first(bucket), first(bucket.plus_micros(1)));
+}
+
+/// The newest receipt with this id.
+pub(super) fn find_receipt(draft: &Draft<'_>, id: Digest) -> Result<Option<Receipt>, Fault> {
+    let found = draft.get_many::<Receipt>(&Receipt::keys(id, draft.now))?;
+    Ok(found.into_iter().flatten().next())
+}
+
+/// Stores all the receipts of a decision.
+pub(super) fn put_receipts(draft: &mut Draft<'_>, receipts: BTreeMap<Digest, Receipt>) {
+    if receipts.is_empty() {
+        return;
+    }
+    let bucket = draft.now.floor_to(RECEIPT_BUCKET_MICROS);
+    for (id, receipt) in receipts {
+        draft.put(Key::Receipt(bucket, id), receipt);
+    }
+    let due = bucket.plus_micros(2 * RECEIPT_BUCKET_MICROS);
+    draft.schedule_deletion(due.micros() - draft.now.micros(), Expiry::Receipts(bucket));
+}
+
+fn new_letter(
+    draft: &Draft<'_>,
+    incoming: &PushInput<'_>,
+    RefusedRow { ordinal, reason }: &RefusedRow,
+    origin: Option<LetterOrigin>,
+) -> DeadLetter {
+    let detail = || LetterDetail {
+        is_deletion: incoming.deleted.contains(ordinal),
+        is_partial: incoming.faults.contains_key(ordinal),
+        copy: incoming.copies.get(*ordinal as usize).copied().unwrap_or(0),
+        producer: ProducerId::of(incoming.request),
+        origin,
+    };
+    DeadLetter {
+        row: incoming.rows[*ordinal as usize].clone(),
+        reason: reason.clone(),
+        at: draft.now,
+        detail: (draft.version >= ClusterVersion::V3).then(detail).map(Box::new),
+    }
+}
+
+/// Stores dead letters by their position in the command, and evicts old ones. Returns whether there are any.
+fn put_letters(draft: &mut Draft<'_>, view: ViewId, letters: Vec<(u32, DeadLetter)>) -> Result<bool, Fault> {
+    if letters.is_empty() {
+        return Ok(false);
+    }
+    let index = draft.position.index;
+    if draft.version >= ClusterVersion::V3 {
+        let mut counts = stored_counts(draft, view)?;
+        if counts.stored == 0 {
+            counts.first = (index, 0);
+        }
+        counts.stored += letters.len() as u64;
+        counts.bytes += letters.iter().map(|(_, it)| it.size() as u64).sum::<u64>();
+        evict(draft, view, &mut counts)?;
+        draft.put(Key::LetterCounts(view), counts);
+    }
+    for (ordinal, letter) in letters {
+        draft.put(letter_key(view, (index, ordinal)), letter);
+    }
+    Ok(true)
+}
+
+/// Deletes the oldest dead letters until the counts are within their limits.
+fn evict(draft: &mut Draft<'_>, view: ViewId, counts: &mut LetterCounts) -> Result<(), Fault> {
+    let fits = |counts: &LetterCounts| counts.stored <= LETTERS_MAX && counts.bytes <= LETTER_BYTES_MAX;
+    if fits(counts) {
+        return Ok(());
+    }
+    let mut evicted = Vec::new();
+    visit(draft, view, counts.first, |(index, ordinal), letter| {
+        counts.evicted += subtract(counts, letter);
+        counts.first = (index, ordinal + 1);
+        evicted.push(letter_key(view, (index, ordinal)));
+        match fits(counts) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    })?;
+    evicted.into_iter().for_each(|key| draft.delete(key));
+    Ok(())
+}
+
+/// Removes a dead letter from the counts. Returns 1 if it was included, and 0 if it predates them.
+fn subtract(counts: &mut LetterCounts, letter: &DeadLetter) -> u64 {
+    if letter.detail.is_none() {
+        return 0;
+    }
+    counts.stored = counts.stored.saturating_sub(1);
+    counts.bytes = counts.bytes.saturating_sub(letter.size() as u64);
+    1
+}
+
+/// Visits a view's dead letters, starting at a position.
+fn visit(
+    draft: &Draft<'_>,
+    view: ViewId,
+    from: LetterPosition,
+    mut visitor: impl FnMut(LetterPosition, &DeadLetter) -> ControlFlow<()>,
+) -> Result<(), Fault> {
+    draft.scan(&letter_key(view, from), &mut |key, record| match (key, record) {
+        (Key::DeadLetter(owner, index, ordinal), Record::DeadLetter(letter)) if owner == view => {
+            visitor((index, ordinal), &letter)
+        }
+        _ => ControlFlow::Break(()),
+    })
+}
+
+fn stored_counts(draft: &Draft<'_>, view: ViewId) -> Result<LetterCounts, Fault> {
+    Ok(draft.get(&Key::LetterCounts(view))?.unwrap_or_default())
+}
+
+const fn letter_key(view: ViewId, (index, ordinal): LetterPosition) -> Key {
+    Key::DeadLetter(view, index, ordinal)
+}

@@ -1,0 +1,38 @@
+//! Drops the rows that the suppression list covers; see [`covey_state::suppression`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_state::catalog::InstalledView;
+use covey_state::dead_letter::Provenance;
+use covey_state::output::RowWarning;
+use covey_state::row::IncomingRow;
+use covey_state::state_reader::Fault;
+use covey_state::suppression::{SuppressionLevel, suppressed_rows};
+
+use crate::draft::Draft;
+
+/// The positions of a command's suppressed rows. They are neither stored nor dead letters.
+pub(super) fn find(
+    draft: &mut Draft<'_>,
+    schema: &InstalledView,
+    rows: &[IncomingRow],
+    provenance: Option<&Provenance>,
+) -> Result<BTreeSet<u32>, Fault> {
+    if !draft.has_suppressions {
+        return Ok(BTreeSet::new());
+    }
+    let suppressed = suppressed_rows(draft.view(), schema, rows, SuppressionLevel::of(provenance))?;
+    // Nodes filter rows before they propose them. These raced with an erasure, and must be purged from the log.
+    if !suppressed.is_empty() {
+        draft.mark_erasure();
+    }
+    Ok(suppressed)
+}
+
+/// Adds the suppressed rows to the warnings of the response.
+pub(super) fn report(suppressed: &BTreeSet<u32>, warnings: &mut BTreeMap<RowWarning, (u32, u32)>) {
+    if let Some(first) = suppressed.first() {
+        let count = u32::try_from(suppressed.len()).unwrap_or(u32::MAX);
+        warnings.insert(RowWarning::Suppressed, (count, *first));
+    }
+}
