@@ -38,5 +38,11 @@ fn main() -> ExitCode {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
     }
+    #[cfg(feature = "kafka")]
+    covey_kafka::register();
+    #[cfg(feature = "lake")]
+    covey_lake::register();
+    #[cfg(feature = "neural")]
+    covey_neural::register();
     covey::main()
 }

@@ -27,6 +27,15 @@ pub enum ImportError {
         /// The library's name for the feature.
         what: String,
     },
+    /// The model has a neural network layer, and no layer compiler is registered.
+    #[error(
+        "the model uses the ONNX operator {operator}, but this build of Covey has no neural network support: install a \
+         release package, or build with `make build` (Cargo feature `neural`)"
+    )]
+    NeuralUnavailable {
+        /// The layer's operator type.
+        operator: String,
+    },
     /// A limit was exceeded.
     #[error("the model has {actual} {what}; at most {limit} are served")]
     Limit {

@@ -12,6 +12,7 @@ mod error;
 mod explanation;
 mod lightgbm;
 mod model;
+pub mod neural;
 mod onnx;
 mod pipeline;
 mod xgboost;

@@ -16,7 +16,6 @@ mod encoder;
 mod function;
 mod fusion;
 mod indexing;
-#[cfg_attr(not(feature = "neural"), path = "onnx/layer_disabled.rs")]
 mod layer;
 mod layer_table;
 mod layout;

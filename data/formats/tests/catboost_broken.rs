@@ -4,7 +4,7 @@ use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
 
-use crate::hostile::budget::import_error;
+use crate::harness::budget::import_error;
 
 /// A model of two inputs, a number and a category, with one tree of two levels.
 const GOOD: &str = r#"{

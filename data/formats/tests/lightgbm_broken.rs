@@ -4,7 +4,7 @@ use covey_formats::{ImportError, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
 
-use crate::hostile::budget::import_error;
+use crate::harness::budget::import_error;
 
 /// A model of two columns: `x <= 0.5`, then a category of 1 or 33, then a linear leaf.
 const GOOD: &str = "\

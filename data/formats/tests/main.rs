@@ -6,6 +6,7 @@ mod catboost_broken;
 mod explained;
 mod exported;
 mod flights;
+mod harness;
 mod hostile;
 mod lightgbm_broken;
 mod onnx_rejections;

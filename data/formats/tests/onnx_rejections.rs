@@ -1,20 +1,13 @@
 //! Corrupt and malicious ONNX files are rejected with clear errors, in bounded time and memory.
 
 mod costs;
-mod layers;
-mod message;
 mod trees;
 
 use covey_formats::{ImportError, ImportedModel};
-use message::{AttributeProto, GraphProto, file, floats, ints, matrix, node};
 
-use crate::hostile::budget::import_error;
-
-/// Asserts that a file is rejected with a message that contains all `parts`.
-fn assert_rejected(file: &[u8], parts: &[&str]) {
-    let error = import_error(file);
-    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
-}
+use crate::harness::budget::assert_rejected;
+use crate::harness::onnx_message::{AttributeProto, GraphProto, file, floats, ints, matrix, node};
+use crate::harness::{has_layers, samples};
 
 #[test]
 fn every_prefix_of_a_file_is_rejected() {
@@ -138,6 +131,25 @@ fn unsupported_operators_are_rejected_by_name() {
         Vec::new(),
     ));
     assert!(read.is_ok(), "no output needs the operator");
+}
+
+#[test]
+fn missing_neural_support_is_reported_with_the_way_to_get_it() {
+    let read = ImportedModel::read(&file(vec![node("Erf", &["x"], "y")], Vec::new()));
+    assert_eq!(
+        read.unwrap_err().to_string(),
+        "the model uses the ONNX operator Erf, but this build of Covey has no neural network support: install a release \
+         package, or build with `make build` (Cargo feature `neural`)"
+    );
+}
+
+#[test]
+fn only_models_with_layers_need_neural_support() {
+    for path in samples("onnx", ".onnx") {
+        let read = ImportedModel::read(&std::fs::read(&path).unwrap());
+        let needs_support = matches!(read, Err(ImportError::NeuralUnavailable { .. }));
+        assert_eq!(needs_support, has_layers(&path), "{}", path.display());
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use covey_formats::{ImportError, ImportedModel};
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
 
-use crate::hostile::budget::import_error;
+use crate::harness::budget::import_error;
 
 /// A model with one split.
 const MODEL: &str = r#"{"learner":{"attributes":{},"feature_names":[],"feature_types":[],

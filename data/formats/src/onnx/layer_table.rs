@@ -1,4 +1,4 @@
-//! The operators that need the `neural` feature, with their supported attributes.
+//! The operators that `covey-neural` computes, with their supported attributes.
 
 use super::message::Node;
 

@@ -194,7 +194,6 @@ impl<'a> Node<'a> {
         found.map(|(_, message)| *message)
     }
 
-    #[cfg(feature = "neural")]
     pub(super) fn attribute_names(&self) -> impl Iterator<Item = &'a str> {
         self.attributes.iter().map(|(name, _)| *name)
     }

@@ -5,8 +5,8 @@ use std::fs;
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 
-use crate::hostile::document::Part;
-use crate::hostile::{binary, budget, samples};
+use crate::harness::document::Part;
+use crate::harness::{binary, budget, samples};
 
 /// The children of the first group that contains bytes ending in `end`.
 fn group<'a>(part: &'a mut Part, end: &[u8]) -> Option<&'a mut Vec<Part>> {

@@ -1,14 +1,12 @@
 //! Accidental corruption: truncated, empty or zero-filled files, and changed line endings.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use covey_formats::{ImportError, ImportedModel};
+use crate::harness::corruption::{self, read};
+use crate::harness::{budget, has_layers, samples};
 
-use crate::hostile::random::Random;
-use crate::hostile::{binary, budget, fuzz, json, samples};
-
-/// All committed models.
+/// All committed models, except those that `covey-neural` tests.
 fn all() -> impl Iterator<Item = (PathBuf, Vec<u8>)> {
     let kinds = [
         ("xgboost", ".json"),
@@ -19,73 +17,29 @@ fn all() -> impl Iterator<Item = (PathBuf, Vec<u8>)> {
     ];
     let paths = kinds
         .into_iter()
-        .flat_map(|(format, extension)| samples(format, extension));
+        .flat_map(|(format, extension)| samples(format, extension))
+        .filter(|path| !has_layers(path));
     paths.map(|path| (path.clone(), fs::read(path).unwrap()))
-}
-
-/// A model's inputs, outputs and predictions, as a string.
-fn read(file: &[u8]) -> String {
-    let model = ImportedModel::read(file).unwrap();
-    let predictions = model.predict(&fuzz::frame(&model, &mut Random(1)));
-    format!("{:?} {:?} {predictions:?}", model.inputs, model.outputs)
 }
 
 #[test]
 fn reserialized_document_gives_the_same_model() {
     for (path, file) in all() {
-        let parts = match path.extension().unwrap().to_str().unwrap() {
-            "json" => json::parts(&file),
-            "ubj" => binary::ubjson(&file),
-            "txt" => json::lines(&file),
-            _ => binary::protobuf(&file),
-        };
-        assert!(read(&parts.to_bytes()) == read(&file), "{}", path.display());
-    }
-}
-
-/// The end of the required data. A file truncated after it may still be valid.
-fn end(path: &Path, file: &[u8]) -> usize {
-    match path.extension().unwrap().to_str().unwrap() {
-        // LightGBM itself writes files that end after the trees.
-        "txt" => {
-            let trees = b"\nend of trees";
-            let end = file.windows(trees.len()).position(|part| part == trees);
-            end.expect("the trees have an end")
-        }
-        // Opset versions follow the graph, and not all are needed.
-        "onnx" => binary::end_of(file, 7),
-        _ => file.trim_ascii_end().len(),
+        corruption::assert_survives_reserialization(&path, &file);
     }
 }
 
 #[test]
 fn model_truncated_anywhere_is_rejected() {
     for (path, file) in all() {
-        let end = end(&path, &file);
-        for part in 0..50 {
-            let cut = end * part / 50;
-            let result =
-                budget::read(&file[..cut]).unwrap_or_else(|reason| panic!("{}: {reason}", path.display()));
-            assert!(
-                result.is_err(),
-                "{} was accepted when truncated at byte {cut}",
-                path.display()
-            );
-        }
+        corruption::assert_truncation_is_rejected(&path, &file);
     }
 }
 
 #[test]
 fn model_with_zeroed_tail_is_rejected() {
-    for (path, mut file) in all() {
-        let half = file.len() / 2;
-        file[half..].fill(0);
-        let result = budget::read(&file).unwrap_or_else(|reason| panic!("{}: {reason}", path.display()));
-        assert!(
-            matches!(result, Err(ImportError::Corrupt { .. })),
-            "{}: {result:?}",
-            path.display()
-        );
+    for (path, file) in all() {
+        corruption::assert_zeroed_tail_is_rejected(&path, &file);
     }
 }
 

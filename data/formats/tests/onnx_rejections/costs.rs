@@ -1,12 +1,12 @@
 //! Graphs whose time or memory cost is far larger than their file.
 
-use crate::onnx_rejections::assert_rejected;
-use crate::onnx_rejections::message::{
+use crate::harness::budget::assert_rejected;
+use crate::harness::onnx_message::{
     AttributeProto, GraphProto, TensorProto, file, floats, ints, matrix, node,
 };
 
 /// A constant of that shape, as an input of the other operators.
-fn large(shape: &[i64]) -> (crate::onnx_rejections::message::NodeProto, TensorProto) {
+fn large(shape: &[i64]) -> (crate::harness::onnx_message::NodeProto, TensorProto) {
     (
         node("ConstantOfShape", &["size"], "large"),
         ints("size", shape.to_vec()),

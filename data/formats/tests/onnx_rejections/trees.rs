@@ -3,8 +3,8 @@
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 
-use crate::onnx_rejections::assert_rejected;
-use crate::onnx_rejections::message::{AttributeProto, NodeProto, file, node};
+use crate::harness::budget::assert_rejected;
+use crate::harness::onnx_message::{AttributeProto, NodeProto, file, node};
 
 /// Trees with one split and two leaves; each list may be changed.
 pub(crate) fn tree(change: impl Fn(&mut NodeProto)) -> Vec<u8> {

@@ -7,8 +7,8 @@ use covey_formats::{Format, ImportedModel};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-use crate::parity::ulps::{MaxDifference, identical};
-use crate::parity::{Comparison, files};
+use crate::harness::parity::{Comparison, files};
+use crate::harness::ulps::{MaxDifference, identical};
 
 /// Input rows and the library's predictions. Non-finite numbers are null.
 #[derive(Deserialize)]

@@ -7,8 +7,8 @@ use covey_formats::{Format, ImportedModel, InputKind, OutputSemantics};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-use crate::parity::ulps::MaxDifference;
-use crate::parity::{Comparison, files};
+use crate::harness::parity::{Comparison, files};
+use crate::harness::ulps::MaxDifference;
 
 /// Input rows and the library's predictions.
 #[derive(Deserialize)]

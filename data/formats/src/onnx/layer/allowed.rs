@@ -3,9 +3,7 @@
 //! `tract` ignores attributes that it does not know, such as a recurrent layer's direction, and would return wrong results. Only
 //! those that `make parity` checks against ONNX Runtime are allowed; the rest are rejected by name.
 
-use tract_onnx::pb::attribute_proto::AttributeType;
-use tract_onnx::pb::{AttributeProto, NodeProto};
-
+use crate::neural::{Attribute, LayerSpec};
 use crate::onnx::layer_table::attributes_of;
 use crate::onnx::message::Node;
 use crate::onnx::operator::unsupported;
@@ -28,8 +26,8 @@ fn activations(operator: &str) -> &'static [&'static str] {
     }
 }
 
-/// Builds the node for `tract`, with inputs and outputs named by position.
-pub(super) fn message(node: &Node<'_>) -> OperatorResult<NodeProto> {
+/// Describes the layer for `tract`, with inputs and outputs named by position.
+pub(super) fn spec(node: &Node<'_>, version: i64) -> OperatorResult<LayerSpec> {
     let outputs_max = match node.operator {
         "LSTM" => 3,
         "GRU" | "RNN" => 2,
@@ -57,14 +55,14 @@ pub(super) fn message(node: &Node<'_>) -> OperatorResult<NodeProto> {
         names.iter().enumerate().map(name).collect()
     };
     let attributes = allowed.iter().filter(|name| node.has(name));
-    Ok(NodeProto {
-        op_type: node.operator.to_owned(),
-        input: named("input", &node.inputs),
-        output: named("output", &node.outputs),
-        attribute: attributes
-            .map(|name| attribute(node, name))
+    Ok(LayerSpec {
+        operator: node.operator.to_owned(),
+        version,
+        inputs: named("input", &node.inputs),
+        outputs: named("output", &node.outputs),
+        attributes: attributes
+            .map(|name| Ok((*name, attribute(node, name)?)))
             .collect::<OperatorResult<_>>()?,
-        ..NodeProto::default()
     })
 }
 
@@ -87,30 +85,22 @@ fn check_padding(node: &Node<'_>) -> OperatorResult<()> {
     unsupported(format!("{} with auto_pad and {conflict}", node.operator))
 }
 
-fn attribute(node: &Node<'_>, name: &str) -> OperatorResult<AttributeProto> {
-    let mut proto = AttributeProto {
-        name: name.to_owned(),
-        ..AttributeProto::default()
-    };
+fn attribute(node: &Node<'_>, name: &str) -> OperatorResult<Attribute> {
     let reject = |value: String| unsupported(format!("{} with the {name} {value}", node.operator));
     match name {
         "kernel_shape" | "strides" | "pads" | "dilations" | "output_padding" => {
-            proto.set_type(AttributeType::Ints);
-            proto.ints = node.ints(name)?;
+            let sizes = node.ints(name)?;
             let min = i64::from(!matches!(name, "pads" | "output_padding"));
             let fits = |size: &i64| (min..=SIZE_MAX).contains(size);
-            if proto.ints.len() > 2 * RANK_MAX || !proto.ints.iter().all(fits) {
+            if sizes.len() > 2 * RANK_MAX || !sizes.iter().all(fits) {
                 return wrong(format!(
                     "its {name} must be a short list of sizes from {min} to {SIZE_MAX}"
                 ));
             }
+            Ok(Attribute::Ints(sizes))
         }
-        "epsilon" => {
-            proto.set_type(AttributeType::Float);
-            proto.f = node.float(name)?.unwrap_or_default();
-        }
+        "epsilon" => Ok(Attribute::Float(node.float(name)?.unwrap_or_default())),
         "activations" => {
-            proto.set_type(AttributeType::Strings);
             let (found, defaults) = (node.strings(name)?, activations(node.operator));
             if let Some((other, _)) = found
                 .iter()
@@ -119,9 +109,9 @@ fn attribute(node: &Node<'_>, name: &str) -> OperatorResult<AttributeProto> {
             {
                 return unsupported(format!("{} with the activation {other}", node.operator));
             }
+            Ok(Attribute::DefaultActivations)
         }
         "direction" | "auto_pad" | "mode" | "approximate" | "equation" => {
-            proto.set_type(AttributeType::String);
             let text = node.text(name)?.unwrap_or_default();
             if text.len() > TEXT_MAX {
                 return wrong(format!("its {name} has more than {TEXT_MAX} bytes"));
@@ -129,11 +119,10 @@ fn attribute(node: &Node<'_>, name: &str) -> OperatorResult<AttributeProto> {
             if name == "direction" && !matches!(text, "forward" | "bidirectional") {
                 return reject(format!("{text:?}"));
             }
-            proto.s = text.into();
+            Ok(Attribute::Text(text.to_owned()))
         }
         _ => {
-            proto.set_type(AttributeType::Int);
-            proto.i = node.int(name)?.unwrap_or_default();
+            let value = node.int(name)?.unwrap_or_default();
             let allowed = match name {
                 "input_forget" | "storage_order" => 0..=0,
                 "stash_type" => 1..=1,
@@ -141,10 +130,10 @@ fn attribute(node: &Node<'_>, name: &str) -> OperatorResult<AttributeProto> {
                 "axis" => -(RANK_MAX as i64)..=RANK_MAX as i64,
                 _ => 0..=1,
             };
-            if !allowed.contains(&proto.i) {
-                return reject(proto.i.to_string());
+            if !allowed.contains(&value) {
+                return reject(value.to_string());
             }
+            Ok(Attribute::Int(value))
         }
     }
-    Ok(proto)
 }

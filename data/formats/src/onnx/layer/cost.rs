@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tract_onnx::pb::{AttributeProto, NodeProto};
-
+use crate::neural::{Attribute, LayerSpec};
 use crate::onnx::operator::{Inputs, unsupported};
 use crate::onnx::tensor::{Meter, OperatorResult, Tensor};
 
@@ -14,7 +13,7 @@ const RECURRENT_STEP_WORK: usize = 1 << 15;
 
 /// Charges the meter for the outputs, the work and temporary buffers.
 pub(super) fn charge(
-    node: &NodeProto,
+    layer: &LayerSpec,
     inputs: &Inputs<'_>,
     outputs: &[Vec<usize>],
     meter: &Meter,
@@ -24,27 +23,30 @@ pub(super) fn charge(
         output_elements += meter.reserve(shape)?;
     }
     let data = inputs.get(0)?;
-    match node.op_type.as_str() {
+    match layer.operator.as_str() {
         "Conv" | "ConvTranspose" => {
             // The weights have a first dimension for the channels of the outputs, or of the inputs if they are transposed.
             let weights = inputs.get(1)?;
             let channels = size(weights, 0);
-            let elements = if node.op_type == "Conv" {
+            let elements = if layer.operator == "Conv" {
                 output_elements
             } else {
                 data.values.len()
             };
             let steps = elements.saturating_mul(weights.values.len() / channels);
-            let groups = attribute(node, "group").map_or(1, |groups| groups.i as usize);
+            let groups = match attribute(layer, "group") {
+                Some(Attribute::Int(groups)) => *groups as usize,
+                _ => 1,
+            };
             // Every window is laid out as a row of a matrix.
             meter.reserve(&[steps / channels, groups])?;
             meter.work(steps)
         }
         "MaxPool" | "AveragePool" => {
-            let window = attribute(node, "kernel_shape")
-                .into_iter()
-                .flat_map(|window| &window.ints);
-            let window = product(window.map(|size| *size as usize));
+            let window = match attribute(layer, "kernel_shape") {
+                Some(Attribute::Ints(sizes)) => product(sizes.iter().map(|size| *size as usize)),
+                _ => 1,
+            };
             meter.reserve(&[window])?;
             meter.work(output_elements.saturating_mul(window))
         }
@@ -57,15 +59,17 @@ pub(super) fn charge(
                 length.saturating_mul(batch.saturating_mul(weights).saturating_add(RECURRENT_STEP_WORK)),
             )
         }
-        "Einsum" => meter.work(summands(node, inputs)?),
+        "Einsum" => meter.work(summands(layer, inputs)?),
         _ => Ok(()),
     }
 }
 
 /// The products that `Einsum` adds up: one for each choice of its indices.
-fn summands(node: &NodeProto, inputs: &Inputs<'_>) -> OperatorResult<usize> {
-    let equation = attribute(node, "equation").map(|equation| String::from_utf8_lossy(&equation.s));
-    let equation = equation.unwrap_or_default().replace(' ', "");
+fn summands(layer: &LayerSpec, inputs: &Inputs<'_>) -> OperatorResult<usize> {
+    let equation = match attribute(layer, "equation") {
+        Some(Attribute::Text(equation)) => equation.replace(' ', ""),
+        _ => String::new(),
+    };
     let terms: Vec<&str> = equation
         .split("->")
         .next()
@@ -89,8 +93,9 @@ fn summands(node: &NodeProto, inputs: &Inputs<'_>) -> OperatorResult<usize> {
     Ok(product(sizes.into_values()))
 }
 
-fn attribute<'a>(node: &'a NodeProto, name: &str) -> Option<&'a AttributeProto> {
-    node.attribute.iter().find(|attribute| attribute.name == name)
+fn attribute<'a>(layer: &'a LayerSpec, name: &str) -> Option<&'a Attribute> {
+    let found = layer.attributes.iter().find(|(found, _)| *found == name);
+    found.map(|(_, value)| value)
 }
 
 /// The size of a dimension, and at least 1.

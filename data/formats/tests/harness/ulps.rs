@@ -41,7 +41,7 @@ pub(crate) fn identical(actual: &[f64], expected: &[f64]) -> bool {
     actual.len() == expected.len() && actual.iter().zip(expected).all(equal)
 }
 
-fn ulp_distance(one: f64, other: f64) -> u64 {
+pub(crate) fn ulp_distance(one: f64, other: f64) -> u64 {
     let ordinal = |value: f64| {
         let bits = i64::from((value as f32).abs().to_bits());
         if value < 0.0 { -bits } else { bits }
@@ -51,16 +51,4 @@ fn ulp_distance(one: f64, other: f64) -> u64 {
         (false, false) => ordinal(one).abs_diff(ordinal(other)),
         _ => u64::MAX,
     }
-}
-
-#[test]
-fn adjacent_floats_are_one_ulp_apart_and_nan_is_far_from_all() {
-    assert_eq!(ulp_distance(1.0, f64::from(1.0_f32.next_up())), 1);
-    assert_eq!(
-        ulp_distance(f64::from(f32::from_bits(1)), f64::from(-f32::from_bits(1))),
-        2
-    );
-    assert_eq!(ulp_distance(0.0, -0.0), 0);
-    assert_eq!(ulp_distance(f64::NAN, f64::NAN), 0);
-    assert_eq!(ulp_distance(f64::NAN, 1.0), u64::MAX);
 }

@@ -1,6 +1,6 @@
 //! A document tree for structure-aware mutation.
 
-use crate::hostile::random::Random;
+use crate::harness::random::Random;
 
 /// Maximum nesting added by one mutation.
 const NESTED_MAX: usize = 100;

@@ -1,7 +1,7 @@
 //! Layers that `tract` would compute incorrectly or at unbounded cost.
 
-use crate::onnx_rejections::assert_rejected;
-use crate::onnx_rejections::message::{AttributeProto, TensorProto, file, floats, ints, node};
+use crate::harness::budget::assert_rejected;
+use crate::harness::onnx_message::{AttributeProto, TensorProto, file, floats, ints, node};
 
 fn named(name: &str) -> AttributeProto {
     AttributeProto {
@@ -46,6 +46,7 @@ fn recurrent(steps: i64, attributes: Vec<AttributeProto>) -> Vec<u8> {
 
 #[test]
 fn attributes_that_tract_ignores_are_rejected_by_name() {
+    covey_neural::register();
     let backwards = AttributeProto {
         s: Some("reverse".to_owned()),
         ..named("direction")
@@ -70,6 +71,7 @@ fn attributes_that_tract_ignores_are_rejected_by_name() {
 
 #[test]
 fn expensive_layers_are_rejected_before_they_run() {
+    covey_neural::register();
     assert_rejected(&recurrent(100_000, Vec::new()), &["RNN", "too long"]);
     let repeats = vec![ints("repeats", vec![60_000, 60_000])];
     assert_rejected(
@@ -90,6 +92,7 @@ fn expensive_layers_are_rejected_before_they_run() {
 
 #[test]
 fn kernels_that_do_not_fit_their_input_are_rejected() {
+    covey_neural::register();
     let pool = |attributes| layer("MaxPool", &[1, 1, 8], Vec::new(), attributes);
     assert_rejected(
         &pool(vec![sizes("kernel_shape", &[2]), sizes("strides", &[0])]),

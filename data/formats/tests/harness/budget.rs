@@ -129,3 +129,9 @@ pub(crate) fn import_error(file: impl AsRef<[u8]>) -> String {
         Err(reason) => panic!("{reason}"),
     }
 }
+
+/// Asserts that a file is rejected with a message that contains all `parts`.
+pub(crate) fn assert_rejected(file: &[u8], parts: &[&str]) {
+    let error = import_error(file);
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+}

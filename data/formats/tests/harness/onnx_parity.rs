@@ -7,8 +7,8 @@ use covey_formats::{Format, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 use serde_json::Value;
 
-use crate::parity::ulps::MaxDifference;
-use crate::parity::{Comparison, files};
+use crate::harness::parity::{Comparison, files};
+use crate::harness::ulps::MaxDifference;
 
 fn number(value: &Value) -> f64 {
     let text = value.as_str().map(str::to_lowercase);
@@ -34,24 +34,12 @@ fn frame(fixture: &Value) -> Frame {
     Frame::new(columns.collect()).unwrap()
 }
 
-/// Compares the models in a directory that Covey's own operators compute.
-pub(crate) fn compare(directory: &Path) -> Vec<Comparison> {
-    let native = files(directory, ".onnx")
-        .into_iter()
-        .filter(|path| !has_layers(path));
-    native.map(|path| compare_model(&path)).collect()
-}
-
-/// Compares those with layers that `tract` computes.
-pub(crate) fn compare_layers(directory: &Path) -> Vec<Comparison> {
-    let layered = files(directory, ".onnx")
-        .into_iter()
-        .filter(|path| has_layers(path));
-    layered.map(|path| compare_model(&path)).collect()
-}
-
-fn has_layers(path: &Path) -> bool {
-    path.file_name().unwrap().to_string_lossy().starts_with("layers_")
+/// Compares the selected models in a directory.
+pub(crate) fn compare(directory: &Path, is_selected: fn(&Path) -> bool) -> Vec<Comparison> {
+    let mut paths = files(directory, ".onnx");
+    paths.retain(|path| is_selected(path));
+    assert!(!paths.is_empty(), "{} has no such model", directory.display());
+    paths.iter().map(|path| compare_model(path)).collect()
 }
 
 /// Whether numbers agree to `digits` digits, or decimal places if they are below 1.
@@ -91,19 +79,4 @@ fn compare_model(path: &Path) -> Comparison {
         passed: is_near.unwrap_or(predictions.ulps <= 1),
         predictions,
     }
-}
-
-#[test]
-fn recurrent_layer_propagates_nan() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/onnx/layers_lstm.onnx");
-    let model = ImportedModel::read(&fs::read(path).unwrap()).unwrap();
-    let column = |index: usize| {
-        let second = if index == 4 { f64::NAN } else { 0.5 };
-        Column::float(format!("x{index}"), vec![0.5, second, 0.5])
-    };
-    let frame = Frame::new((0..model.inputs.len()).map(column).collect()).unwrap();
-    let predictions = model.predict(&frame).unwrap();
-    let rows: Vec<&[f64]> = predictions.values.chunks(predictions.width).collect();
-    assert!(rows[1].iter().all(|prediction| prediction.is_nan()), "{rows:?}");
-    assert_eq!(rows[0], rows[2], "nothing is carried over from row to row");
 }

@@ -1,7 +1,7 @@
 //! Parses UBJSON and protobuf into mutable document trees.
 
-use crate::hostile::document::{Framing, Part};
-use crate::hostile::random::Random;
+use crate::harness::document::{Framing, Part};
+use crate::harness::random::Random;
 
 const OBJECT: Framing = Framing::Joined("{", "", "}");
 const ARRAY: Framing = Framing::Joined("[", "", "]");
