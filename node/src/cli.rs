@@ -7,6 +7,7 @@ mod init;
 #[cfg(feature = "bench")]
 mod kv_node;
 mod mirror;
+mod missing_feature;
 mod recover;
 mod restore;
 mod run_external;
@@ -87,7 +88,12 @@ enum NodeCommand {
 
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
-    let matches = help::group_subcommands(Cli::command()).try_get_matches();
+    let matches = help::group_subcommands(Cli::command())
+        .subcommands(missing_feature::placeholders())
+        .try_get_matches();
+    if let Some(failure) = matches.as_ref().ok().and_then(missing_feature::rejection) {
+        return report(&failure);
+    }
     let cli = match matches.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches)) {
         Ok(cli) => cli,
         Err(error) => {
@@ -98,11 +104,13 @@ pub fn main() -> ExitCode {
     };
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            print_notice(&failure.to_string());
-            failure.exit_code()
-        }
+        Err(failure) => report(&failure),
     }
+}
+
+fn report(failure: &CliError) -> ExitCode {
+    print_notice(&failure.to_string());
+    failure.exit_code()
 }
 
 fn run(cli: Cli) -> Result<(), CliError> {

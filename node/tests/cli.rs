@@ -304,3 +304,31 @@ fn a_boolean_environment_variable_accepts_common_truthy_values() {
     }
     assert_eq!(code(&start("perhaps")), 2);
 }
+
+#[test]
+fn an_optional_subcommand_is_available_or_says_how_to_get_it() {
+    let listed = parse_subcommands(&stdout(&covey(&["--help"])));
+    for (name, is_built) in [
+        ("bench", cfg!(feature = "bench")),
+        ("demo", cfg!(feature = "demo")),
+    ] {
+        assert_eq!(listed.contains(&name.to_owned()), is_built, "{name}");
+        if is_built {
+            assert_eq!(code(&covey(&[name, "--help"])), 0, "{name}");
+            continue;
+        }
+        let hint = format!("build with `make build` (Cargo feature `{name}`)");
+        for arguments in [
+            &[name][..],
+            &[name, "--help"],
+            &[name, "-h"],
+            &[name, "--keep"],
+            &["--output", "json", name, "predict", "--rows=5", "--help"],
+        ] {
+            let output = covey(arguments);
+            assert_eq!(code(&output), 2, "{output:?}");
+            assert!(stderr(&output).contains(&hint), "{output:?}");
+        }
+        assert!(stdout(&covey(&["help", name])).contains(&hint), "{name}");
+    }
+}

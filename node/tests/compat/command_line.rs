@@ -184,6 +184,18 @@ fn breaking_changes(released: &Record, covey: &Path) -> Vec<String> {
     lost
 }
 
+/// Whether the Cargo features of this build include a command. Shipped builds include all commands.
+fn is_built(command_path: &str) -> bool {
+    let optional = [
+        ("bench", cfg!(feature = "bench")),
+        ("demo", cfg!(feature = "demo")),
+    ];
+    let subcommand = command_path.split(' ').nth(1);
+    optional
+        .iter()
+        .all(|&(name, is_enabled)| is_enabled || subcommand != Some(name))
+}
+
 fn option_of(word: &str) -> &str {
     word.split('=').next().unwrap_or(word)
 }
@@ -207,8 +219,9 @@ fn parses(covey: &Path, command_path: &str, word: &str) -> bool {
 
 #[test]
 fn every_released_command_and_option_still_parses() {
-    for (commit, released) in record::all(COMMAND_LINE) {
+    for (commit, mut released) in record::all(COMMAND_LINE) {
         assert!(released.len() > 45, "only {} commands were read", released.len());
+        released.retain(|command_path, _| is_built(command_path));
         let lost = breaking_changes(&released, Path::new(env!("CARGO_BIN_EXE_covey")));
         assert!(lost.is_empty(), "since {commit}:\n{}", lost.join("\n"));
     }
