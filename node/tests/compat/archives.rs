@@ -1,4 +1,4 @@
-//! Opens a release's backup, its encrypted data directory and its expiring records with the built binary.
+//! Opens a release's backup, its encrypted data directory, its expiring records and its source state with the built binary.
 
 use std::path::{Path, PathBuf};
 
@@ -40,7 +40,7 @@ async fn the_backup_of_a_release_restores_with_a_suppression_list() {
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         assert!(report["new_entries"] == 1 && report["unmatched"] == 1, "{report}");
         node.start(None);
-        wait_for_deployments(&Terminal::new(&node), &[]).await;
+        wait_for_deployments(&release, &Terminal::new(&node), &[]).await;
     }
 }
 
@@ -65,7 +65,7 @@ async fn the_encrypted_incremental_backup_of_a_release_restores_completely() {
         );
         node.start(None);
         let terminal = Terminal::new(&node);
-        wait_for_deployments(&terminal, &[]).await;
+        wait_for_deployments(&release, &terminal, &[]).await;
         assert_recorded(&release, &terminal, QuerySet::Data);
     }
 }
@@ -83,7 +83,7 @@ async fn the_encrypted_directory_of_a_release_opens_with_its_tokens_and_masking(
             node.set_binary(&covey);
             node.start(None);
             let terminal = Terminal::with_binary(&covey, &node);
-            wait_for_deployments(&terminal, &["--token", &release.admin_token()]).await;
+            wait_for_deployments(&release, &terminal, &["--token", &release.admin_token()]).await;
             assert_recorded(&release, &terminal, QuerySet::Encrypted);
             assert!(node.stop().await, "{}", node.log());
         }
@@ -101,8 +101,23 @@ async fn the_expiring_records_of_a_release_are_kept_within_their_retention() {
         node.set_binary(&covey);
         node.start(None);
         let terminal = Terminal::with_binary(&covey, &node);
-        wait_for_deployments(&terminal, &[]).await;
+        wait_for_deployments(&release, &terminal, &[]).await;
         assert_recorded(&release, &terminal, QuerySet::Expiring);
+    }
+}
+
+#[cfg(feature = "lake")]
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn the_delta_source_of_a_release_resumes_and_catches_up() {
+    for release in release::with_file(QuerySet::Resumed.file()) {
+        let (root, lake) = (tempfile::tempdir().unwrap(), release.lake());
+        let mut node = Node::new(root.path(), 1).with(&["--allow-source", lake.path().to_str().unwrap()]);
+        release.data(node.dir());
+        node.start(None);
+        let terminal = Terminal::new(&node);
+        wait_for_deployments(&release, &terminal, &[]).await;
+        assert_recorded(&release, &terminal, QuerySet::Resumed);
     }
 }
 
@@ -113,13 +128,14 @@ fn assert_recorded(release: &Release, terminal: &Terminal, queries: QuerySet) {
 }
 
 /// Waits until every deployment has a ready replica.
-async fn wait_for_deployments(terminal: &Terminal, options: &[&str]) {
+async fn wait_for_deployments(release: &Release, terminal: &Terminal, options: &[&str]) {
     until("every deployment to be ready", || async {
         let output = terminal.run(&[&["deploy", "list"], options].concat());
         let listed: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).ok()?;
         (!listed.is_empty() && listed.iter().all(|deployment| deployment["ready"] == 1)).then_some(())
     })
     .await;
+    release.wait_for_projects(terminal, options).await;
 }
 
 /// Writes a script that runs the built binary with a wall clock that currently shows `time`.

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use covey_testkit::nodes::until;
 use jiff::Timestamp;
 
 use crate::compat::record;
@@ -33,6 +34,9 @@ pub(crate) enum QuerySet {
     Encrypted,
     /// The records that are deleted after a retention period.
     Expiring,
+    /// The rows of a view after its source has caught up with a Delta table.
+    #[cfg(feature = "lake")]
+    Resumed,
 }
 
 impl QuerySet {
@@ -42,6 +46,8 @@ impl QuerySet {
             Self::Data => "answers.txt",
             Self::Encrypted => "answers-encrypted.txt",
             Self::Expiring => "answers-expiring.txt",
+            #[cfg(feature = "lake")]
+            Self::Resumed => "answers-resumed.txt",
         }
     }
 
@@ -50,6 +56,8 @@ impl QuerySet {
             Self::Data => "data",
             Self::Encrypted => "encrypted",
             Self::Expiring => "expiring",
+            #[cfg(feature = "lake")]
+            Self::Resumed => "resumed",
         }
     }
 }
@@ -126,9 +134,23 @@ impl Release {
         self.extract("data.tar.zst", directory);
     }
 
+    /// Extracts the files of the sources to the absolute path in their stored definitions, which must not exist yet.
+    #[cfg(feature = "lake")]
+    pub(crate) fn lake(&self) -> tempfile::TempDir {
+        let table = PathBuf::from(self.word_after("definitions.yaml", "\nfrom: "));
+        let path = table.parent().unwrap();
+        let lake = tempfile::Builder::new()
+            .prefix(path.file_name().unwrap())
+            .rand_bytes(0)
+            .tempdir_in(path.parent().unwrap())
+            .unwrap_or_else(|error| panic!("{error}; remove the directory if no other test run uses it"));
+        self.extract("lake.tar.zst", lake.path());
+        lake
+    }
+
     /// Extracts the top-level directory of an archive to `directory`.
     pub(crate) fn extract(&self, archive: &str, directory: &Path) {
-        std::fs::create_dir(directory).unwrap();
+        std::fs::create_dir_all(directory).unwrap();
         let mut tar = Command::new("tar")
             .args(["--extract", "--strip-components=1", "--directory"])
             .arg(directory)
@@ -137,6 +159,22 @@ impl Release {
             .unwrap();
         zstd::stream::copy_decode(self.open(archive), tar.stdin.take().unwrap()).unwrap();
         assert!(tar.wait().unwrap().success());
+    }
+
+    /// If the release has projects, waits until every deployment in every project has a ready replica.
+    pub(crate) async fn wait_for_projects(&self, terminal: &Terminal, options: &[&str]) {
+        if !self.directory.join("projects.yaml").is_file() {
+            return;
+        }
+        until("the deployments of all projects to be ready", || async {
+            let output = terminal.run(&[&["deploy", "list", "--project", "*"], options].concat());
+            let listed: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).ok()?;
+            listed
+                .iter()
+                .all(|deployment| deployment["ready"].as_u64() > Some(0))
+                .then_some(())
+        })
+        .await;
     }
 
     /// The recorded responses.

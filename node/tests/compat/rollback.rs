@@ -86,6 +86,9 @@ impl RollbackFixture<'_> {
         })
         .await;
         fixture::wait_until_serving(&self.node).await;
+        self.release
+            .wait_for_projects(&Terminal::new(&self.node), &[])
+            .await;
     }
 
     async fn stop(&mut self) {

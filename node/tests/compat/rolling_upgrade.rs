@@ -1,9 +1,10 @@
 //! Rolling upgrade of three nodes from a release to the built binary, as in the upgrade guide, while clients write and request
-//! predictions. After finalization, the old release must be rejected.
+//! predictions. If finalization raises the cluster version, the old release must be rejected.
 
 use std::path::Path;
 use std::time::Instant;
 
+use covey_state::ClusterVersion;
 use covey_testkit::nodes::{Nodes, until};
 
 use crate::compat::fixture;
@@ -26,7 +27,9 @@ async fn a_rolling_upgrade_under_load_loses_no_rows_or_predictions() {
         let mut cluster = three_nodes(&release, &released).await;
         let terminal = Terminal::with_binary(&released, cluster.node(0));
         fixture::create(&terminal, cluster.node(0), NODES).await;
+        release.wait_for_projects(&terminal, &[]).await;
         let before = query_all(&release, &terminal);
+        let was_current = has_current_version(&terminal);
 
         let fleet = Fleet::new(&cluster, NODES);
         let load = Load::start(&fleet);
@@ -36,14 +39,11 @@ async fn a_rolling_upgrade_under_load_loses_no_rows_or_predictions() {
             load.assert_running();
             compare_replicas(&cluster, position).await;
             if position + 1 < NODES {
-                let early = Terminal::new(cluster.node(NODES - 1)).run(&["upgrade", "finalize"]);
-                assert!(
-                    !early.status.success(),
-                    "finalized through an old node: {early:?}"
-                );
+                finalize_early(&Terminal::new(cluster.node(NODES - 1)), was_current);
             }
         }
         let raised_to = finalize(&Terminal::new(cluster.node(0)));
+        assert_eq!(raised_to.is_none(), was_current, "{}", release.commit);
         compare_replicas(&cluster, NODES - 1).await;
         let summary = load.stop().await;
         println!(
@@ -60,6 +60,7 @@ async fn a_rolling_upgrade_under_load_loses_no_rows_or_predictions() {
             let node = cluster.node(position);
             summary.assert_stored_on(node).await;
             let terminal = Terminal::new(node);
+            release.wait_for_projects(&terminal, &[]).await;
             assert_compatible(&release.commit, &before, || query_all(&release, &terminal));
         }
         fixture::label_after_upgrade(&Terminal::new(cluster.node(0)));
@@ -149,6 +150,23 @@ async fn compare_replicas(cluster: &Nodes, replaced: usize) {
     assert!(
         compared >= expected,
         "{compared} of {groups} groups were compared"
+    );
+}
+
+/// Whether the cluster already has the build's cluster version. Release 0.1 cannot report its version.
+fn has_current_version(terminal: &Terminal) -> bool {
+    let output = terminal.run(&["upgrade", "status"]);
+    let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    status["cluster_version"] == ClusterVersion::CURRENT.get()
+}
+
+/// Finalizing through a node that still runs the release must fail, unless there is no version to raise.
+fn finalize_early(old_node: &Terminal, was_current: bool) {
+    let early = old_node.run(&["upgrade", "finalize"]);
+    assert_eq!(
+        early.status.success(),
+        was_current,
+        "finalizing through an old node: {early:?}"
     );
 }
 
