@@ -6,8 +6,8 @@
 set -euo pipefail
 umask 022
 
-if [ $# -ne 2 ]; then
-    echo "usage: $0 BINARY DIRECTORY" >&2
+if [ $# -lt 2 ]; then
+    echo "usage: $0 BINARY DIRECTORY [DPKG-SHLIBDEPS OPTIONS]" >&2
     exit 2
 fi
 program="$(realpath "$1")"
@@ -38,7 +38,7 @@ END
 
 # dpkg-shlibdeps must run in a package source tree.
 touch "$work/debian/control"
-libraries="$(cd "$work" && dpkg-shlibdeps -O "$root/usr/bin/covey" | sed 's/^shlibs:Depends=//')"
+libraries="$(cd "$work" && dpkg-shlibdeps "${@:3}" -O "$root/usr/bin/covey" | sed 's/^shlibs:Depends=//')"
 version="$("$program" --version | cut -d ' ' -f 2)"
 architecture="$(dpkg --print-architecture)"
 cat >"$root/DEBIAN/control" <<END

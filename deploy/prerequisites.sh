@@ -2,10 +2,14 @@
 # Checks that Covey can be built on this machine. As root, it installs what is missing; as any other user, it names the missing
 # packages and how to get Rust, and fails. If nothing is missing, it changes nothing.
 #
-# One option adds further prerequisites:
+# Options add further prerequisites:
+#   --rocksdb  a prebuilt RocksDB for development builds, if conda-forge is available
 #   --python   Python's venv module
 #   --nextest  cargo-nextest
-#   --jepsen   network and clock fault injection tools, venv, Chromium, Node.js, and Helm if micromamba can install it
+#   --jepsen   network and clock fault injection tools, venv and curl
+#   --browser  Chromium
+#   --node     Node.js
+#   --helm     Helm, if conda-forge is available
 #   --java     Java 17 or newer, for Spark
 #   --tansu    the Tansu broker, built with Cargo
 #   --bench    etcd, Redis, libfaketime and the other benchmark baselines
@@ -24,7 +28,9 @@ has() { command -v "$1" >/dev/null 2>&1; }
 
 say() { printf '%s\n' "$*" >&2; }
 
-against="${1:-}"
+options=" $* "
+
+wants() { [[ $options == *" $1 "* ]]; }
 
 any_file() { compgen -G "$1" >/dev/null; }
 
@@ -32,9 +38,9 @@ has_faketime() { any_file '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
 
 has_venv() { python3 -c 'import ensurepip, venv' >/dev/null 2>&1; }
 
-lacks_browser() { [ "$against" = --jepsen ] && ! { has chromium || has chromium-browser || has google-chrome; }; }
+lacks_browser() { wants --browser && ! { has chromium || has chromium-browser || has google-chrome; }; }
 
-lacks_node() { [ "$against" = --jepsen ] && ! { has node && has npm; }; }
+lacks_node() { wants --node && ! { has node && has npm; }; }
 
 # RocksDB's bindings are generated at build time, which loads libclang and reads the compiler's own headers.
 has_libclang() {
@@ -68,20 +74,20 @@ missing_packages() {
     has_libclang || echo libclang-dev
     has_openssl || echo libssl-dev
     has pkg-config || echo pkg-config
-    if [ "$against" = --python ]; then has_venv || echo python3-venv; fi
-    if [ "$against" = --java ]; then has_java || echo default-jre-headless; fi
-    if [ "$against" = --bench ]; then
+    if wants --python; then has_venv || echo python3-venv; fi
+    if wants --java; then has_java || echo default-jre-headless; fi
+    if wants --bench; then
         has etcd || echo etcd-server
         has redis-server || echo redis-server
         has zstd || echo zstd
         has_faketime || echo libfaketime
         has_venv || echo python3-venv
     fi
-    if [ "$against" = --jepsen ]; then
+    if wants --jepsen; then
         has_venv || echo python3-venv
         has curl || echo curl
     fi
-    if [ "$against" = --jepsen ] && [ "$(id -u)" -eq 0 ]; then
+    if wants --jepsen && [ "$(id -u)" -eq 0 ]; then
         has ip || echo iproute2
         has iptables || echo iptables
         has_faketime || echo libfaketime
@@ -128,15 +134,32 @@ install_rust() {
     rust_is_ready || stop_and_name_what_is_missing
 }
 
+# Installs the conda-forge package $2 in the prefix $1. Fails, leaving nothing behind, if there is no installer or no such package.
+install_from_conda() {
+    local installer
+    installer="$(command -v micromamba || command -v mamba || command -v conda)" || return 1
+    say "installing $2 in $1"
+    rm -rf "$1"
+    "$installer" create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "$2" </dev/null >&2 && return 0
+    rm -rf "$1"
+    return 1
+}
+
+# storage/rocksdb-sys/build.rs looks for the library in this prefix. A target directory that has the source build keeps using it.
+install_rocksdb() {
+    local root version
+    if [ "${COVEY_ROCKSDB:-}" = source ] || [ "$(uname)" != Linux ]; then return 0; fi
+    root="$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$here/target}/rocksdb")"
+    version="$(sed -n 's/^version = ".*+\(.*\)"$/\1/p' "$here/storage/rocksdb-sys/Cargo.toml")"
+    if [ -e "$root/prebuilt/lib/librocksdb.so.$version" ] || any_file "$root/*/librocksdb.a"; then return 0; fi
+    install_from_conda "$root/prebuilt" "rocksdb=$version=*_default" ||
+        say "RocksDB is compiled from source, which takes several minutes. A prebuilt one needs micromamba, mamba or conda, and conda-forge."
+}
+
 # Debian has no Helm package. The Makefile adds this prefix to the PATH.
 install_helm() {
     if has helm || [ -x "$helm_prefix/bin/helm" ]; then return 0; fi
-    if has micromamba; then
-        say "installing Helm in $helm_prefix"
-        micromamba create --quiet --yes --prefix "$helm_prefix" --override-channels --channel conda-forge kubernetes-helm=4 </dev/null >&2 &&
-            return 0
-    fi
-    say "The Helm chart tests are skipped without Helm."
+    install_from_conda "$helm_prefix" kubernetes-helm=4 || say "The Helm chart tests are skipped without Helm."
 }
 
 # Debian 12 has no nextest package. The Makefile adds this prefix to the PATH.
@@ -145,11 +168,8 @@ install_nextest() {
     wanted="$(sed -n 's/^nextest-version = "\(.*\)"$/\1/p' "$here/.config/nextest.toml")"
     found="$(PATH="$nextest_prefix/bin:$PATH" cargo nextest --version 2>/dev/null | sed -n '1s/^[^ ]* \([^ ]*\).*/\1/p' || true)"
     if at_least "${found:-0}" "$wanted"; then return 0; fi
-    say "installing cargo-nextest $wanted in $nextest_prefix"
-    if has micromamba; then
-        micromamba create --quiet --yes --prefix "$nextest_prefix" --override-channels --channel conda-forge "cargo-nextest=$wanted" </dev/null >&2 &&
-            return 0
-    fi
+    if install_from_conda "$nextest_prefix" "cargo-nextest=$wanted"; then return 0; fi
+    say "compiling cargo-nextest $wanted"
     # An unoptimized build compiles faster, and the runner mostly waits.
     cargo install --locked --debug --force --root "$nextest_prefix" "cargo-nextest@$wanted" </dev/null
 }
@@ -207,10 +227,11 @@ main() {
     fi
     if lacks_browser; then say "The web UI tests are skipped without Chromium. As root: apt-get install -y chromium"; fi
     if lacks_node; then say "The single sign-on tests are skipped without Node.js. As root: apt-get install -y nodejs npm"; fi
-    if [ "$against" = --jepsen ]; then install_helm; fi
-    if [ "$against" = --nextest ]; then install_nextest; fi
-    if [ "$against" = --tansu ]; then install_tansu; fi
-    if [ "$against" = --bench ]; then
+    if wants --rocksdb; then install_rocksdb; fi
+    if wants --helm; then install_helm; fi
+    if wants --nextest; then install_nextest; fi
+    if wants --tansu; then install_tansu; fi
+    if wants --bench; then
         install_peer mlserver
         install_peer feast
         install_peer mlflow

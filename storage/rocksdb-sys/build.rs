@@ -1,4 +1,7 @@
-//! Compiles RocksDB with one configuration for tests, packages and `cargo install`, and generates its bindings.
+//! Links RocksDB and generates its bindings.
+//!
+//! Development builds use a prebuilt shared library if one is installed. Release builds always compile the sources, because the prebuilt
+//! library needs its own C++ runtime and has no hardware CRC-32C.
 //!
 //! The sources come from the upstream `librocksdb-sys` package. Upstream compiles 340 files separately; compiling them in groups
 //! (a unity build) takes a quarter of the time. The library is always optimized, and all profiles share one copy.
@@ -49,27 +52,71 @@ fn main() -> Result<()> {
         other => return Err(format!("unsupported target OS {other:?}: use Linux or macOS").into()),
     };
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
-    let package = upstream_package()?;
-    let headers = package.join("rocksdb/include");
+    let root = library_root(&out_dir);
+    let headers = match prebuilt_prefix(&root)? {
+        Some(prefix) => link_prebuilt(&prefix),
+        None => link_compiled(&root, &[FLAGS, os_flags].concat())?,
+    };
     bindgen::Builder::default()
         .header(headers.join("rocksdb/c.h").to_string_lossy())
         .allowlist_item("rocksdb_.*")
         .generate_comments(false)
         .generate()?
         .write_to_file(out_dir.join("bindings.rs"))?;
-
-    let flags = [FLAGS, os_flags].concat();
-    let cache = cache_directory(&out_dir, &package, &flags)?;
-    let lock = File::create(cache.join("lock"))?;
-    lock.lock()?;
-    if !cache.join("librocksdb.a").exists() {
-        compile(&package, &flags, &cache)?;
-    }
-    println!("cargo::rustc-link-search=native={}", cache.display());
-    println!("cargo::rustc-link-lib=static=rocksdb");
     println!("cargo::rustc-link-lib=dylib={cpp_library}");
     println!("cargo::metadata=include={}", headers.display());
     Ok(())
+}
+
+/// Returns `target/rocksdb`, which all profiles share.
+fn library_root(out_dir: &Path) -> PathBuf {
+    let build = out_dir.ancestors().find(|path| path.ends_with("build"));
+    let target = build.and_then(|path| path.ancestors().nth(2)).unwrap_or(out_dir);
+    target.join("rocksdb")
+}
+
+/// Returns the prefix in which `deploy/prerequisites.sh` installed this version, if this build may use it.
+fn prebuilt_prefix(root: &Path) -> Result<Option<PathBuf>> {
+    println!("cargo::rerun-if-env-changed=COVEY_ROCKSDB");
+    println!("cargo::rerun-if-env-changed=RUSTC_WRAPPER");
+    match env::var("COVEY_ROCKSDB").unwrap_or_default().as_str() {
+        "" => {}
+        "source" => return Ok(None),
+        other => return Err(format!("COVEY_ROCKSDB is {other:?}: set it to \"source\" or unset it").into()),
+    }
+    let (_, version) = env!("CARGO_PKG_VERSION")
+        .split_once('+')
+        .ok_or("the package version does not name a RocksDB version")?;
+    let prefix = root.join("prebuilt");
+    let library = prefix.join(format!("lib/librocksdb.so.{version}"));
+    // A build script cannot set the run-time search path of its dependents, so the workspace's compiler wrapper does.
+    let has_wrapper = env::var("RUSTC_WRAPPER").is_ok_and(|path| path.ends_with(".cargo/rustc.sh"));
+    if env::var("PROFILE")? != "debug" || !has_wrapper || !library.exists() {
+        return Ok(None);
+    }
+    println!("cargo::rerun-if-changed={}", library.display());
+    Ok(Some(prefix))
+}
+
+/// Links the shared library in `prefix`, and returns its include directory.
+fn link_prebuilt(prefix: &Path) -> PathBuf {
+    println!("cargo::rustc-link-search=native={}/lib", prefix.display());
+    println!("cargo::rustc-link-lib=dylib=rocksdb");
+    prefix.join("include")
+}
+
+/// Links the static library, which is compiled unless it is cached, and returns its include directory.
+fn link_compiled(root: &Path, flags: &[&str]) -> Result<PathBuf> {
+    let package = upstream_package()?;
+    let cache = cache_directory(root, &package, flags)?;
+    let lock = File::create(cache.join("lock"))?;
+    lock.lock()?;
+    if !cache.join("librocksdb.a").exists() {
+        compile(&package, flags, &cache)?;
+    }
+    println!("cargo::rustc-link-search=native={}", cache.display());
+    println!("cargo::rustc-link-lib=static=rocksdb");
+    Ok(package.join("rocksdb/include"))
 }
 
 /// Has Cargo fetch and verify the upstream package. It cannot be a dependency, because this package replaces it.
@@ -93,16 +140,14 @@ fn upstream_package() -> Result<PathBuf> {
 }
 
 /// Creates `target/rocksdb/HASH`, where the hash covers the sources, the compiler and its flags.
-fn cache_directory(out_dir: &Path, package: &Path, flags: &[&str]) -> Result<PathBuf> {
+fn cache_directory(root: &Path, package: &Path, flags: &[&str]) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     (package.file_name(), flags, include_str!("src/crc32c.cc")).hash(&mut hasher);
     for name in ["TARGET", "CXX", "CXXFLAGS"] {
         println!("cargo::rerun-if-env-changed={name}");
         env::var_os(name).hash(&mut hasher);
     }
-    let build = out_dir.ancestors().find(|path| path.ends_with("build"));
-    let target = build.and_then(|path| path.ancestors().nth(2)).unwrap_or(out_dir);
-    let directory = target.join(format!("rocksdb/{:016x}", hasher.finish()));
+    let directory = root.join(format!("{:016x}", hasher.finish()));
     fs::create_dir_all(&directory)?;
     Ok(directory)
 }

@@ -160,7 +160,8 @@ impl Drop for Partition {
         self.consumer.enqueue(move |shared| {
             let list = shared.list(&[(number, 0)]);
             if let Err(error) = list.and_then(|list| shared.client.incremental_unassign(&list)) {
-                tracing::warn!(topic = shared.topic, partition = number, %error, "cannot unassign the partition");
+                // Log filters select this message by its released target.
+                tracing::warn!(target: "covey_sources::kafka::partition", topic = shared.topic, partition = number, %error, "cannot unassign the partition");
             }
             drop(queue);
         });

@@ -23,8 +23,10 @@ const OPTIONAL: [&str; 4] = ["librocksdb-sys", "testkit", "tidy", WORKSPACE_HACK
 
 /// Libraries that only these crates may depend on, so that replacing one changes a single place.
 /// A name that ends in `/` stands for every crate in that directory.
-const CONFINED: [(&str, &[&str]); 9] = [
-    ("tract-onnx", &["formats"]),
+const CONFINED: [(&str, &[&str]); 11] = [
+    ("tract-onnx", &["neural"]),
+    ("rdkafka", &["kafka"]),
+    ("delta_kernel", &["lake"]),
     ("openraft", &["cluster"]),
     ("rocksdb", &["storage"]),
     ("ractor", &["node/"]),
@@ -40,8 +42,8 @@ const CONFINED: [(&str, &[&str]); 9] = [
     (
         "tokio",
         &[
-            "storage", "sources", "tls", "oidc", "cluster", "client", "cli/", "node/", "sim", "jepsen",
-            "backup", "bench", "testkit",
+            "storage", "sources", "kafka", "lake", "tls", "oidc", "cluster", "client", "cli/", "node/",
+            "sim", "jepsen", "backup", "bench", "testkit",
         ],
     ),
 ];

@@ -35,7 +35,7 @@ pub(crate) struct Dependency {
 }
 
 impl Metadata {
-    /// Runs `cargo metadata` offline. All crates are available locally, because they were needed to build this test.
+    /// Runs `cargo metadata`, which downloads the crates that the core build does not need.
     pub(crate) fn read(root: &Path) -> Self {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
@@ -44,7 +44,7 @@ impl Metadata {
                 "metadata",
                 "--format-version",
                 "1",
-                "--offline",
+                "--locked",
                 "--filter-platform",
                 &host,
             ])
