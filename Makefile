@@ -6,8 +6,19 @@ RELEASE := $(TARGET_DIR)/release/covey
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey
 export PATH := $(CACHE)/nextest/bin:$(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH):$(CACHE)/helm/bin
 
-WORKSPACE := --workspace --locked
-FORMATS_TEST := cargo test --locked --package covey-formats --test integration
+# Python environments are installed without bytecode, and cache it for the modules that they import.
+unexport PYTHONDONTWRITEBYTECODE
+
+# The two development builds. The full one adds the leaf crates, and reuses every library of the core one.
+WORKSPACE := --locked --workspace --no-default-features
+LEAVES := covey-bench covey-kafka covey-lake covey-neural
+MINIMAL_BUILD := $(WORKSPACE) $(addprefix --exclude ,$(LEAVES))
+export CORE_BUILD := $(MINIMAL_BUILD) --features covey/demo
+export FULL_BUILD := $(WORKSPACE) --features covey/full
+
+SUITE := python3 -B -m tools.suite
+AREAS := $(shell sed -n 's/^\[areas\.\(.*\)\]$$/\1/p' .config/test-tiers.toml)
+FORMATS_TEST := cargo test --locked --package covey-formats --package covey-neural --test integration
 
 # The number of simulation runs of `make sim`, and the first seed.
 SEEDS ?= 1000
@@ -16,49 +27,66 @@ FIRST ?= 1
 .PHONY: help
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(MAKEFILE_LIST) | expand -t 24
+	@printf '  make test-AREA\trun all tests of one area on the full build: $(AREAS)\n' | expand -t 24
 
 .PHONY: demo
-demo: release ## build Covey and run the flights example on a local three-node cluster
+demo: server ## build Covey and replay a sample of the flights example on a local three-node cluster
+	@$(COVEY) demo --sample
+
+.PHONY: demo-full
+demo-full: release ## replay the whole flights example on the release build
 	@$(RELEASE) demo
 
-# The test tools and the Python environment are installed while Cargo compiles.
 .PHONY: test
-test: nextest ## run unit, cluster, compatibility and Python tests, and a short fault injection run
-	@$(MAKE) --no-print-directory python-environment & \
-		cargo test $(WORKSPACE) --tests --no-run; built=$$?; wait $$! && exit $$built
-	@status=0; \
-		cargo test $(WORKSPACE) --doc --no-fail-fast || status=1; \
-		COVEY_PARITY_PYTHON=$(PYTHON)/environment/bin/python deploy/test.sh $(WORKSPACE) || status=1; \
-		$(MAKE) --no-print-directory python-check || status=1; \
-		exit $$status
+test: test-tools ## run the fast tests and the main path of every capability, on the build of `make demo`
+	@$(SUITE) run quick
+
+.PHONY: test-all
+test-all: test-tools ## run the tests of every area on the full build
+	@$(SUITE) run all
+
+.PHONY: $(addprefix test-,$(AREAS))
+$(addprefix test-,$(AREAS)): test-%: test-tools
+	@$(SUITE) run $*
+
+.PHONY: test-durations
+test-durations: ## record the durations of the last `make test-all`, which select the tests of `make test`
+	@$(SUITE) record
 
 .PHONY: test-unit
-test-unit: nextest ## run only the unit tests, which need no network or Python
-	@cargo nextest run $(WORKSPACE) --lib --bins
+test-unit: nextest ## run only the unit tests of the core build, which need no Python
+	@cargo nextest run $(CORE_BUILD) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Spark and text tests, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal cluster-test sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test text-test jepsen-splits jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Spark, text and vector tests, fuzzing, lifecycle, table and large training set tests and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test spark-test text-test native-test jepsen-splits jepsen-long
 
+.PHONY: native-test
+native-test: release python-environment ## test vector search and storage with the release build's NumKong and RocksDB
+	@$(MAKE) --no-print-directory pytest COVEY=$(RELEASE) PYTEST_OPTIONS="tests/test_vector*.py tests/test_neighbors.py tests/test_backups.py"
+
+# `make check` checks the same code, but with the features that the rest of the workspace enables in third-party libraries.
 .PHONY: check-minimal
-check-minimal: prerequisites ## check that the server compiles without its optional features
+check-minimal: prerequisites ## check the server alone without its optional features, as `cargo install` resolves it
 	@cargo check --locked --package covey --no-default-features
 
 # The environment that `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses Clippy's output instead of checking every crate again.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 
 .PHONY: check
-check: prerequisites ## check formatting, lints, docs, licenses and deployment files
+check: prerequisites python-lint ## check formatting, lints, types, docs, test tiers, licenses and deployment files
 	@cargo fmt --all --check
-	@cargo clippy $(WORKSPACE) --all-targets -- -D warnings
-	@$(AS_CLIPPY) RUSTDOCFLAGS="-D warnings" cargo doc $(WORKSPACE) --no-deps
+	@$(SUITE) check
+	@cargo clippy $(FULL_BUILD) --all-targets -- -D warnings
+	@cargo clippy $(MINIMAL_BUILD) -- -D warnings
+	@$(AS_CLIPPY) RUSTDOCFLAGS="-D warnings" cargo doc $(FULL_BUILD) --no-deps
 	@cargo test --locked --package covey-tidy
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; fi
-	@for script in .ci/run deploy/*.sh; do bash -n "$$script" || exit 1; done
+	@for script in .ci/run .cargo/*.sh deploy/*.sh; do bash -n "$$script" || exit 1; done
 
 .PHONY: fix
 fix: prerequisites ## format the code and apply Clippy's automatic fixes
-	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	@cargo clippy $(FULL_BUILD) --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all
 
 .PHONY: reference
@@ -112,7 +140,7 @@ jepsen-splits: build ## split one group into 16 under load; fails on any client 
 .PHONY: jepsen-bugs
 jepsen-bugs: prerequisites ## inject known bugs into real nodes and report the time to detect each
 	@deploy/prerequisites.sh --jepsen
-	@cargo build $(WORKSPACE) --features covey/planted-bugs
+	@cargo build $(CORE_BUILD) --features covey/planted-bugs
 	@$(JEPSEN) bugs --seconds 40 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT)
 
 .PHONY: sim
@@ -121,7 +149,7 @@ sim: build ## run SEEDS deterministic simulations from seed FIRST and check all 
 
 .PHONY: sim-bugs
 sim-bugs: prerequisites ## inject known bugs into the simulation and report the seeds needed to detect each
-	@cargo build $(WORKSPACE) --bin covey-sim --features covey-sim/planted-bugs
+	@cargo build $(CORE_BUILD) --bin covey-sim --features covey-sim/planted-bugs
 	@$(TARGET_DIR)/debug/covey-sim bugs --seeds $(SEEDS)
 
 # Python and its libraries are cached, in the versions of data/formats/tests/parity/requirements.txt; models are retrained on every run.
@@ -144,14 +172,23 @@ PYTHON = $(abspath $(TARGET_DIR))/python
 PYTHON_WANTED = python/tests/requirements.txt
 PIP = $(PYTHON)/environment/bin/python -m pip --quiet --disable-pip-version-check
 
-.PHONY: wheel
-wheel: release ## build the Python package with the server inside, for this platform, in python/dist
+# Builds a wheel with the binary $(1) in the directory $(2).
+define build_wheel
 	@deploy/prerequisites.sh --python
 	@test -e $(PYTHON)/environment || python3 -m venv $(PYTHON)/environment
-	@strip -o $(PYTHON)/covey $(RELEASE)
-	@rm -rf python/dist
-	@COVEY_BINARY=$(PYTHON)/covey $(PIP) wheel --no-deps --wheel-dir python/dist ./python
-	@ls python/dist/*.whl
+	@strip -o $(PYTHON)/covey $(1)
+	@rm -rf $(2)
+	@COVEY_BINARY=$(PYTHON)/covey $(PIP) wheel --no-deps --wheel-dir $(2) ./python
+	@ls $(2)/*.whl
+endef
+
+.PHONY: wheel
+wheel: release ## build the Python package with the server inside, for this platform, in python/dist
+	$(call build_wheel,$(RELEASE),python/dist)
+
+.PHONY: wheel-dev
+wheel-dev: server ## build the Python package with the server of `make demo`, for this machine only, in python/dist
+	$(call build_wheel,$(COVEY),python/dist)
 
 .PHONY: python-bench
 python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files, and backfills
@@ -164,40 +201,47 @@ python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Pa
 
 .PHONY: python-test
 python-test: build ## test the Python package with a real node
+	@deploy/prerequisites.sh --jepsen --browser --node --helm
 	@$(MAKE) --no-print-directory python-check
 
 .PHONY: python-environment
 python-environment:
-	@deploy/prerequisites.sh --jepsen
+	@deploy/prerequisites.sh --python
 	@cmp -s $(PYTHON_WANTED) $(PYTHON)/installed.txt || { \
 		python3 -m venv --clear $(PYTHON)/environment && \
-		$(PIP) install -r $(PYTHON_WANTED) && \
+		$(PIP) install --no-compile -r $(PYTHON_WANTED) && \
 		cp $(PYTHON_WANTED) $(PYTHON)/installed.txt; }
 
 # Uses the most recently built binary.
 .PHONY: python-install
 python-install: python-environment
-	@strip -o $(PYTHON)/covey $(COVEY)
-	@rm -rf $(PYTHON)/wheel
-	@COVEY_BINARY=$(PYTHON)/covey $(PIP) wheel --no-deps --wheel-dir $(PYTHON)/wheel ./python
+	$(call build_wheel,$(COVEY),$(PYTHON)/wheel)
 	@$(PIP) install --force-reinstall --no-deps $(PYTHON)/wheel/*.whl
 	@$(PIP) install $(PYTHON)/wheel/*.whl
 
 # The tests of a file share fixtures, so each file runs in one worker.
 PYTEST_WORKERS = --numprocesses auto --maxprocesses 4 --dist loadfile --no-loadscope-reorder
 
+.PHONY: pytest
+pytest: python-install
+	@cd python && OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m pytest $(PYTEST_WORKERS) $(PYTEST_OPTIONS)
+
+# Building the client generates the wire code that mypy reads. The examples are checked one by one, because their modules have the same name.
+.PHONY: python-lint
+python-lint: python-environment
+	@$(PIP) wheel --no-deps --wheel-dir $(PYTHON)/client ./python
+	@cd python && for tool in "ruff check" "ruff format --check"; do \
+		$(PYTHON)/environment/bin/python -m $$tool --quiet . ../tools/suite && \
+		$(PYTHON)/environment/bin/python -m $$tool --quiet --config pyproject.toml ../examples/*/run.py || exit 1; done
+	@cd python && for script in "" ../examples/*/run.py; do $(PYTHON)/environment/bin/python -m mypy $$script || exit 1; done
+
 .PHONY: python-check
-python-check: python-install
-	@cd python && for script in ../examples/*/run.py; do for tool in "ruff check" "ruff format --check"; do \
-		$(PYTHON)/environment/bin/python -m $$tool --quiet --config pyproject.toml $$script || exit 1; done; \
-		$(PYTHON)/environment/bin/python -m mypy --no-error-summary $$script || exit 1; done
-	@cd python && for tool in "ruff check" "ruff format --check" mypy "pytest $(PYTEST_WORKERS)"; do \
-		OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m $$tool || exit 1; done
+python-check: python-lint pytest
 
 .PHONY: cluster-test
 cluster-test: build python-environment ## run the slow Python tests of outages, shard splits and scheduled backups
-	@$(MAKE) --no-print-directory python-install
-	@cd python && OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m pytest $(PYTEST_WORKERS) -m long
+	@deploy/prerequisites.sh --jepsen --browser
+	@$(MAKE) --no-print-directory pytest PYTEST_OPTIONS="-m long"
 
 SEQUENCES ?= 500
 
@@ -281,7 +325,7 @@ SECONDS ?= 60
 
 .PHONY: fuzz
 fuzz: prerequisites ## fuzz the model readers for SECONDS=60 per format
-	@COVEY_FUZZ_SECONDS=$(SECONDS) $(FORMATS_TEST) hostile::fuzz:: -- --nocapture --test-threads=1
+	@COVEY_FUZZ_SECONDS=$(SECONDS) $(FORMATS_TEST) hostile::fuzz -- --nocapture --test-threads=1
 
 .PHONY: deb
 deb: release ## build the Debian package in the target directory
@@ -300,18 +344,27 @@ dist: wheel ## build the wheel, the Debian package and a tarball from one compil
 containers: ## build the image and test a three-node cluster; needs Docker or Podman
 	@deploy/try-containers.sh
 
+.PHONY: server
+server: prerequisites ## build covey with its core features, as `make demo` does
+	@cargo build $(CORE_BUILD) --bin covey
+
 .PHONY: build
-build: prerequisites ## build covey, covey-jepsen and covey-sim
-	@cargo build $(WORKSPACE)
+build: prerequisites ## build covey with Kafka, table formats, neural networks and benchmarks, and covey-jepsen and covey-sim
+	@cargo build $(FULL_BUILD)
 
 .PHONY: release
-release: prerequisites ## build the optimized covey binary that the demo, benchmarks and packages use
+release: ## build the optimized covey binary with every feature, which benchmarks and packages use
+	@deploy/prerequisites.sh
 	@cargo build --release --locked --package covey
 
 .PHONY: prerequisites
 prerequisites: ## install build dependencies (as root), or list the missing ones
-	@deploy/prerequisites.sh
+	@deploy/prerequisites.sh --rocksdb
 
 .PHONY: nextest
 nextest:
-	@deploy/prerequisites.sh --nextest
+	@deploy/prerequisites.sh --rocksdb --nextest
+
+.PHONY: test-tools
+test-tools:
+	@deploy/prerequisites.sh --rocksdb --nextest --jepsen

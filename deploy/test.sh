@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs `cargo nextest` with the given Cargo options, including every test whose prerequisite this machine has.
+# Usage: test.sh FILTERSET [CARGO OPTIONS]
+# Runs the tests of a nextest filterset, including every one whose prerequisite this machine has.
 #
 # The test harness cannot skip a test at run time. Such a test is therefore marked `#[ignore = "needs NAME"]` and fails if it runs
 # without its prerequisite. This script runs it if `has_NAME` succeeds, and otherwise reports it as skipped.
@@ -31,8 +32,11 @@ ignored_tests() {
         reason && match($0, /fn [a-z0-9_]+\(/) { print substr($0, RSTART + 3, RLENGTH - 4), reason; reason = "" }' {} + | sort
 }
 
-filter="all()" report=""
+filter="($1)" report=""
+shift
+selected="$(cargo nextest list --cargo-quiet --run-ignored only --message-format oneline --filterset "$filter" "$@")"
 while read -r name kind prerequisite; do
+    grep --quiet --word-regexp "$name" <<<"$selected" || continue
     if [ "$kind" = needs ]; then
         if "has_$prerequisite" </dev/null >/dev/null 2>&1; then continue; fi
         report+="skipped: $name (needs $prerequisite)"$'\n'

@@ -106,6 +106,7 @@ def test_every_way_to_read_a_multipart_dataset_gives_the_same_rows(shell: Shell)
     assert read_parts(shell.directory / "fraud").equals(whole)
 
 
+@pytest.mark.full
 def test_an_export_spares_other_files_and_is_named_by_an_erasure(shell: Shell, bucket: str) -> None:  # noqa: F811
     lake = shell.directory / "lake"
     keys = build(shell, 10, f"{lake} --allow-export {bucket}")

@@ -163,6 +163,7 @@ def test_conflicting_declarations_are_rejected(node: covey.Client) -> None:
             node.apply(declared)
 
 
+@pytest.mark.full
 def test_topic_feeds_a_joining_view_from_its_current_position(node: covey.Client, broker: Broker) -> None:
     log, (card, device, shop) = Partition(), views("topic")
     log.add([Record(json.dumps(it).encode()) for it in EVENTS])
@@ -177,6 +178,7 @@ def test_topic_feeds_a_joining_view_from_its_current_position(node: covey.Client
     assert amounts(node, "topic") == [[3], [1, 1, 3, 200], [1, 1, 2, 3]]
 
 
+@pytest.mark.full
 def test_views_in_one_group_each_keep_and_replay_a_rejected_event(node: covey.Client, broker: Broker) -> None:
     def twins(limit: float) -> list[covey.FeatureView]:
         return [replace(view("twin", "card", limit=limit), name=name) for name in ("twin_a", "twin_b")]
@@ -192,6 +194,7 @@ def test_views_in_one_group_each_keep_and_replay_a_rejected_event(node: covey.Cl
         assert cli(node, "sql", f"select amount from history.{declared.name}") == [{"amount": 200}]
 
 
+@pytest.mark.full
 def test_erasure_removes_the_raw_event_from_other_views(node: covey.Client, broker: Broker) -> None:
     log = Partition()
     # The second event has the card's key only as the name of its device.

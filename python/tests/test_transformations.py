@@ -74,6 +74,7 @@ def random_rows() -> pa.Table:
     )
 
 
+@pytest.mark.full
 def test_every_function_matches_duckdb(client: covey.Client, shell: Shell) -> None:
     rows = random_rows()
     pq.write_table(rows, shell.directory / "rows.parquet")

@@ -1,0 +1,1 @@
+"""Selects and runs the tests of the `make test` targets. See docs/internals/testing.md."""
