@@ -24,9 +24,9 @@ const OVERRIDES: [(&str, &str); 2] = [
         "{n_estimators: 100, num_leaves: 31, learning_rate: 0.1}",
         "{n_estimators: 30, num_leaves: 8, learning_rate: 0.15, min_child_samples: 100}",
     ),
-    // A week has about 1,350 flights, but the first drift window only 611. An alert on it would start the pipeline's cooldown with
-    // a holdout set that is too small for a reliable promotion.
-    ("rows_min: 500\n", "rows_min: 700\n"),
+    // A week has about 1,350 flights, and the partial windows of the first check fewer than 1,000. An alert on those would start the
+    // pipeline's cooldown with too little evidence for a promotion.
+    ("rows_min: 500\n", "rows_min: 1000\n"),
 ];
 
 /// Whether the flight is in the sample.
@@ -127,7 +127,7 @@ mod tests {
         for (file, setting) in [
             ("training.yaml", "n_estimators: 30,"),
             ("serving.yaml", "n_estimators: 30,"),
-            ("serving.yaml", "rows_min: 700\n"),
+            ("serving.yaml", "rows_min: 1000\n"),
         ] {
             let copy = path(file);
             assert_eq!(copy, root.path().join(file));
