@@ -65,6 +65,8 @@ pub struct Host {
     pub(crate) inner: Arc<Inner>,
 }
 
+covey_proto::thread_safe!(Host: inner);
+
 impl Host {
     /// Opens every group that has anything on disk. A group that cannot be opened is stopped, and the rest keep running.
     ///

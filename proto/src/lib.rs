@@ -13,6 +13,7 @@ pub mod json;
 pub mod metadata;
 pub mod online;
 pub mod openapi;
+mod thread_safe;
 mod unary;
 
 /// The default client port. The peer port is one higher.

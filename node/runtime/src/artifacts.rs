@@ -80,6 +80,11 @@ pub struct Artifacts {
     owner: Option<GroupId>,
 }
 
+covey_proto::thread_safe!(
+    Artifacts: node, store, peers, control, disks, transfers, late_transfers, corrupt, unreferenced, surplus,
+    last_source, owner
+);
+
 impl Artifacts {
     /// Access to the files from `node`.
     pub fn new(

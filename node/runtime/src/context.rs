@@ -37,6 +37,8 @@ use crate::stored_rows::StoredRows;
 #[derive(Clone)]
 pub struct Context(Arc<NodeComponents>);
 
+covey_proto::thread_safe!(Context: 0);
+
 impl Context {
     /// The context of a node with these parts.
     pub fn new(parts: NodeComponents) -> Self {

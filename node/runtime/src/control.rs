@@ -32,6 +32,8 @@ pub struct ControlWatch {
     caught_up: Arc<AtomicBool>,
 }
 
+covey_proto::thread_safe!(ControlWatch: snapshots, caught_up);
+
 impl ControlWatch {
     /// Creates a watch and the sender that updates it.
     pub fn channel() -> (watch::Sender<Arc<ControlState>>, Self) {

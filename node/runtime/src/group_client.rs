@@ -70,6 +70,8 @@ pub struct GroupClient {
     publishing: Arc<Semaphore>,
 }
 
+covey_proto::thread_safe!(GroupClient: parts, reads, empty_scans, quorum, publishing);
+
 /// The client's dependencies.
 pub struct Parts {
     /// The id of this node.

@@ -58,6 +58,8 @@ pub struct Transport {
     project: Option<HeaderValue>,
 }
 
+covey_proto::thread_safe!(Transport: shared, project);
+
 #[derive(Debug)]
 struct Shared {
     nodes: Vec<Channel>,
