@@ -31,7 +31,7 @@ pub(crate) async fn status(
     Some(match gather(context, record, reports).await {
         Ok(evidence) => v1::RolloutStatus {
             waits_for: match evaluate(&current, &evidence, context.clock.now()) {
-                Verdict::Wait(reason) => reason,
+                Verdict::Wait(reason) => with_fault(reason, &evidence.fault),
                 Verdict::Advance(_) | Verdict::RollBack(_) => String::new(),
             },
             evidence: Some(evidence.into()),
@@ -42,6 +42,14 @@ pub(crate) async fn status(
             ..base
         },
     })
+}
+
+/// Adds a node's fault to the reason for waiting. After a restart, a candidate can fail to load in any step, and then gets no requests.
+fn with_fault(reason: String, fault: &str) -> String {
+    if fault.is_empty() || reason == fault {
+        return reason;
+    }
+    format!("{reason}; {fault}")
 }
 
 /// Gathers the evidence for the candidate; empty without one.
@@ -166,6 +174,17 @@ mod tests {
             ..node_v1::DeploymentReplicas::default()
         };
         (NodeId::new(node), Some(vec![replicas]))
+    }
+
+    #[test]
+    fn the_reason_for_waiting_names_a_fault_once() {
+        for (reason, fault, expected) in [
+            ("0 requests", "", "0 requests"),
+            ("0 requests", "n1: no memory", "0 requests; n1: no memory"),
+            ("n1: no memory", "n1: no memory", "n1: no memory"),
+        ] {
+            assert_eq!(with_fault(reason.to_owned(), fault), expected);
+        }
     }
 
     #[test]
