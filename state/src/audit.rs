@@ -313,7 +313,7 @@ pub struct AuditVerifier {
 impl AuditVerifier {
     /// Starts verifying the audit log with these bounds; `None` means an empty log.
     pub fn new(bounds: Option<AuditBook>) -> Self {
-        let bounds = bounds.unwrap_or_else(AuditBook::new);
+        let bounds = bounds.unwrap_or_default();
         Self {
             next: bounds.first,
             seal: bounds.before,

@@ -107,12 +107,15 @@ pub fn monitors(context: &Context) -> Vec<Monitor> {
     context.control.current().monitors.values().cloned().collect()
 }
 
+/// The start of a window, the model version and its report.
+pub type WindowReport = (covey_state::Timestamp, VersionId, DriftReport);
+
 /// The latest final verdicts on a deployment, newest first, each with the start and version of its window.
 pub fn recent_verdicts<'a>(
     context: &'a Context,
     caller: &'a Caller,
     deployment: &'a str,
-) -> BoxFuture<'a, Result<Vec<(covey_state::Timestamp, VersionId, DriftReport)>, Failure>> {
+) -> BoxFuture<'a, Result<Vec<WindowReport>, Failure>> {
     Box::pin(async move {
         let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
         let (book, consistency) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);

@@ -81,11 +81,14 @@ pub async fn model(context: &Context, caller: &Caller, name: &str) -> Result<Mod
     }
 }
 
+/// The version that each alias of a model points to.
+pub type Aliases = BTreeMap<String, u64>;
+
 /// Every model with its aliases.
 pub fn models<'a>(
     context: &'a Context,
     caller: &'a Caller,
-) -> BoxFuture<'a, Result<Vec<(Model, BTreeMap<String, u64>)>, Failure>> {
+) -> BoxFuture<'a, Result<Vec<(Model, Aliases)>, Failure>> {
     Box::pin(async move {
         let from = Key::Model(String::new());
         let records = context.groups.list(caller, from).await?;
