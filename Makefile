@@ -187,7 +187,7 @@ wheel: release ## build the Python package with the server inside, for this plat
 	$(call build_wheel,$(RELEASE),python/dist)
 
 .PHONY: wheel-dev
-wheel-dev: server ## build the Python package with the server of `make demo`, for this machine only, in python/dist
+wheel-dev: $(if $(FULL),build,server) ## build a wheel for this machine in python/dist, with the server of `make demo`, or with FULL=1 of `make build`
 	$(call build_wheel,$(COVEY),python/dist)
 
 .PHONY: python-bench
@@ -206,7 +206,7 @@ python-test: build ## test the Python package with a real node
 
 .PHONY: python-environment
 python-environment:
-	@deploy/prerequisites.sh --python
+	@deploy/prerequisites.sh --python --tests
 	@cmp -s $(PYTHON_WANTED) $(PYTHON)/installed.txt || { \
 		python3 -m venv --clear $(PYTHON)/environment && \
 		$(PIP) install --no-compile -r $(PYTHON_WANTED) && \
@@ -367,4 +367,4 @@ nextest:
 
 .PHONY: test-tools
 test-tools:
-	@deploy/prerequisites.sh --rocksdb --nextest --jepsen
+	@deploy/prerequisites.sh --rocksdb --nextest --jepsen --tests

@@ -5,6 +5,7 @@
 # Options add further prerequisites:
 #   --rocksdb  a prebuilt RocksDB for development builds, if conda-forge is available
 #   --python   Python's venv module
+#   --tests    Python 3.11 or newer, which is only checked
 #   --nextest  cargo-nextest
 #   --jepsen   network and clock fault injection tools, venv and curl
 #   --browser  Chromium
@@ -224,6 +225,10 @@ main() {
         install_rust
     elif [ -n "$(missing_packages)" ] || ! rust_is_ready; then
         stop_and_name_what_is_missing
+    fi
+    if wants --tests && ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
+        say "The tests need Python 3.11 or newer as python3 (found: $(python3 --version))."
+        exit 1
     fi
     if lacks_browser; then say "The web UI tests are skipped without Chromium. As root: apt-get install -y chromium"; fi
     if lacks_node; then say "The single sign-on tests are skipped without Node.js. As root: apt-get install -y nodejs npm"; fi

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 
@@ -47,5 +48,7 @@ def recent_changes() -> tuple[list[str], int]:
 
 
 def _git(*arguments: str) -> str:
-    """The command's output, which is empty outside a repository."""
+    """The command's output, which is empty without Git or outside a repository."""
+    if not shutil.which("git"):
+        return ""
     return subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False).stdout
