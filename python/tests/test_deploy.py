@@ -29,7 +29,7 @@ def test_the_debian_package_contains_the_binary_unit_and_conffile(
     command = f"{ROOT / 'deploy' / 'package.sh'} {covey.node.find_binary()} ."
     if "librocksdb" in shell.run(f"ldd {covey.node.find_binary()}"):
         # No Debian package provides the prebuilt RocksDB of a development build.
-        assert "librocksdb" in shell.run(f"! {command} 2>&1")
+        assert "rocksdb/prebuilt" in shell.run(f"! {command} 2>&1")
         command += " --ignore-missing-info"
     package = shell.run(command).strip()
     assert shell.run(f"dpkg-deb --field {package} Version").strip() == covey.__version__

@@ -83,9 +83,11 @@ def test_readme_and_api_examples_run(tmp_path: Path) -> None:
 
 
 def test_every_make_target_of_the_manual_exists() -> None:
-    targets = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    rules = subprocess.check_output(["make", "--print-data-base", "help"], cwd=ROOT, text=True)
+    targets = re.findall(r"^([a-z-]+):", rules, re.MULTILINE)
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
-    documented = {name for page in pages for name in re.findall(r"(?:`|\$ )make ([a-z-]+)", page.read_text())}
+    text = "".join(page.read_text() for page in pages).replace("make test-AREA", "")
+    documented = set(re.findall(r"(?:`|\$ )make ([a-z-]+)", text))
     assert {"demo", "test", "wheel"} <= documented
     assert documented <= set(targets), documented
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib
 import os
-from typing import Any
+from typing import Any, cast
 from unittest import mock
 
 import numpy as np
@@ -42,7 +42,7 @@ def log_with_mlflow(client: covey.Client, name: str, case: Case, model: Any) -> 
             if message := mlflow.MlflowClient().get_model_version(name, "1").status_message:
                 raise RuntimeError(message)
         finally:
-            mlflow.set_tracking_uri("")
+            mlflow.set_tracking_uri(cast("str", None))  # An empty string would override the environment.
 
 
 def _flavor(case: Case, model: Any) -> tuple[str, dict[str, Any]]:
