@@ -147,6 +147,14 @@ def test_changes_are_visible_at_once(client: covey.Client) -> None:
     assert search(client, name, VECTORS[2]) == [2, 1]
 
 
+def test_every_row_of_a_small_index_is_its_own_nearest_neighbor(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        fill(client, view("vi_small", covey.VectorIndex("embedding")), 1_000)
+        results = [client.nearest("vi_small", "embedding", vector=vector) for vector in VECTORS[:1_000]]
+    assert all(result.approximate for result in results)
+    assert [result["vi_id"].to_pylist()[0] for result in results] == list(range(1_000))
+
+
 def test_an_erased_vector_is_gone_before_and_after_a_restart(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node", timeout=60) as client:
         fill(client, view("vi_erased", covey.VectorIndex("embedding")), 1_000)

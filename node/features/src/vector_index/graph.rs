@@ -15,6 +15,9 @@ use super::Spec;
 const QUANTIZED_DIMENSION_MIN: usize = 32;
 /// USearch's memory per node besides its vector and base links: the header, upper links, pointers and the key lookup.
 const NODE_BYTES: usize = 112;
+/// USearch loses the links to a node whose insertion started from another, half-inserted node. The probability per insertion is
+/// inversely proportional to the size of the graph, so smaller graphs than this are linked by one thread.
+const CONCURRENT_NODES_MIN: usize = 16_384;
 
 /// A slot, and its distance from the query in the graph.
 pub(super) type Candidate = (usize, f32);
@@ -73,6 +76,14 @@ impl Graph {
         self.index
             .reserve_capacity_and_threads(nodes, threads)
             .map_err(failure)
+    }
+
+    /// How many of the available threads should insert at the same time.
+    pub(super) fn insertion_threads(&self, available: usize) -> usize {
+        match self.index.size() < CONCURRENT_NODES_MIN {
+            true => 1,
+            false => available,
+        }
     }
 
     /// Links a vector, reusing the node of a removed one if possible.

@@ -208,7 +208,7 @@ async fn link(ctx: &Context, index: &Arc<Index>) -> Result<(), Interruption> {
     Ok(())
 }
 
-/// Links a batch of rows on every CPU.
+/// Links a batch of rows, on every CPU if the graph is large.
 async fn link_batch(ctx: &Context, index: &Arc<Index>, generation: Generation) -> Result<(), Failure> {
     // Only this task locks the table for writing, so reading it does not wait.
     let work = index
@@ -218,7 +218,8 @@ async fn link_batch(ctx: &Context, index: &Arc<Index>, generation: Generation) -
         return Ok(());
     };
     let (mut slots, mut jobs) = (Vec::new(), Vec::new());
-    for batch in rows.chunks(LINKED_ROWS_MAX) {
+    let threads = graph.insertion_threads(ctx.compute.slots());
+    for batch in rows.chunks(LINKED_ROWS_MAX).take(threads) {
         slots.extend(batch.iter().map(|row| row.0));
         let (graph, batch) = (Arc::clone(&graph), batch.to_vec());
         jobs.push(ctx.compute.run(move || {
