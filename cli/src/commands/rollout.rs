@@ -1,7 +1,7 @@
 //! `covey rollout`: monitors and controls the rollout of a new model version.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, print_line, timestamp_json, version};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, print_line, timestamp_json, version, warn};
 use covey_proto::v1;
 use covey_proto::v1::rollout_status::Evidence;
 use covey_proto::v1::steer_rollout_request::Order;
@@ -82,7 +82,20 @@ impl Rollout {
         };
         let status = client.serving().steer_rollout(request).await?.into_inner();
         card(&steer.deployment, &status, access.output).print(access.output);
+        if matches!(action, Order::Promote | Order::PromoteFully) {
+            warn_if_not_loaded(&steer.deployment, &status);
+        }
         Ok(())
+    }
+}
+
+/// Warns if a node could not serve the version that was just promoted.
+fn warn_if_not_loaded(deployment: &str, status: &v1::RolloutStatus) {
+    let evidence = status.history.last().and_then(|last| last.evidence.as_ref());
+    if let Some(Evidence { fault, .. }) = evidence.filter(|it| !it.fault.is_empty()) {
+        warn(&format!(
+            "the promoted version may not be loaded on every node ({fault}); check `covey deploy show {deployment}`"
+        ));
     }
 }
 

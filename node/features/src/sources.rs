@@ -26,7 +26,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_sources::Address;
 use covey_state::catalog::InstalledView;
 use covey_state::dead_letter::RawMessage;
-use covey_state::source::{Mark, Source, SourceCommand, SourceRecord};
+use covey_state::source::{Mark, Source, SourceCommand, SourceRecord, TableMode};
 use covey_state::{Command, Key, Record, Rejection, stream};
 
 pub use self::findings::findings;
@@ -73,6 +73,9 @@ pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result
             source.view
         );
         return Err(Failure::invalid(option, reason));
+    }
+    if matches!(source.options.mode, Some(TableMode::Follow)) && !source.is_topic() {
+        files::check_table_support("mode")?;
     }
     propose(context, caller, SourceCommand::Put(Box::new(source))).await
 }

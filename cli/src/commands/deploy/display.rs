@@ -79,6 +79,11 @@ pub(super) fn show(deployment: &v1::Deployment, output: Output) {
         Some(status) => card.with("rolled back version", status.refused),
         None => card,
     };
+    let evidence = deployment.rollout.as_ref().and_then(|it| it.evidence.as_ref());
+    let card = match evidence.filter(|it| !it.fault.is_empty()) {
+        Some(evidence) => card.with("new version not ready", evidence.fault.clone()),
+        None => card,
+    };
     let card = match spec.max_staleness_micros {
         Some(micros) => card.with("max staleness", format_time_span(micros)),
         None => card,

@@ -40,7 +40,7 @@ pub(super) struct ReaderState {
 /// Checks that this node may use the source's catalog, if it has one.
 pub(super) fn check(context: &Context, source: &Source) -> Result<(), Failure> {
     match &source.options.catalog {
-        Some(catalog) => catalog_credentials(context, catalog).and_then(|_| check_catalog_support()),
+        Some(catalog) => catalog_credentials(context, catalog).and_then(|_| check_table_support("catalog")),
         None => Ok(()),
     }
 }
@@ -74,9 +74,10 @@ fn open(session: &IngestSession, directory: StorageLocation) -> Result<Table, In
     Ok(Table::open_catalog(directory, access, catalog, credentials)?)
 }
 
-fn check_catalog_support() -> Result<(), Failure> {
+/// Rejects an option that needs a table, if this build has no table formats.
+pub(super) fn check_table_support(field: &str) -> Result<(), Failure> {
     let supported = lake::formats().map(drop);
-    supported.map_err(|missing| Failure::invalid("catalog", missing.to_string()))
+    supported.map_err(|missing| Failure::invalid(field, missing.to_string()))
 }
 
 fn catalog_credentials(context: &Context, catalog: &IcebergCatalog) -> Result<Credentials, Failure> {
