@@ -111,6 +111,20 @@ def test_durations_of_a_pytest_report_are_per_file(tmp_path: Path) -> None:
     assert list(durations.measured([tmp_path / "report.xml"])) == ["python::test_a"]
 
 
+@pytest.mark.parametrize(("body", "expected"), [("pass", False), ("assert False", True), ("(", True)])
+def test_a_failed_run_is_recognized(tmp_path: Path, body: str, expected: bool) -> None:
+    write(tmp_path, {"tests/test_a.py": f"def test_a(): {body}"})
+    subprocess.run([sys.executable, "-m", "pytest", "--junitxml=report.xml"], cwd=tmp_path, check=False)
+    assert durations.has_failures(tmp_path / "report.xml") == expected
+
+
+def test_a_changed_test_module_selects_the_modules_that_import_it(tmp_path: Path) -> None:
+    sources = {"a": "", "b": "from test_a import x", "c": "import test_b", "d": "import test_ab"}
+    write(tmp_path, {f"python/tests/test_{name}.py": text for name, text in sources.items()})
+    selected = schedule.with_importers(tmp_path, ["python/tests/test_a.py"])
+    assert selected == [f"python/tests/test_{name}.py" for name in "abc"]
+
+
 def test_short_durations_are_not_recorded(tmp_path: Path) -> None:
     durations.save({"covey-ml::fits": 12.34, "covey-ml::adds": 0.2}, tmp_path / "durations.tsv")
     assert durations.load(tmp_path / "durations.tsv") == {"covey-ml::fits": 12.3}

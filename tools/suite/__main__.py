@@ -37,6 +37,8 @@ def main() -> int | str:
             reports = [runner.REPORTS / "all" / name for name in ("rust.xml", "python.xml")]
             if not all(report.exists() for report in reports):
                 return "there is no complete test report: run `make test-all` first"
+            if any(map(durations.has_failures, reports)):
+                return "the last `make test-all` failed: fix the tests and run it again"
             durations.save(durations.measured(reports))
         case "schedule":
             for name in schedule.order(areas, *schedule.recent_changes()):

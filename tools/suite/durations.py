@@ -35,6 +35,12 @@ def measured(reports: Iterable[Path]) -> dict[str, float]:
     return durations
 
 
+def has_failures(report: Path) -> bool:
+    """Whether a test in a JUnit report failed, so that its duration is not representative."""
+    tree = ElementTree.parse(report)  # noqa: S314 (our own reports)
+    return any(element.tag in ("failure", "error") for element in tree.iter())
+
+
 def _name(owner: str, test: str) -> str:
     if owner.startswith("tests."):
         return PYTHON + owner.split(".")[1]

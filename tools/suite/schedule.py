@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from .tiers import ROOT, Area, is_within
 
@@ -34,6 +36,21 @@ def _touched(areas: Mapping[str, Area], path: str) -> list[str]:
     )
 
 
+def with_importers(root: Path, changed: Sequence[str]) -> list[str]:
+    """Adds the Python test modules that import a changed one, directly or indirectly."""
+    imports = {
+        str(file.relative_to(root)): {
+            f"python/tests/{module}.py"
+            for module in re.findall(r"^ *(?:from|import) (\w+)", file.read_text(), re.MULTILINE)
+        }
+        for file in root.glob("python/tests/*.py")
+    }
+    selected = set(changed)
+    while added := {path for path, modules in imports.items() if modules & selected} - selected:
+        selected |= added
+    return sorted(selected)
+
+
 def expected_seconds(area: Area, durations: Mapping[str, float]) -> int:
     """The wall time of an area, without compilation."""
     times = [seconds for name, seconds in durations.items() if is_within(name, area.suites)]
@@ -44,7 +61,8 @@ def recent_changes() -> tuple[list[str], int]:
     """The files changed in the day before the last commit, and a turn that advances with commits and days."""
     latest = int(_git("log", "-1", "--format=%ct") or 0)
     changed = _git("log", f"--max-age={latest - _DAY_SECONDS}", "--name-only", "--format=")
-    return changed.split(), int(_git("rev-list", "--count", "HEAD") or 0) + latest // _DAY_SECONDS
+    turn = int(_git("rev-list", "--count", "HEAD") or 0) + latest // _DAY_SECONDS
+    return with_importers(ROOT, changed.split()), turn
 
 
 def _git(*arguments: str) -> str:
