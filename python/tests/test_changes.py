@@ -370,3 +370,23 @@ def test_a_build_fails_if_its_view_is_deleted_meanwhile(tmp_path: Path) -> None:
             # The build won the race.
             built = client.dataset("risk").to_pandas()
             assert (len(built), built.used.isna().sum()) == (336 * 50, 0)
+
+
+def test_promoting_a_version_that_cannot_load_warns(live: covey.Client, tmp_path: Path) -> None:
+    def artifacts() -> set[Path]:
+        return {path for path in (tmp_path / "node" / "artifacts").rglob("*") if path.is_file()}
+
+    stepwise = replace(LIVE, rollout=covey.Rollout([(0, "1h")]))
+    live.apply(stepwise)
+    earlier = artifacts()
+    version = live.train("risk", algorithm="logistic_regression", model="risk").version
+    for path in artifacts() - earlier:
+        path.unlink()
+    live.apply(replace(stepwise, alias=None, version=version))
+    wait_until(lambda: "intact copy" in live.rollout("risk")["waits_for"])
+    assert "intact copy" in cli(live, "deploy", "show", "risk")["new_version_not_ready"]
+    assert live.node
+    promote = [find_binary(), "rollout", "promote", "risk", "--full", "--endpoint", live.node.endpoint]
+    warning = subprocess.run(promote, capture_output=True, text=True, timeout=120, check=True).stderr
+    assert "may not be loaded" in warning
+    assert "intact copy" in warning

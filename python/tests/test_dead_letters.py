@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -161,6 +162,19 @@ def test_options_that_do_not_apply_are_rejected(node: covey.Client, lake: Path) 
     for options, message in cases:
         with pytest.raises(covey.InvalidError, match=message):
             node.apply(source(lake, "plain", **options))
+
+
+def test_follow_mode_is_accepted_only_if_the_build_reads_tables(node: covey.Client, lake: Path) -> None:
+    appending = source(lake, "tabled")
+    (lake / "tabled" / "_delta_log").mkdir()
+    write(lake / "tabled" / "_delta_log" / f"{0:020}.json", ["corrupt"])
+    node.apply(view("tabled", Column("id", "int64", nullable=False), event_key=["id"]), appending)
+    wait_until(lambda: node.source_status("tabled")["trouble"])
+    lacks_tables = "Cargo feature `lake`" in node.source_status("tabled")["trouble"]
+    node.delete("source", "tabled")
+    with pytest.raises(covey.InvalidError, match="mode .* `lake`") if lacks_tables else nullcontext():
+        node.apply(replace(appending, mode="follow"))
+    assert ("tabled" in json.dumps(cli(node, "source", "list"))) != lacks_tables
 
 
 def test_raw_content_is_masked_and_erased(tmp_path: Path) -> None:
