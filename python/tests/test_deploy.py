@@ -78,6 +78,42 @@ def test_the_chart_rejects_conflicting_values_and_malformed_quantities(shell: Sh
 
 
 @needs_helm
+@pytest.mark.parametrize("release", ["338050b", "b8b6233"])
+@pytest.mark.parametrize("values", ["init=", "init=a,serving.nodes=2,serviceMonitor.enabled=true,groups=2"])
+def test_reused_values_render_like_a_new_installation(shell: Shell, release: str, values: str) -> None:
+    # `helm upgrade --reuse-values` makes the same replacement.
+    chart = shutil.copytree(ROOT / "deploy/helm", shell.directory / "reused")
+    shutil.copy(ROOT / f"python/tests/helm/values-{release}.yaml", chart / "values.yaml")
+    options = f"--set image.repository=covey,insecure=true,{values}"
+    assert shell.run(f"helm template covey reused {options}") == shell.run(f"{CHART} {options}")
+
+
+def test_every_value_that_the_first_chart_lacks_has_a_fallback() -> None:
+    paths = "deploy/helm/values", "deploy/helm/added-values", "python/tests/helm/values-338050b"
+    current, added, first = (yaml.safe_load((ROOT / f"{path}.yaml").read_text()) for path in paths)
+    assert first | added == current
+
+
+@needs_helm
+def test_null_removes_a_nested_default(shell: Shell) -> None:
+    chart = f"{CHART} --set image.repository=covey,insecure=true,serving.nodes=1"
+    assert "4Gi" in shell.run(chart)
+    assert "4Gi" not in shell.run(f"{chart},serving.resources=null")
+
+
+@needs_helm
+def test_one_node_is_installed_as_a_conditional_subchart(shell: Shell) -> None:
+    shutil.copytree(ROOT / "deploy/helm", shell.directory / "parent/charts/covey")
+    dependency = {"name": "covey", "version": covey.__version__, "condition": "covey.enabled"}
+    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
+    shell.write("parent/Chart.yaml", yaml.safe_dump(parent))
+    values = {"image": {"repository": "covey", "tag": 0.2}, "insecure": True, "nodes": 1, "init": "dev"}
+    shell.write("parent/values.yaml", yaml.safe_dump({"covey": values}))
+    assert "replicas: 1\n" in shell.run("helm template covey parent --set covey.enabled=true")
+    assert "StatefulSet" not in shell.run("helm template covey parent --set covey.enabled=false")
+
+
+@needs_helm
 def test_optional_values_reach_both_pools(shell: Shell) -> None:
     issuers = [{"issuer": "https://id.example.org", "client-id": "covey", "ca": "/etc/covey/oidc/ca.crt"}]
     values = {

@@ -3,8 +3,7 @@
 {{- $name := printf "%s%s" .Release.Name .suffix }}
 {{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
 {{- $seeds := printf "%s-nodes.%s.svc" .Release.Name .Release.Namespace }}
-{{- /* `helm upgrade --reuse-values` does not add the defaults of newer values. */}}
-{{- $oidc := .Values.oidc | default dict }}
+{{- $oidc := .Values.oidc }}
 {{- $scheme := ternary "HTTP" "HTTPS" .Values.insecure -}}
 apiVersion: apps/v1
 kind: StatefulSet

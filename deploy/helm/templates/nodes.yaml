@@ -1,7 +1,9 @@
+{{- include "covey.defaults" . }}
 {{- if eq (not .Values.tlsSecret) (not .Values.insecure) }}
 {{- fail "set either tlsSecret, or insecure=true to run without TLS" }}
 {{- end }}
-{{- if and .Values.init (gt (int .Values.replicationFactor) (int .Values.nodes)) }}
+{{- /* A smaller cluster may have the default factor, and reaches it as nodes are added. */}}
+{{- if and .Values.init (gt (int .Values.replicationFactor) (max 3 .Values.nodes)) }}
 {{- fail (printf "replicationFactor=%v exceeds nodes=%v: lower it, or add nodes" .Values.replicationFactor .Values.nodes) }}
 {{- end }}
 {{- range $key, $_ := include "covey.labels" . | fromYaml }}

@@ -1,3 +1,4 @@
+{{- include "covey.defaults" . }}
 {{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount

@@ -1,3 +1,4 @@
+{{- include "covey.defaults" . }}
 {{- range $suffix := ternary (list "" "-serving") (list "") (gt (int .Values.serving.nodes) 0) }}
 {{- $pool := dict "Release" $.Release "Chart" $.Chart "suffix" $suffix }}
 ---

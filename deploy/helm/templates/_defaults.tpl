@@ -1,0 +1,12 @@
+{{/*
+Completes .Values after `helm upgrade --reuse-values`, which replaces this chart's defaults with those of the installed one.
+Values that have every top-level key are left alone, so that null still removes a nested default.
+*/}}
+{{- define "covey.defaults" -}}
+{{- $added := .Files.Get "added-values.yaml" | fromYaml }}
+{{- range keys $added }}
+{{- if not (hasKey $.Values .) }}
+{{- $_ := merge $.Values $added }}
+{{- end }}
+{{- end }}
+{{- end }}
