@@ -130,7 +130,11 @@ impl Access {
         };
         Context {
             endpoint,
-            token: self.token.clone().or(token),
+            // A node prefers a token to a certificate, so a saved one would replace the caller's identity.
+            token: self
+                .token
+                .clone()
+                .or_else(|| token.filter(|_| self.cert.is_none())),
             ca: self.ca.clone().or(ca),
             certificate: self.cert.clone().zip(self.key.clone()).or(certificate),
             session: session.filter(|_| self.token.is_none() && self.cert.is_none()),

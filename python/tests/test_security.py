@@ -8,6 +8,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -44,6 +45,33 @@ def test_a_tls_connection_requires_the_cluster_ca(tls_node: tuple[Path, str]) ->
         assert client.apply(covey.Entity(name="card", join_keys={"card": "string"}))[0].name == "card"
     with pytest.raises(covey.UnavailableError, match=endpoint):
         covey.connect(endpoint, timeout=1)
+
+
+@pytest.mark.parametrize("from_environment", [False, True])
+def test_an_explicit_certificate_wins_over_a_saved_token(
+    tls_node: tuple[Path, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, from_environment: bool
+) -> None:
+    certificates, _ = tls_node
+    ca, cert, key = (certificates / name for name in ("ca.crt", "alice.crt", "alice.key"))
+    options = [f"--tls-ca={ca}", f"--tls-cert={certificates}/n1.crt", f"--tls-key={certificates}/n1.key"]
+    running = node.run(tmp_path / "node", port=None, stays=False, options=options)
+    try:
+        monkeypatch.setenv("COVEY_CONTEXTS", str(tmp_path / "contexts.json"))
+        cluster = (f"--endpoint=https://{running.endpoint}", f"--ca={ca}", "--output=json")
+        created = json.loads(run("token", "create", "root", "--role=admin", *cluster, directory=tmp_path))
+        run("login", "prod", "--token", created["token"], *cluster, directory=tmp_path)
+        run("auth", "enable", directory=tmp_path)
+        assert "root" in run("auth", "whoami", directory=tmp_path)
+        explicit: dict[str, Any] = {"cert": cert, "key": key}
+        if from_environment:
+            monkeypatch.setenv("COVEY_CERT", str(explicit.pop("cert")))
+            monkeypatch.setenv("COVEY_KEY", str(explicit.pop("key")))
+        flags = [f"--{name}={path}" for name, path in explicit.items()]
+        assert "alice" in run("auth", "whoami", *flags, directory=tmp_path)
+        with pytest.raises(covey.PermissionDeniedError, match="alice"), covey.connect(**explicit) as client:
+            client.apply(covey.Entity(name="card", join_keys={"card": "string"}))
+    finally:
+        running.stop()
 
 
 def enable_auth(endpoint: str, roles: dict[str, str], directory: Path) -> dict[str, str]:

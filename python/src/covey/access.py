@@ -73,7 +73,9 @@ def access(
         saved = {}
     ca = ca or saved.get("ca")
     certificate = _cert_and_key(cert or _env("COVEY_CERT"), key or _env("COVEY_KEY"))
-    session = None if certificate else _session(saved, endpoints)
+    if certificate:
+        # A node prefers a token to a certificate, so a saved one would replace the caller's identity.
+        saved = {}
     certificate = certificate or _cert_and_key(*(saved.get("certificate") or (None, None)))
     if certificate and not ca:
         raise InvalidError("a certificate needs `ca`", "pass the cluster's CA certificate")
@@ -87,7 +89,7 @@ def access(
         certificate=certificate,
         user=user or _env("COVEY_USER") or _os_user(),
         timeout=duration_seconds("timeout", timeout or _env("COVEY_TIMEOUT") or 30.0),
-        session=session,
+        session=_session(saved, endpoints),
         project=_check_project(project or _env("COVEY_PROJECT")),
     )
 
