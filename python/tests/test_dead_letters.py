@@ -172,7 +172,7 @@ def test_follow_mode_is_accepted_only_if_the_build_reads_tables(node: covey.Clie
     wait_until(lambda: node.source_status("tabled")["trouble"])
     lacks_tables = "Cargo feature `lake`" in node.source_status("tabled")["trouble"]
     node.delete("source", "tabled")
-    with pytest.raises(covey.InvalidError, match="mode .* `lake`") if lacks_tables else nullcontext():
+    with pytest.raises(covey.InvalidError, match=r"mode .* `lake`") if lacks_tables else nullcontext():
         node.apply(replace(appending, mode="follow"))
     assert ("tabled" in json.dumps(cli(node, "source", "list"))) != lacks_tables
 
