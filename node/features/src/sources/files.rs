@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn catalog_is_rejected_in_a_build_without_table_formats() {
-        let Err(Failure::Invalid { field, reason }) = check_catalog_support() else {
+        let Err(Failure::Invalid { field, reason }) = check_table_support("catalog") else {
             panic!("expected an invalid field");
         };
         assert_eq!(field, "catalog");
