@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import itertools
 import json
 from collections.abc import Iterator
@@ -113,6 +114,46 @@ def test_null_keeps_a_large_array_with_a_dead_letter_and_clears_a_small_one(
     view.read([change("u", number, weights=None) for number in (1, 2)])
     assert [row["weights"] for row in view.rows()] == [[0.5] * 300, None]
     assert list(view.reasons()) == [2]
+
+
+@pytest.mark.parametrize("kind", ["bytes", "string"])
+def test_null_keeps_a_large_bit_string_with_a_dead_letter(node: Covey, broker: Broker, kind: str) -> None:
+    view = Follower(node, broker, f"bits_{kind}", {"bits": kind, "note": "string"})
+    bits = base64.b64encode(b"\xaa" * 5_000).decode()
+    view.read([change("c", 1, bits=bits, note="a b " * 1_000), change("c", 2, bits=None, note="paid")])
+    view.read([change("u", number, bits=None, note=None) for number in (1, 2)])
+    assert [(row["bits"], row["note"]) for row in view.rows()] == [(bits, None), (None, None)]
+    assert list(view.reasons()) == [2]
+
+
+def test_null_after_few_bytes_is_a_dead_letter_until_the_column_has_a_placeholder(
+    node: Covey, broker: Broker
+) -> None:
+    view = Follower(node, broker, "zeros", {"bits": "bytes"})
+    # Debezium writes this for 40,000 zeros and a one.
+    view.read([change("c", number, bits="AQ==") for number in (1, 2)])
+    view.read([change("u", 1, bits=None)])
+    view.read([change("u", 2, bits=base64.b64encode(UNAVAILABLE.encode()).decode())])
+    view.read([change("u", 2, bits=None)])
+    assert [row["bits"] for row in view.rows()] == [None, None]
+    assert list(view.reasons()) == [2]
+
+
+@pytest.mark.parametrize("kind", ["list(float64)", "bytes", "string"])
+@pytest.mark.parametrize("batch_size", [1, 4])
+def test_each_key_change_of_an_unknown_row_with_a_null_is_a_dead_letter(
+    node: Covey, broker: Broker, kind: str, batch_size: int
+) -> None:
+    view = Follower(node, broker, f"rekeyed_{kind[:4]}_{batch_size}", {"large": kind})
+    records = []
+    for old in (1, 2):
+        header = (b"__debezium.oldkey", json.dumps({"id": old}).encode())
+        deletion, insert = change("d", old, large=None), change("c", old + 1, large=None)
+        records += [deletion, Record(insert.value, insert.key, [header])]
+    for first in range(0, len(records), batch_size):
+        view.read(records[first : first + batch_size])
+    assert [(row["id"], row["large"]) for row in view.rows()] == [(3, None)]
+    assert [offset for offset, reason in sorted(view.reasons().items()) if "`large`" in reason] == [1, 3]
 
 
 def test_small_updates_of_large_rows_are_written_within_the_memory_limit(node: Covey, broker: Broker) -> None:

@@ -101,10 +101,6 @@ impl Draft {
         }
         let warnings = builder.warnings(&batch);
         batch.bad_rows.append(&mut rejected);
-        let sequences = selection
-            .types
-            .iter()
-            .filter(|(_, data_type)| data_type.is_sequence());
         Self {
             batch,
             entries: builder.entries,
@@ -112,7 +108,6 @@ impl Draft {
             counts: builder.counts,
             warnings,
             identity: config.identity.clone(),
-            sequences: sequences.map(|(name, _)| name.clone()).collect(),
         }
     }
 }

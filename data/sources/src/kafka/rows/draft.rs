@@ -27,8 +27,6 @@ pub struct Draft {
     pub(super) warnings: Vec<String>,
     /// See [`crate::kafka::DecoderConfig::identity`].
     pub(super) identity: Vec<String>,
-    /// The list and vector columns.
-    pub(super) sequences: Vec<String>,
 }
 
 /// What the earlier messages of a partition determine about the next ones.

@@ -200,7 +200,9 @@ fn omissions(selection: &ColumnSelection, row: &Row, placeholders: &[String]) ->
     for (column, data_type) in &selection.types {
         match source_field(&selection.renames, column, row) {
             Some((name, _)) if placeholders.contains(name) => omissions.unchanged.push(column.clone()),
-            Some((_, Json::Null)) if data_type.is_sequence() || *data_type == DataType::String => {
+            Some((_, Json::Null))
+                if data_type.is_sequence() || matches!(data_type, DataType::String | DataType::Bytes) =>
+            {
                 omissions.nulls.push(column.clone());
             }
             Some(_) | None => {}

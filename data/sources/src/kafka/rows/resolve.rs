@@ -225,12 +225,18 @@ impl<'a> Resolver<'a> {
         let verdict = self.complete(row, previous);
         // A null that the former row had may be in doubt, and the dead letter that says so has the former key.
         let has_letter = |key: u64| changes.state.capture.has_gap(key) || self.lettered.contains(&key);
-        let mut nulls = changes.doubtful_nulls(row);
-        let null = nulls.find(|column| changes.draft.sequences.contains(column));
-        match (verdict, null) {
-            (Verdict::Keep, Some(column)) if changes.event(row).deleted_key.is_some_and(has_letter) => {
-                uncertain(column, "null")
-            }
+        let has_any_letter = || changes.state.capture.has_gaps() || !self.lettered.is_empty();
+        let is_in_doubt = changes
+            .event(row)
+            .deleted_key
+            .map_or_else(has_any_letter, has_letter);
+        let was_null = |column: &&String| {
+            previous
+                .and_then(|it| self.value(it, column))
+                .is_none_or(Value::is_null)
+        };
+        match (verdict, changes.doubtful_nulls(row).find(was_null)) {
+            (Verdict::Keep, Some(column)) if is_in_doubt => uncertain(column, "null"),
             (verdict, _) => verdict,
         }
     }
@@ -259,12 +265,9 @@ impl<'a> Resolver<'a> {
                     copied.insert(column.clone(), value.clone());
                     "its previous value"
                 }
-                None if changes.images(row) == RowImages::Partial
-                    && changes.draft.sequences.contains(column) =>
-                {
-                    "null"
-                }
-                Some(_) | None => continue,
+                // Debezium drops the leading zeros of a `varbit`, so a large one can have few bytes.
+                Some(Value::Bytes(_)) | None => "null",
+                Some(_) => continue,
             };
             verdict = uncertain(column, outcome);
         }
@@ -375,14 +378,24 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// An upper bound on the size in PostgreSQL of a value for which Debezium may have no placeholder: an array or a decimal. Otherwise 0.
+/// The size in PostgreSQL of a value for which Debezium may have no placeholder: an array, a decimal, a bit string, or a type that
+/// it writes as a struct. Otherwise 0. It is an upper bound, except for a bit string.
 fn omitted_bytes(value: &Value) -> usize {
     const HEADER_BYTES: usize = 24;
+    const BITS_HEADER_BYTES: usize = 8;
+    // Decimals without a declared scale, PostGIS values and sparse vectors, as JSON text.
+    const STRUCTS: [&str; 4] = [r#"{"scale":"#, r#"{"wkb":"#, r#"{"dimensions":"#, r#"{"srid":"#];
+    let is_base64 = |it: u8| it.is_ascii_alphanumeric() || b"+/=".contains(&it);
     match value {
         Value::List(list) => HEADER_BYTES + value.content_bytes() + 8 * list.values().count(),
         Value::Vector(vector) => HEADER_BYTES + 16 * usize::from(vector.dimension()),
         Value::String(text) if text.starts_with('[') => HEADER_BYTES + 4 * text.len(),
+        Value::String(text) if STRUCTS.iter().any(|it| text.starts_with(it)) => HEADER_BYTES + text.len(),
         Value::String(text) if text.bytes().all(|it| b"0123456789.-".contains(&it)) => text.len() / 2,
+        Value::String(text) if text.len().is_multiple_of(2) && text.bytes().all(is_base64) => {
+            BITS_HEADER_BYTES + text.len() * 3 / 4
+        }
+        Value::Bytes(bytes) => BITS_HEADER_BYTES + bytes.len(),
         _ => 0,
     }
 }
