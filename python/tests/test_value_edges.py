@@ -118,6 +118,39 @@ def test_an_erasure_reads_spine_keys_by_their_conventions(client: covey.Client) 
     assert rebuilt_shops(client, "grouped") == [22, 1_000_000]
 
 
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("route", ["python", "cli"])
+def test_an_erasure_converts_a_key_for_each_entity_with_its_name(client: covey.Client, route: str) -> None:
+    key, keys = f"{route}_id", ["007", "7", "08", "9"]
+    numbered, named = f"{route}_numbered", f"{route}_named"
+    for name, kind in ((numbered, "int64"), (named, "string")):
+        client.apply(
+            covey.Entity(name=name, join_keys={key: kind}),  # type: ignore[dict-item]
+            covey.FeatureView(name=name, entity=name, columns=[Column("n", "int64")]),
+            covey.FeatureService(name=name, views=[covey.Selection(name)]),
+        )
+        client.push(name, {key: keys, "n": 1}, event_time=AT)
+        client.build_dataset(name, {key: keys, "event_time": AT}, service=name, progress=False)
+
+    def assert_erases(given: str, remaining: dict[str, list[Any]]) -> None:
+        if route == "cli":
+            cli(client, "feature", "erase", f"--entity={key}={given}", "--rewrite-datasets")
+        else:
+            client.erase({key: [given]}, rewrite_datasets=True)
+        for name, expected in remaining.items():
+            rows = client.features(name, {key: keys}).to_pylist()
+            kind = type(expected[0])
+            assert {kind(it) for it, row in zip(keys, rows, strict=True) if row[f"{name}__n"]} == set(
+                expected
+            )
+            # A rebuild reads the uploaded spine.
+            client.rebuild_dataset(name, progress=False)
+            assert sorted(row[key] for row in client.dataset(name).to_pylist()) == expected
+
+    assert_erases("8", {numbered: [7, 7, 9], named: ["007", "08", "7", "9"]})
+    assert_erases("007", {numbered: [9], named: ["08", "7", "9"]})
+
+
 def test_a_suppression_list_matches_uploaded_keys_by_their_declared_type(
     client: covey.Client, tmp_path: Path
 ) -> None:

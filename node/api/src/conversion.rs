@@ -55,7 +55,8 @@ pub(crate) async fn service_rows(
     arrow_table::unpack((&ctx.memory.requests, caller), "entities", table, &types)
 }
 
-/// The keys of entities in the request's project. A key whose type differs between entities keeps its own.
+/// The keys of entities in the projects that a request covers. A key whose type differs between entities is read as a string,
+/// which keeps its spelling until it is converted for each of them.
 pub(crate) fn entity_rows(
     ctx: &Context,
     caller: &Caller,
@@ -63,21 +64,16 @@ pub(crate) fn entity_rows(
 ) -> Result<TableRows, Failure> {
     let (catalog, scope) = (ctx.control.current(), caller.scope());
     let entities = catalog.entities.values();
-    let entities = entities.filter(|entity| project_of(&entity.name) == scope.project());
-    let mut types: BTreeMap<&String, Option<DataType>> = BTreeMap::new();
+    let entities =
+        entities.filter(|entity| caller.lists_all_projects() || project_of(&entity.name) == scope.project());
+    let mut types = ColumnTypes::new();
     for key in entities.flat_map(|entity| &entity.join_keys) {
-        let known = types.entry(&key.name).or_insert(Some(key.data_type));
-        known.take_if(|known| *known != key.data_type);
+        let known = types.entry(key.name.clone()).or_insert(key.data_type);
+        if *known != key.data_type {
+            *known = DataType::String;
+        }
     }
-    let types = types
-        .into_iter()
-        .filter_map(|(name, known)| Some((name.clone(), known?)));
-    arrow_table::unpack(
-        (&ctx.memory.requests, caller),
-        "entities",
-        table,
-        &types.collect(),
-    )
+    arrow_table::unpack((&ctx.memory.requests, caller), "entities", table, &types)
 }
 
 /// Takes the rows of a prediction request. With `row_by_row`, a value that cannot be converted fails only its row.

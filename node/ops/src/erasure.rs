@@ -143,7 +143,12 @@ async fn erase_listed(
     cutoffs: suppression::Cutoffs,
 ) -> Result<v1::EraseEntitiesReply, Failure> {
     let catalog = ctx.control.current();
-    let mut target = Target::resolve(&catalog, entities, Some(caller.scope().project()))?;
+    let mut target = Target::resolve_with(
+        &catalog,
+        entities,
+        Some(caller.scope().project()),
+        target::Spelling::Stored,
+    )?;
     target.cutoffs = cutoffs;
     let run = Run::new(ctx, caller, &catalog, &target).await?;
     erase_everywhere(&run).await

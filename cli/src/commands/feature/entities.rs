@@ -6,11 +6,13 @@ use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::convert::table;
 use covey_proto::v1;
+use covey_state::DataType;
 
 use super::{Rows, catalog, join_key_types};
 use crate::commands::input::FormatFlags;
 
-/// Returns one row per entity, with the join keys typed as in the catalog.
+/// Returns one row per entity, with the join keys typed as in the catalog. A key whose type differs between entities is a string,
+/// which the node converts for each of them.
 pub(super) async fn read_entities(
     client: &Client,
     entity: Vec<(String, String)>,
@@ -24,6 +26,11 @@ pub(super) async fn read_entities(
         consistency: None,
         format,
     };
-    let batch = rows.read(join_key_types(&catalog(client).await?))?;
+    let catalog = catalog(client).await?;
+    let mut types = join_key_types(&catalog);
+    let keys = catalog.entities.iter().flat_map(|entity| &entity.join_keys);
+    let strings = keys.filter(|key| key.data_type() == v1::DataType::String);
+    types.extend(strings.map(|key| (key.name.clone(), DataType::String)));
+    let batch = rows.read(types)?;
     Ok(table::to_wire(batch.names, batch.columns))
 }

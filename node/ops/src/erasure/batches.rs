@@ -113,13 +113,13 @@ async fn search(
     }
     let mut filters = Vec::new();
     for names in &columns.identifying(run.target, project) {
-        filters.push(RowFilter::entities(run.target, names));
+        filters.extend(RowFilter::entities(run.target, &columns, names));
     }
     if file.has_row(run, &filters).await? || has_lookup(run, (job, batch), &file, lookups).await? {
         return Ok(Outcome::Present);
     }
     for names in &columns.related {
-        let filters = [RowFilter::entities(run.target, names)];
+        let filters = RowFilter::entities(run.target, &columns, names);
         if file.has_row(run, &filters).await? {
             let doubt = format!(
                 "it has their key in {}, by which it read none of their features",

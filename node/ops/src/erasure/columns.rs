@@ -14,6 +14,7 @@ use covey_state::registry::Artifact;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 
+use super::lineage::KeyColumns;
 use super::target::KeyStrings;
 use super::{Run, Target};
 
@@ -35,13 +36,15 @@ pub(super) struct KeyFile {
 }
 
 impl RowFilter {
-    /// The rows of the entities, whose join keys are in these columns.
-    pub(super) fn entities(target: &Target, names: &[String]) -> Self {
-        let types = target.names.iter().map(|name| target.key_type(name));
-        Self {
-            columns: names.iter().cloned().zip(types).collect(),
-            values: Some(Arc::clone(&target.keys)),
-        }
+    /// Together, these select the rows of the entities, whose join keys are in the columns `names` of a file with this lineage.
+    pub(super) fn entities(target: &Target, lineage: &KeyColumns, names: &[String]) -> Vec<Self> {
+        let filter = |types: &Vec<DataType>| {
+            Self::with_keys(
+                names.iter().cloned().zip(types.iter().copied()),
+                target.keys_as(types),
+            )
+        };
+        lineage.key_types(target, names).iter().map(filter).collect()
     }
 
     /// The rows with these join keys, which are in columns with these names and declared types.
@@ -230,7 +233,9 @@ mod tests {
         .unwrap();
         let converter = Converter::new(&batch.schema()).unwrap();
         let marks = |filters: &[RowFilter], batch| marks(filters, batch, &mut converter.clone());
-        let by = |name: &str| RowFilter::entities(&airport(), &[name.to_owned()]);
+        let by = |name: &str| {
+            RowFilter::entities(&airport(), &KeyColumns::default(), &[name.to_owned()]).remove(0)
+        };
         assert_eq!(
             marks(&[by("origin"), by("hub")], &batch).unwrap(),
             [true, false, false]

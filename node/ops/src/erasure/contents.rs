@@ -72,16 +72,11 @@ pub(super) async fn search(run: &Run<'_>, manifest: &DatasetManifest) -> Result<
     contents.add_doubt(doubt);
     for names in &identifying {
         if has_values(manifest, names) {
-            contents
-                .examples
-                .filters
-                .push(RowFilter::entities(run.target, names));
-            contents
-                .spine
-                .filters
-                .push(RowFilter::entities(run.target, names));
+            let filters = RowFilter::entities(run.target, &columns, names);
+            contents.examples.filters.extend_from_slice(&filters);
+            contents.spine.filters.extend(filters);
         } else if columns.bound.contains(names) {
-            search_without_keys(run, manifest, names, &mut contents).await?;
+            search_without_keys(run, manifest, (&columns, names), &mut contents).await?;
         }
     }
     let enough = if run.options.rewrite_datasets { u64::MAX } else { 1 };
@@ -138,7 +133,7 @@ fn has_values(manifest: &DatasetManifest, names: &[String]) -> bool {
 async fn search_without_keys(
     run: &Run<'_>,
     manifest: &DatasetManifest,
-    names: &[String],
+    (columns, names): (&KeyColumns, &[String]),
     contents: &mut Contents,
 ) -> Result<(), Failure> {
     let is_masked = names.iter().all(|name| manifest.columns.contains(name));
@@ -152,7 +147,7 @@ async fn search_without_keys(
     } else if !is_masked {
         contents.add_doubt(Some(NO_REVISION));
     } else if matches!(manifest.spec.spine, Spine::File { .. }) && manifest.erased_at.is_none() {
-        let filters = [RowFilter::entities(run.target, names)];
+        let filters = RowFilter::entities(run.target, columns, names);
         contents.is_inseparable |= count_in_spine(run, manifest, &filters, 1).await? > 0;
     } else {
         contents.add_doubt(Some("it masks their join key"));
@@ -169,7 +164,7 @@ async fn find_doubt(
     let mut others = columns.related.clone();
     others.extend(identifying.iter().cloned());
     for names in &others {
-        let filters = [RowFilter::entities(run.target, names)];
+        let filters = RowFilter::entities(run.target, columns, names);
         let is_in_file = has_values(manifest, names);
         let is_found = if columns.bound.contains(names) || is_in_file && identifying.contains(names) {
             false

@@ -9,6 +9,7 @@ use covey_state::{Key, Record};
 
 use super::columns::{KeyFile, RowFilter};
 use super::datasets::DatasetFindings;
+use super::lineage::KeyColumns;
 use super::{Finding, Report, Run};
 
 /// Reports the unfinished builds that may hold the entities.
@@ -70,7 +71,7 @@ async fn may_hold(run: &Run<'_>, build: &DatasetBuild) -> Result<bool, Failure> 
     match &build.spec.spine {
         Spine::File { artifact, .. } => {
             let file = KeyFile::open(run, &build.spec.name, std::slice::from_ref(artifact)).await?;
-            let filters = [RowFilter::entities(run.target, &run.target.names)];
+            let filters = RowFilter::entities(run.target, &KeyColumns::default(), &run.target.names);
             file.has_row(run, &filters).await
         }
         Spine::Served { .. } => Ok(true),

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_runtime::control::ControlState;
+use covey_state::DataType;
 use covey_state::catalog::{InstalledView, ViewSelection};
 use covey_state::project::project_of;
 use covey_state::registry::{VersionId, VersionSpec};
@@ -27,6 +28,8 @@ pub(super) struct KeyColumns {
     parts: Aliases,
     /// The columns by which views were read as other join keys.
     claimed: BTreeSet<String>,
+    /// The sets of columns that were read as the entities' join keys, each with the types of those keys.
+    types: Vec<(Vec<String>, Vec<DataType>)>,
 }
 
 /// The definitions that stored objects refer to.
@@ -57,6 +60,7 @@ impl KeyColumns {
         for candidate in candidates {
             all.related.extend(candidate.related.iter().cloned());
             all.claimed.extend(candidate.claimed.iter().cloned());
+            all.types.extend(candidate.types.iter().cloned());
             for (own, agreed) in [
                 (&candidate.bound, &mut all.bound),
                 (&candidate.parts, &mut all.parts),
@@ -86,8 +90,10 @@ impl KeyColumns {
             Some(selection) => selection.key_name(name).to_owned(),
             None => name.clone(),
         };
+        let names: Vec<String> = target.names.iter().map(key_name).collect();
         if target.owns(view) {
-            self.bound.insert(target.names.iter().map(key_name).collect());
+            self.types.push((names.clone(), target.types_in(&view.join_keys)));
+            self.bound.insert(names);
             return;
         }
         let is_own_project = target.has_project(project_of(&view.definition.entity));
@@ -99,7 +105,8 @@ impl KeyColumns {
             }
         }
         if is_own_project && target.names.iter().all(is_key) {
-            self.parts.insert(target.names.iter().map(key_name).collect());
+            self.types.push((names.clone(), target.types_in(&view.join_keys)));
+            self.parts.insert(names);
         }
         let column = |name: &String| {
             if is_key(name) {
@@ -126,6 +133,21 @@ impl KeyColumns {
             found.extend(named.filter(|names| !self.claims(names)).cloned());
         }
         found
+    }
+
+    /// The types that these columns were read as, or else all that the entities give their join keys.
+    pub(super) fn key_types(&self, target: &Target, names: &[String]) -> Vec<Vec<DataType>> {
+        let mut known = Vec::new();
+        for (columns, types) in &self.types {
+            if columns == names && !known.contains(types) {
+                known.push(types.clone());
+            }
+        }
+        if known.is_empty() {
+            target.key_types()
+        } else {
+            known
+        }
     }
 
     fn claims(&self, names: &[String]) -> bool {

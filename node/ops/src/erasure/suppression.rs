@@ -124,12 +124,20 @@ pub async fn remove(
         projects.extend(catalog.access.rules.projects().map(|it| it.name.as_str()));
     }
     let mut hashes = ProjectHashes::new();
-    for row in 0..entities.len() {
-        let values: Vec<Value> = entities
+    let row = |row: usize| {
+        entities
             .columns()
             .iter()
             .map(|column| column[row].clone())
-            .collect();
+            .collect()
+    };
+    let mut keys: Vec<Vec<Value>> = (0..entities.len()).map(row).collect();
+    // An erasure has listed the keys as each entity stores them. An entry can outlive its entity.
+    if let Ok(target) = Target::resolve(&catalog, entities, project) {
+        let as_values = |key: &Vec<String>| key.iter().cloned().map(Value::String).collect();
+        keys.extend(target.keys.iter().map(as_values));
+    }
+    for values in keys {
         for &project in &projects {
             let own = stored
                 .keys

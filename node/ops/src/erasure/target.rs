@@ -21,12 +21,24 @@ const ENTITIES_MAX: usize = 1_000;
 /// Join keys as strings, each in the same order.
 pub(super) type KeyStrings = BTreeSet<Vec<String>>;
 
+/// How a string in a request names an integer key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Spelling {
+    /// In any form that a push accepts, such as `007`.
+    Any,
+    /// Only by its digits. The strings are stored keys, so `007` is not the entity 7.
+    Stored,
+}
+
 /// The entities to erase.
 pub(super) struct Target {
     /// The names of the join keys.
     pub(super) names: Vec<String>,
-    /// The join keys of each entity as strings, in the order of the names.
+    /// The join keys of each entity as strings, in the order of the names, as given and as each declared entity stores them.
     pub(super) keys: Arc<KeyStrings>,
+    /// Those that the request gives.
+    given: KeyStrings,
+    spelling: Spelling,
     /// The declared entities, with the row keys.
     pub(super) entities: Vec<(Entity, BTreeSet<EntityKey>)>,
     /// The entities' views, with the row keys.
@@ -43,6 +55,16 @@ impl Target {
         catalog: &ControlState,
         table: &TableRows,
         project: Option<&str>,
+    ) -> Result<Self, Failure> {
+        Self::resolve_with(catalog, table, project, Spelling::Any)
+    }
+
+    /// Like [`Self::resolve`], for keys with this spelling.
+    pub(super) fn resolve_with(
+        catalog: &ControlState,
+        table: &TableRows,
+        project: Option<&str>,
+        spelling: Spelling,
     ) -> Result<Self, Failure> {
         if table.is_empty() {
             return Err(Failure::invalid("entities", "it names no entity"));
@@ -65,14 +87,16 @@ impl Target {
         };
         let mut target = Self {
             names: table.names().to_vec(),
-            keys: Arc::new((0..table.len()).map(key_strings).collect()),
+            keys: Arc::default(),
+            given: (0..table.len()).map(key_strings).collect(),
+            spelling,
             entities: Vec::new(),
             views: Vec::new(),
             aliases: BTreeMap::new(),
             cutoffs: Cutoffs::default(),
         };
         for entity in declared {
-            let keys = (0..table.len()).filter_map(|row| entity_key(&entity.join_keys, table, row));
+            let keys = (0..table.len()).filter_map(|row| entity_key(&entity.join_keys, table, row, spelling));
             let keys: BTreeSet<EntityKey> = keys.collect();
             let deleted = catalog.deleted_views.iter();
             let deleted = deleted.filter(|view| !view.loads.is_empty() && view.join_keys == entity.join_keys);
@@ -83,6 +107,11 @@ impl Target {
                 .extend(views.map(|view| (view.clone(), keys.clone())));
             target.entities.push((entity.clone(), keys));
         }
+        let stored = target
+            .key_types()
+            .into_iter()
+            .flat_map(|types| target.keys_as(&types));
+        target.keys = Arc::new(stored.chain(target.given.iter().cloned()).collect());
         target.add_aliases(catalog);
         Ok(target)
     }
@@ -129,12 +158,37 @@ impl Target {
         })
     }
 
-    /// The type of a join key; `None` if the entities disagree.
-    pub(super) fn key_type(&self, name: &str) -> Option<DataType> {
-        let keys = self.entities.iter().flat_map(|(entity, _)| &entity.join_keys);
-        let mut types = keys.filter(|key| key.name == name).map(|key| key.data_type);
-        let first = types.next()?;
-        types.all(|other| other == first).then_some(first)
+    /// The types that the entities give the join keys, each in the order of [`Self::names`].
+    pub(super) fn key_types(&self) -> Vec<Vec<DataType>> {
+        let mut all = Vec::new();
+        for (entity, _) in &self.entities {
+            let types = self.types_in(&entity.join_keys);
+            if !all.contains(&types) {
+                all.push(types);
+            }
+        }
+        all
+    }
+
+    /// The types of those among these join keys that the request names, in the order of [`Self::names`].
+    pub(super) fn types_in(&self, join_keys: &[JoinKey]) -> Vec<DataType> {
+        let find = |name: &String| join_keys.iter().find(|key| key.name == *name);
+        self.names
+            .iter()
+            .filter_map(find)
+            .map(|key| key.data_type)
+            .collect()
+    }
+
+    /// The requested keys as join keys of these types store them. A value without such a form stays as given.
+    pub(super) fn keys_as(&self, types: &[DataType]) -> KeyStrings {
+        let stored = |(text, data_type): (&String, &DataType)| {
+            let part = key_part(text, *data_type, self.spelling);
+            part.map_or_else(|| text.clone(), |part| key_to_string(&Value::from(&part)))
+        };
+        let keys = self.given.iter();
+        keys.map(|key| key.iter().zip(types).map(stored).collect())
+            .collect()
     }
 
     /// The digests by which receipts refer to the entities.
@@ -194,10 +248,13 @@ fn declared_entities<'a>(
 fn check_types(join_keys: &[JoinKey], table: &TableRows) -> Result<(), Failure> {
     for key in join_keys {
         for (row, value) in table.column(&key.name).unwrap_or_default().iter().enumerate() {
-            if value
-                .key_part()
-                .is_none_or(|part| part.data_type() != key.data_type)
-            {
+            let fits = match value {
+                Value::String(text) => key_part(text, key.data_type, Spelling::Any).is_some(),
+                other => other
+                    .key_part()
+                    .is_some_and(|part| part.data_type() == key.data_type),
+            };
+            if !fits {
                 let reason = format!("{value} in row {} is not of type {}", row + 1, key.data_type);
                 return Err(Failure::invalid(format!("entities.{}", key.name), reason));
             }
@@ -207,18 +264,23 @@ fn check_types(join_keys: &[JoinKey], table: &TableRows) -> Result<(), Failure> 
 }
 
 /// The key of one row, in the order and with the types that an entity declares; `None` if a value has no such form.
-fn entity_key(join_keys: &[JoinKey], table: &TableRows, row: usize) -> Option<EntityKey> {
+fn entity_key(join_keys: &[JoinKey], table: &TableRows, row: usize, spelling: Spelling) -> Option<EntityKey> {
     let part = |key: &JoinKey| {
-        let text = key_to_string(&table.column(&key.name)?[row]);
-        if key.data_type == DataType::String {
-            return Some(KeyPart::String(text));
-        }
-        let number = text.parse::<i64>().ok();
-        number
-            .filter(|number| number.to_string() == text)
-            .map(KeyPart::Int64)
+        key_part(
+            &key_to_string(&table.column(&key.name)?[row]),
+            key.data_type,
+            spelling,
+        )
     };
     join_keys.iter().map(part).collect::<Option<_>>().map(EntityKey)
+}
+
+/// A string as a join key of this type, if it has such a form.
+fn key_part(text: &str, data_type: DataType, spelling: Spelling) -> Option<KeyPart> {
+    let value = covey_files::value_from_json(&text.into(), Some(data_type)).ok()?;
+    value
+        .key_part()
+        .filter(|_| spelling == Spelling::Any || key_to_string(&value) == text)
 }
 
 #[cfg(test)]
