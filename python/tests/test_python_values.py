@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import csv
 import uuid
 import warnings
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from itertools import count
 from typing import Any
@@ -21,18 +22,21 @@ from sklearn.compose import make_column_transformer
 from sklearn.linear_model import LinearRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import OneHotEncoder
-from values.routes import Node
+from values.routes import WRITERS, Node
 
 import covey
 from covey import api, effects
 from covey.casts import cast_table
 from covey.spark.cluster import Cluster
+from covey.spark.exchange import Exchange
 from covey.spark.writing import Write
 from covey.store import with_created_times
 
 DAY = datetime(2026, 1, 1, tzinfo=timezone.utc)
 TYPES = {"s": "string", "i": "int64", "f": "float64", "t": "timestamp", "l": "list(string)"}
+TYPES |= {"li": "list(int64)", "lf": "list(float32)", "lt": "list(timestamp)", "lb": "list(bytes)"}
 REJECTED = object()
+EPOCH, MICROSECOND = datetime(1970, 1, 1, tzinfo=timezone.utc), timedelta(microseconds=1)
 _NUMBERS = count()
 naive = datetime.fromisoformat
 
@@ -103,6 +107,83 @@ def test_each_value_of_a_mixed_column_converts_on_its_own(
     node: Node, form: Callable[..., object], column: str, values: list[Any], expected: list[Any]
 ) -> None:
     assert stored(node, column, values, form) == expected
+
+
+@pytest.mark.parametrize("numbers", [[0, 1], [5, -7, 86_400_000_000], [3, 1_700_000_000_000_000]])
+def test_integers_without_a_unit_are_microseconds_in_a_list_of_times(node: Node, numbers: list[int]) -> None:
+    expected = [EPOCH + number * MICROSECOND for number in numbers]
+    assert stored(node, "lt", [numbers, None, []]) == [expected, None, []]
+    table = pa.table({"user": [f"spark{numbers}"], "event_time": [DAY], "lt": [numbers]})
+    write = Write.begin(Cluster.of(node.client), {"view": "v"}, table.schema, overwrite=False)
+    with pytest.warns(UserWarning, match="`lt`.*microseconds"):
+        write.partition(0, table.to_batches())
+    assert node.client.features("v", table.select(["user"]))["v__lt"].to_pylist() == [expected]
+
+
+def test_an_option_or_the_column_still_decides_the_unit_in_a_list(node: Node) -> None:
+    assert stored(node, "lt", [[5]], timestamp_unit="s") == [[EPOCH + timedelta(seconds=5)]]
+    assert stored(node, "lt", [[int(DAY.timestamp())]]) == [[DAY]]
+    assert stored(node, "lt", [[20260101]]) == [[DAY]]
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("route", ["python", "file", "flight", "spark"])
+@pytest.mark.parametrize("kind", [pa.timestamp("ns"), pa.timestamp("s", "Asia/Tokyo"), pa.date32()], ids=str)
+def test_times_are_microseconds_in_a_list_of_integers(node: Node, route: str, kind: pa.DataType) -> None:
+    times = [DAY, utc("1969-12-31")]
+    items = pa.array([times]).cast(pa.list_(kind))
+    table = pa.table({"user": [f"{route}{kind}"], "event_time": [DAY], "li": items})
+    WRITERS[route](node, "v", table)
+    found = node.client.features("v", table.select(["user"]))["v__li"].to_pylist()
+    assert found == [[(time - EPOCH) // MICROSECOND for time in times]]
+
+
+def test_lists_of_bytes_and_strings_keep_the_released_spelling_of_their_items(node: Node) -> None:
+    assert stored(node, "lb", [["abcd", "é"], None]) == [[b"abcd", "é".encode()], None]
+    assert stored(node, "l", [[DAY]]) == [[f"{DAY:%Y-%m-%d %H:%M:%S.%f}Z"]]
+
+
+# Each list as text, with its column and its value.
+WRITTEN_LISTS = [
+    ("li", "[4503599627370496.5]", REJECTED),
+    ("li", "[1, 4.5035996273704965e15]", REJECTED),
+    ("li", "[1.00000000000000000001]", REJECTED),
+    ("li", "[1e-400]", REJECTED),
+    ("li", "[4.11111E+15]", REJECTED),
+    ("li", f"[{2**63}]", REJECTED),
+    ("li", f'[ {2**53 + 1}.0 ,-2.000,1e3, "4" ]', [2**53 + 1, -2, 1000, 4]),
+    ("l", f'[{2**70}, {-(2**70) - 1}, "a,]", 7]', [str(2**70), str(-(2**70) - 1), "a,]", "7"]),
+    ("l", "[0.12345678901234567890123, 1.50]", ["0.12345678901234567890123", "1.5"]),
+    ("lt", "[1700000000.9999999999]", [EPOCH + int(Decimal("1700000000.9999999999") * 10**6) * MICROSECOND]),
+]
+
+
+@pytest.mark.parametrize("route", ["python", "csv", "jsonl"])
+def test_numbers_in_a_written_list_keep_their_digits(node: Node, route: str) -> None:
+    users, file = [f"{route}{row}" for row in range(len(WRITTEN_LISTS))], node.directory / f"lists.{route}"
+    cells = [(user, column, text) for user, (column, text, _) in zip(users, WRITTEN_LISTS, strict=True)]
+    expected = [value for *_, value in WRITTEN_LISTS]
+    if route == "python":
+        assert [stored(node, column, [text, None])[0] for _, column, text in cells] == expected
+        return
+    with file.open("w", newline="") as out:
+        if route == "csv":
+            writer = csv.DictWriter(out, ["user", "li", "l", "lt"])
+            writer.writeheader()
+            writer.writerows({"user": user, column: text} for user, column, text in cells)
+        else:
+            out.writelines(f'{{"user": "{user}", "{column}": {text}}}\n' for user, column, text in cells)
+    node.cli("feature", "push", "v", "--file", file, "--event-time", "2026-01-01", codes=(0, 1))
+    rows = {row["user"]: row for row in node.rows("v").to_pylist()}
+    assert [rows[user][column] if user in rows else REJECTED for user, column, _ in cells] == expected
+
+
+def test_a_written_list_is_rounded_once_and_must_be_json(node: Node) -> None:
+    # It is just above the midpoint of two 32-bit floats, and its nearest 64-bit float is that midpoint.
+    assert stored(node, "lf", [f"[{Decimal(1 + 2**-24)}1]"]) == [[1 + 2**-23]]
+    malformed = ["[1,]", "[,1]", "[1 2]", "[1]]", "[1],[2]", "[01]", "[1.]", "[-]", "[1", "1"]
+    assert stored(node, "li", [*malformed, "[ ]"]) == [REJECTED] * len(malformed) + [[]]
+    assert stored(node, "i", ["4.5035996273704965e15", f"{2**53 + 1}e0", "1.2e1"]) == [REJECTED, REJECTED, 12]
 
 
 def test_a_zone_applies_only_to_the_times_without_one(node: Node) -> None:
@@ -186,6 +267,20 @@ def test_a_rejected_time_fails_only_its_row_and_iso_times_need_no_conversion(
     assert [(round(it["prediction"]), it["reason"]) for it in others] == [(6, None), (3, None)]
     (only,) = node.client.predict("triple", {"account": 1, "event_time": "junk"}, row_by_row=True).to_pylist()
     assert only == first
+    for times in ([None, DAY], [None, "2024-05-01"], ["", "2024-05-01"], ["junk", "2024-05-01"]):
+        table = pa.table({"account": [1, 2], "event_time": times})
+        exchange = Exchange.score(Cluster.of(node.client), "triple", table.slice(0, 0))
+        by_flight = pa.Table.from_batches(exchange.run(table.to_batches()))
+        for scores in (node.client.predict("triple", table, row_by_row=True), by_flight):
+            untimed, timed = scores.to_pylist()
+            assert (untimed["prediction"], "`event_time`" in untimed["reason"]) == (None, True)
+            assert (round(timed["prediction"]), timed["reason"]) == (6, None)
+        (alone,) = exchange.run(table.slice(0, 1).to_batches())
+        assert alone.to_pylist() == by_flight.slice(0, 1).to_pylist()
+    (only,) = node.client.predict("triple", {"account": 1, "event_time": None}, row_by_row=True).to_pylist()
+    assert "a timestamp is required" in only["reason"]
+    with pytest.raises(covey.InvalidError, match="without a timestamp"):
+        node.client.predict("triple", {"account": [1, 2], "event_time": [None, DAY]})
 
     spies = {name: Mock(wraps=getattr(effects, name)) for name in ("call", "call_each")}
     for name, spy in spies.items():

@@ -1,6 +1,7 @@
 //! The Arrow types of columns, and Arrow arrays of typed values. [`reading`] converts in the other direction.
 
 pub(crate) mod reading;
+pub(crate) mod type_choice;
 
 use std::sync::Arc;
 

@@ -31,7 +31,7 @@ pub fn read_parquet_metadata<T: ChunkReader>(file: &T) -> Result<ArrowReaderMeta
                 field.with_data_type(ArrowType::Timestamp(TimeUnit::Microsecond, zone))
             }
             text if with_views && is_any_text(&text) => field.with_data_type(ArrowType::Utf8View),
-            _ if column.logical_type_ref() == Some(&LogicalType::Uuid) => array::reading::as_uuid(&field),
+            _ if column.logical_type_ref() == Some(&LogicalType::Uuid) => array::type_choice::as_uuid(&field),
             _ => field,
         })
     };

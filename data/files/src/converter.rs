@@ -11,7 +11,8 @@ use covey_state::{DataType, Value};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::file::statistics::Statistics;
 
-use crate::array::reading::{self, Cell, request_type};
+use crate::array::reading::{self, Cell};
+use crate::array::type_choice::{check_type, request_type};
 use crate::batch::BadCell;
 use crate::cell_parser::CellParser;
 use crate::conventions::{Conventions, Notation, Survey, item_notation};
@@ -119,7 +120,7 @@ impl Converter {
         });
         let target = declared.or_else(|| self.types.get(field.name()).copied());
         let target = target.or_else(|| request_type(field));
-        reading::check_type(field, target)?;
+        check_type(field, target)?;
         Ok(target.unwrap_or(DataType::String))
     }
 

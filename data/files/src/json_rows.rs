@@ -97,6 +97,9 @@ impl JsonRowReader {
             if state.keeps_last_row(&batch)
                 && let Ok(mut cells) = serde_json::from_str::<Map<String, Json>>(&text)
             {
+                // A number that a float would change is a string in `object`, and must be one in a replay.
+                let strings = object.iter().filter(|(_, value)| value.is_string());
+                cells.extend(strings.map(|(key, value)| ((*key).to_owned(), (*value).clone())));
                 cells.extend(self.mapper.settled_values(&object, &batch));
                 bytes += text.len() + cells.len() * RAW_CELL_BYTES;
                 batch.raw_rows.insert(location.row, cells);

@@ -23,6 +23,7 @@ mod error;
 pub mod footer;
 mod format;
 mod json_rows;
+mod json_text;
 mod missing;
 mod notes;
 mod number;
@@ -41,7 +42,8 @@ mod text_stream;
 mod timestamp;
 mod workbook;
 
-pub use array::reading::{Cell, CellError, check_type, file_type, model_input_type, request_type};
+pub use array::reading::{Cell, CellError};
+pub use array::type_choice::{check_type, file_type, model_input_type, request_type};
 pub use array::{arrow_array, arrow_type, infer_type, inputs, written_type};
 pub use batch::{BadCell, BadRow, Batch, RowLocation};
 pub use cell::{column_from_json, to_json, value_from_json};

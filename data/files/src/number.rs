@@ -65,7 +65,8 @@ pub(super) fn parse_i64(text: &str, decimal: Decimal) -> Result<i64, String> {
     let text = normalize(text, true, decimal)?;
     let float: f64 = text.parse().map_err(|_| not_a_number())?;
     if let Some((mantissa, _)) = text.split_once(['e', 'E']) {
-        let integer = exact_integer(float).ok_or_else(not_an_integer)?;
+        let integer = exact_integer(float).filter(|_| !is_changed_by_float(&text));
+        let integer = integer.ok_or_else(not_an_integer)?;
         return match is_rounded(&text, mantissa, integer.unsigned_abs()) {
             true => Err(lost_digits()),
             false => Ok(integer),
@@ -93,16 +94,29 @@ fn is_rounded(text: &str, mantissa: &str, magnitude: u64) -> bool {
     has_omitted_digits && is_suspect
 }
 
-/// The token of a JSON text that gives `number` as a rounded integer, if there is one.
+/// Whether a number has digits that its nearest float lacks, or is an integer that shares that float with others.
+pub(super) fn is_changed_by_float(text: &str) -> bool {
+    let significant = |text: &str| {
+        let mantissa = text.split(['e', 'E']).next().unwrap_or(text);
+        let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
+        digits.trim_matches('0').to_owned()
+    };
+    text.parse::<f64>().is_ok_and(|float| {
+        float.abs() > (1_u64 << 53) as f64 || significant(text) != significant(&format!("{float:e}"))
+    })
+}
+
+/// The token of a JSON text that gives `number` as a rounded integer, or that only rounds to it, if there is one.
 pub(super) fn rounded_token(json: &[u8], number: f64) -> Option<&str> {
     let magnitude = exact_integer(number)?.unsigned_abs();
     if magnitude < ROUNDED_IF_NARROW_FROM {
         return None;
     }
     number_tokens(json).find(|token| {
-        token.split_once(['e', 'E']).is_some_and(|(mantissa, _)| {
-            token.parse().map(f64::to_bits) == Ok(number.to_bits()) && is_rounded(token, mantissa, magnitude)
-        })
+        let mantissa = token.split_once(['e', 'E']).map(|(mantissa, _)| mantissa);
+        token.contains(['.', 'e', 'E'])
+            && token.parse().map(f64::to_bits) == Ok(number.to_bits())
+            && (mantissa.is_some_and(|it| is_rounded(token, it, magnitude)) || is_changed_by_float(token))
     })
 }
 

@@ -9,8 +9,8 @@ use covey_state::value::vector::Vector;
 use covey_state::{DataType, Value};
 use serde_json::Value as Json;
 
-use super::cell;
 use super::cell_parser::ColumnParser;
+use super::{cell, json_text, number};
 
 /// Parses a bytes value.
 pub(super) fn parse_bytes(text: &str) -> Result<Value, String> {
@@ -44,13 +44,35 @@ fn decode_hex(digits: &str) -> Option<Vec<u8>> {
 
 /// Parses a list or vector.
 pub(super) fn parse(text: &str, target: DataType, parser: &mut ColumnParser<'_>) -> Result<Value, String> {
-    match serde_json::from_str(text) {
-        Ok(Json::Array(items)) => from_json(&items, Some(target), parser),
-        _ => Err(cell::format_error(
-            text,
-            &format!("is not a {target}; write it as [1, 2]"),
-        )),
+    let malformed = || cell::format_error(text, &format!("is not a {target}; write it as [1, 2]"));
+    let (items, element) = (
+        json_text::items(text).ok_or_else(malformed)?,
+        item_type(Some(target)),
+    );
+    let mut values = Vec::with_capacity(items.len());
+    for item in items {
+        values.push(match is_read_from_digits(item, element) {
+            true => parser.number(item, Some(element))?,
+            false => {
+                let json = serde_json::from_str(item).map_err(|_| malformed())?;
+                cell::from_json(&json, Some(element), parser)?
+            }
+        });
     }
+    build(&values, target).map_err(|reason| cell::format_error(text, &reason))
+}
+
+/// Whether an item is a number that converts from its own digits, because a float may change it.
+fn is_read_from_digits(item: &str, element: DataType) -> bool {
+    let is_number = item.starts_with(|first: char| first == '-' || first.is_ascii_digit());
+    is_number
+        && match element {
+            DataType::Int32 | DataType::Int64 | DataType::Float32 | DataType::Float64 => true,
+            // The text of a time has no exponent.
+            DataType::Timestamp | DataType::Date => !item.contains(['e', 'E']),
+            // Other numbers keep the spelling of a JSON value, such as `1.5` for `1.50`.
+            _ => number::is_changed_by_float(item),
+        }
 }
 
 /// Builds a list or vector from JSON items.

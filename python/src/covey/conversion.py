@@ -1,7 +1,7 @@
 """Has the nodes convert rows to the declared column types. The client sends the original types.
 
 A table is sent in pages, but its conventions are inferred from all of it: a survey comes first, and each page
-carries its result. Only clusters below version 4 get the client's own casts.
+carries its result. Only some lists, and clusters below version 4, get the client's own casts.
 """
 
 from __future__ import annotations
@@ -38,6 +38,9 @@ _NAMES = {
 # The types that nodes of all releases take as they are, unless a float is not finite.
 _UNIVERSAL = {kind: kind for kind in (pa.bool_(), pa.int64(), pa.float64(), pa.string(), TIMESTAMP)}
 _UNIVERSAL |= {pa.large_string(): pa.string(), pa.timestamp("us"): TIMESTAMP}
+_TIMES, _STRINGS, _BYTES = (pa.list_(item) for item in (TIMESTAMP, pa.string(), pa.binary()))
+# A number that is a valid time in each unit that can be inferred, including `yyyymmdd`.
+_TIME_IN_ANY_UNIT = 20_240_304
 # Dates and times that mean the same under all conventions that can be inferred.
 _ISO_8601 = r"^[1-9]\d{3}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d{1,9})?)?(Z|[+-]\d\d:\d\d)?)?$"
 
@@ -84,6 +87,7 @@ def prepare(table: pa.Table, types: Types, *, infer: bool = True) -> Plan[pa.Tab
     """
     if any(map(mixed.is_mixed, table.schema.types)):
         table = yield from _with_one_reading(table, types)
+    table = _with_cast_items(table, types)
     converted = {
         field.name: types.get(field.name)
         for field, column in zip(table.schema, table.columns, strict=True)
@@ -108,6 +112,10 @@ def prepare(table: pa.Table, types: Types, *, infer: bool = True) -> Plan[pa.Tab
         request = features.ConvertRowsRequest(rows=columns.encode(part), survey=True)
         reply = yield from effects.call(api.CONVERT_ROWS, request)
         table = conventions.annotated(table, {"survey": reply.survey})
+    for name in surveyed:
+        if types[name] == _TIMES and (yield from _lacks_unit(table, name)):
+            warn(f"column `{name}`: numbers are read as microseconds since 1970 (`timestamp_unit`: us)")
+            table = _with_cast(table, name, _TIMES)
     return table
 
 
@@ -188,6 +196,40 @@ def _with_one_reading(table: pa.Table, types: Types) -> Plan[pa.Table]:
             column = mixed.local_text(table[name])
         table = table.set_column(index, name, column)
     return table
+
+
+def _with_cast_items(table: pa.Table, types: Types) -> pa.Table:
+    """Casts the lists that this client has always stored otherwise than a node would.
+
+    Strings in a list of bytes are UTF-8, and times in a list of strings have Arrow's format.
+    """
+    for field in table.schema:
+        if not is_list(field.type):
+            continue
+        item, target = storage_type(field.type.value_type), types.get(field.name)
+        is_time = pa.types.is_timestamp(item) or pa.types.is_date(item)
+        is_cast = is_time and "timezone" not in conventions.column_options(table, field.name)
+        if (is_text(item) and target == _BYTES) or (is_cast and target == _STRINGS):
+            table = _with_cast(table, field.name, target)
+    return table
+
+
+def _lacks_unit(surveyed: pa.Table, name: str) -> Plan[bool]:
+    """Whether a column has lists of integers whose unit neither an option nor the survey decides."""
+    kind = surveyed[name].type
+    if not is_list(kind) or not pa.types.is_integer(storage_type(kind.value_type)):
+        return False
+    if conventions.column_options(surveyed, name).keys() & {"timestamp_unit", "timestamp_format"}:
+        return False
+    if not len(pc.list_flatten(surveyed[name])):
+        return False
+    probe = pa.table({name: [[_TIME_IN_ANY_UNIT]]}, metadata=surveyed.schema.metadata)
+    return bool((yield from convert(probe, {name: _TIMES})).errors)
+
+
+def _with_cast(table: pa.Table, name: str, target: pa.DataType) -> pa.Table:
+    column = unshared(table.select([name])).replace_schema_metadata(None)
+    return table.set_column(table.column_names.index(name), name, cast_table(column, {name: target})[name])
 
 
 def _is_universal(column: pa.ChunkedArray, target: pa.DataType | None) -> bool:

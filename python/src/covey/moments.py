@@ -23,6 +23,7 @@ from .tables import array, require_columns
 AsOf: TypeAlias = Timestamp | Iterable[Any] | None
 
 _AS_OF_HINT = "fill them, select another column with `as_of`, or drop it for current values"
+_NO_TIME = "it is empty; a timestamp is required"
 _TIMESTAMP_HINT = "fill them, or select another column with `timestamp`"
 
 
@@ -32,7 +33,7 @@ class Timestamps:
 
     per_row: pa.ChunkedArray | None = None
     shared: int | None = None
-    # If times were rejected, the reason in each row, or null. `per_row` omits those rows.
+    # If times were rejected or null, the reason in each row, or null. `per_row` omits those rows.
     reasons: pa.ChunkedArray | None = None
 
     def page(self, start: int, rows: int) -> list[int]:
@@ -44,7 +45,7 @@ class Timestamps:
 
 
 def resolve_as_of(as_of: AsOf, table: pa.Table, *, row_by_row: bool = False) -> Plan[Timestamps]:
-    """Resolves the `as_of` argument to timestamps. With `row_by_row`, a rejected time is not an error."""
+    """Resolves the `as_of` argument to timestamps. With `row_by_row`, a time may be rejected or null."""
     if as_of is None:
         return Timestamps()
     if isinstance(as_of, str) and as_of in table.column_names:
@@ -58,8 +59,11 @@ def resolve_as_of(as_of: AsOf, table: pa.Table, *, row_by_row: bool = False) -> 
             raise InvalidError(reason, "pass one for each row, or one for all")
         table = conventions.annotated(pa.table({name: values}), conventions.options(table))
     converted, reasons = (yield from _converted(table, name)), None
-    if row_by_row and converted.errors:
-        reasons = pc.binary_join_element_wise(f"column `{name}`", converted.errors[name], ": ")
+    if row_by_row and converted.rows[name].null_count:
+        reasons = pc.if_else(converted.rows[name].is_null(), _NO_TIME, pa.scalar(None, pa.string()))
+        if converted.errors:
+            reasons = pc.coalesce(converted.errors[name], reasons)
+        reasons = pc.binary_join_element_wise(f"column `{name}`", reasons, ": ")
         converted = conversion.Converted(converted.rows.filter(reasons.is_null()), {}, converted.notes)
     return Timestamps(per_row=timestamp_column(converted.valid(), name, _AS_OF_HINT), reasons=reasons)
 

@@ -11,23 +11,18 @@ use arrow_array::types::{
 };
 use arrow_array::{Array, ArrayRef, ArrowPrimitiveType};
 use arrow_cast::cast;
-use arrow_schema::extension::EXTENSION_TYPE_NAME_KEY;
-use arrow_schema::{ArrowError, DataType as ArrowType, Field, FieldRef, TimeUnit};
-use covey_state::value::list::Element;
+use arrow_schema::{ArrowError, DataType as ArrowType, Field, TimeUnit};
 use covey_state::value::vector::Vector;
 use covey_state::{DataType, Timestamp, Value};
 
-use super::{infer_type, is_binary, is_text};
+use super::type_choice::{BOOL8, UUID, file_type, item_field, type_name};
+use super::{is_binary, is_text};
 use crate::cell_parser::ColumnParser;
 use crate::timestamp::{self, MICROS_PER_DAY, Time};
 use crate::{cell, sequence};
 
-const UUID: &str = "arrow.uuid";
-const BOOL8: &str = "arrow.bool8";
 /// The maximum length of a list. Its items are converted together.
 const ITEMS_MAX: usize = 1 << 18;
-/// Extension types whose stored values do not mean what their storage type does.
-const OPAQUE: [&str; 2] = ["arrow.opaque", "pandas.period"];
 
 /// A value that could not be read.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,99 +42,6 @@ impl CellError {
             reason: cell::format_error(&text, reason),
             placeholder: Value::String(text),
         }
-    }
-}
-
-/// Marks a field of 16 bytes as a UUID.
-pub(crate) fn as_uuid(field: &Field) -> Field {
-    let mut field = field.clone();
-    let name = (EXTENSION_TYPE_NAME_KEY.to_owned(), UUID.to_owned());
-    field.metadata_mut().extend([name]);
-    field
-}
-
-/// The type of a field for messages.
-pub(crate) fn type_name(field: &Field) -> String {
-    let name = field.extension_type_name();
-    name.map_or_else(|| field.data_type().to_string(), str::to_owned)
-}
-
-/// The type of a file's undeclared column, if it has one.
-pub fn file_type(field: &Field) -> Option<DataType> {
-    match (field.extension_type_name(), field.data_type()) {
-        (Some(UUID), ArrowType::FixedSizeBinary(16)) => Some(DataType::String),
-        (Some(BOOL8), ArrowType::Int8) => Some(DataType::Bool),
-        (Some(name), _) if OPAQUE.contains(&name) => None,
-        (_, storage) => infer_type(storage),
-    }
-}
-
-/// The type of a request's undeclared column, if it has one. Unlike in a file, narrow numbers, dates, bytes and lists keep theirs.
-pub fn request_type(field: &Field) -> Option<DataType> {
-    let storage = match field.data_type() {
-        ArrowType::Dictionary(_, values) => values,
-        other => other,
-    };
-    Some(match storage {
-        ArrowType::FixedSizeList(item, length) if item.data_type().is_floating() && *length > 0 => {
-            DataType::Vector(u16::try_from(*length).ok()?)
-        }
-        ArrowType::List(item) | ArrowType::LargeList(item) | ArrowType::FixedSizeList(item, _) => {
-            DataType::List(Element::new(request_type(item)?)?)
-        }
-        ArrowType::FixedSizeBinary(_) if field.extension_type_name().is_none() => DataType::Bytes,
-        binary if is_binary(binary) => DataType::Bytes,
-        ArrowType::Int32 => DataType::Int32,
-        ArrowType::Float16 | ArrowType::Float32 => DataType::Float32,
-        ArrowType::Date32 | ArrowType::Date64 => DataType::Date,
-        _ => file_type(field)?,
-    })
-}
-
-/// The type to read a model's own input as. A model knows only one spelling of a float, boolean or time as a category, so such a
-/// column keeps its type, which the model rejects.
-pub fn model_input_type(field: &Field, declared: DataType) -> DataType {
-    let storage = match field.data_type() {
-        ArrowType::Dictionary(_, values) => values,
-        other => other,
-    };
-    let has_spellings =
-        storage.is_floating() || storage.is_temporal() || file_type(field) == Some(DataType::Bool);
-    let own = file_type(field).filter(|_| declared == DataType::String && has_spellings);
-    own.unwrap_or(declared)
-}
-
-/// Whether any value of a field can be read as this type.
-pub(crate) fn is_readable_as(field: &Field, target: DataType) -> bool {
-    match (item_field(field.data_type()), field.data_type()) {
-        (Some(item), _) => target.is_sequence() && is_readable_as(item, sequence::item_type(Some(target))),
-        (None, ArrowType::FixedSizeBinary(_)) if field.extension_type_name().is_none() => {
-            matches!(target, DataType::Bytes | DataType::String)
-        }
-        (None, _) => file_type(field).is_some(),
-    }
-}
-
-/// Rejects a column of which no value can be read as `target`, or that has no type if `target` is `None`.
-pub fn check_type(field: &Field, target: Option<DataType>) -> Result<(), String> {
-    let (name, found) = (field.name(), || type_name(field));
-    match target {
-        Some(target) if is_readable_as(field, target) => Ok(()),
-        Some(target) => Err(format!(
-            "column `{name}` is {}, which cannot be read as {target}; write it as {target}",
-            found()
-        )),
-        None => Err(format!(
-            "column `{name}` is {}, which is not supported; cast it to numbers, strings, bytes, timestamps, booleans or lists of these",
-            found()
-        )),
-    }
-}
-
-fn item_field(arrow: &ArrowType) -> Option<&FieldRef> {
-    match arrow {
-        ArrowType::List(item) | ArrowType::LargeList(item) | ArrowType::FixedSizeList(item, _) => Some(item),
-        _ => None,
     }
 }
 
@@ -441,9 +343,14 @@ fn lists(
     let (mut items, ranges) = list_parts(array);
     let element = sequence::item_type(Some(target));
     // Lists of flags are a common encoding of categories.
-    if items.data_type() == &ArrowType::Boolean && matches!(element, DataType::Int32 | DataType::Int64) {
+    let has_integers = matches!(element, DataType::Int32 | DataType::Int64);
+    if items.data_type() == &ArrowType::Boolean && has_integers {
         items = cast(&items, &ArrowType::Int64)?;
     }
+    let read_items = match has_integers && file_type(item) == Some(DataType::Timestamp) {
+        true => microseconds,
+        false => read,
+    };
     let cell_error = |reason: String| CellError::new("(list)".to_owned(), &reason);
     let rows = ranges.iter().enumerate();
     let rows = rows.map(|(row, range)| array.is_valid(row).then(|| range.clone()));
@@ -478,7 +385,7 @@ fn lists(
         let items = items.slice(range.start, range.len());
         values.clear();
         if !append_unconverted(&items, Some(element), parser, &mut values) {
-            for cell in read(item, &items, Some(element), parser)? {
+            for cell in read_items(item, &items, Some(element), parser)? {
                 match cell {
                     Ok(value) => values.push(value),
                     Err(error) => {
@@ -491,6 +398,30 @@ fn lists(
     };
     rows.map(|range| range.map_or(Ok(Ok(Value::Null)), &mut row))
         .collect()
+}
+
+/// Reads times and dates as integers, in microseconds since 1970.
+fn microseconds(
+    field: &Field,
+    array: &dyn Array,
+    target: Option<DataType>,
+    parser: &mut ColumnParser<'_>,
+) -> Result<Vec<Cell>, ArrowError> {
+    let times = read(field, array, Some(DataType::Timestamp), parser)?;
+    let count = |cell: Cell| match cell? {
+        Value::Timestamp(at) => {
+            parser.report(
+                "times are read as microseconds since 1970, because the column is a list of integers",
+            );
+            convert(
+                Value::Int64(at.micros()),
+                target.unwrap_or(DataType::Int64),
+                parser,
+            )
+        }
+        null => Ok(null),
+    };
+    Ok(times.into_iter().map(count).collect())
 }
 
 /// The items of an array of lists, and the range of each row among them. A slice has only its own items.

@@ -91,7 +91,7 @@ fn a_decimal_becomes_the_nearest_float() {
 fn sixteen_bytes_are_a_uuid_only_if_their_field_says_so() {
     let bytes: [u8; 16] = std::array::from_fn(|index| 0xf0 + index as u8);
     let array = arrow_array::FixedSizeBinaryArray::try_from_iter([bytes].into_iter()).unwrap();
-    let field = reading::as_uuid(&Field::new("id", array.data_type().clone(), true));
+    let field = type_choice::as_uuid(&Field::new("id", array.data_type().clone(), true));
     let text = "f0f1f2f3-f4f5-f6f7-f8f9-fafbfcfdfeff".to_owned();
     let read = |target| crate::cells(&field, &array, Some(target)).unwrap();
     assert_eq!(read(DataType::String), [Ok(Value::String(text))]);

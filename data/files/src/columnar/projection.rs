@@ -11,7 +11,7 @@ use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::schema::types::Type;
 
 use crate::FileReadError;
-use crate::array::reading;
+use crate::array::type_choice;
 use crate::table_layout::TableField;
 
 /// A column, or a field of a struct.
@@ -142,7 +142,7 @@ impl<'a> Level<'a> {
             name: Some(name.clone()),
             stored: found.map(|(_, stored)| match field.is_some_and(|field| field.is_uuid) {
                 true => StoredColumn {
-                    field: reading::as_uuid(&stored.field).into(),
+                    field: type_choice::as_uuid(&stored.field).into(),
                     ..stored.clone()
                 },
                 false => stored.clone(),

@@ -12,6 +12,7 @@ use covey_state::{DataType, Value};
 use super::decoder::{self, Decoder};
 use super::projection::{self, FileColumn};
 use crate::array::reading::{self, Cell};
+use crate::array::type_choice;
 use crate::batch::{BadCell, Batch, RowLocation};
 use crate::cell_parser::CellParser;
 use crate::options::ReadOptions;
@@ -195,10 +196,10 @@ impl SelectedColumn {
         if let Some(default) = &mut column.default {
             *default = constants::typed((name.as_str(), &*default), target, &options.format)?;
         } else if let Some(stored) = &column.stored {
-            let arrow = reading::type_name(&stored.field);
+            let arrow = type_choice::type_name(&stored.field);
             match target {
-                None if reading::file_type(&stored.field).is_none() => return Ok(None),
-                Some(declared) if !reading::is_readable_as(&stored.field, declared) => {
+                None if type_choice::file_type(&stored.field).is_none() => return Ok(None),
+                Some(declared) if !type_choice::is_readable_as(&stored.field, declared) => {
                     let hint = match column.has_children {
                         true => format!(
                             "select one of its fields with a rename from `{}.FIELD`",

@@ -10,8 +10,8 @@ use covey_state::DataType;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value as Json};
 
-use crate::number;
 use crate::selection::{ColumnSelection, UndeclaredColumns, nested_path};
+use crate::{json_text, number};
 
 /// The keys of an object in order, with their values. Unselected values are null.
 pub(super) type ParsedFields<'a> = Vec<(Cow<'a, str>, Json)>;
@@ -24,6 +24,8 @@ pub(super) struct SelectedFields {
     paths: Vec<String>,
     /// The top-level names that are read as integers, in lower case.
     integers: HashSet<String>,
+    /// The top-level names that are read as lists of anything but floats, in lower case.
+    exact_lists: HashSet<String>,
 }
 
 impl SelectedFields {
@@ -31,20 +33,23 @@ impl SelectedFields {
         let sources = || selection.renames.iter().map(|(from, _)| from);
         let names = selection.types.keys().chain(sources());
         let names = names.map(|name| name.trim().to_lowercase());
-        let is_integer =
-            |name: &String| matches!(selection.types.get(name), Some(DataType::Int32 | DataType::Int64));
-        let renamed = selection
-            .renames
-            .iter()
-            .filter(|(_, to)| is_integer(to))
-            .map(|(from, _)| from);
-        let integers = selection
-            .types
-            .keys()
-            .filter(|name| is_integer(name))
-            .chain(renamed);
+        let read_as = |is_wanted: fn(DataType) -> bool| {
+            let has_type = |name: &String| selection.types.get(name).copied().is_some_and(is_wanted);
+            let renamed = selection.renames.iter().filter(|(_, to)| has_type(to));
+            let own = selection.types.keys().filter(|name| has_type(name));
+            let names = own.chain(renamed.map(|(from, _)| from));
+            names
+                .map(|name| name.trim().to_lowercase())
+                .collect::<HashSet<String>>()
+        };
         Self {
-            integers: integers.map(|name| name.trim().to_lowercase()).collect(),
+            integers: read_as(|it| matches!(it, DataType::Int32 | DataType::Int64)),
+            exact_lists: read_as(|it| match it {
+                DataType::List(element) => {
+                    !matches!(element.data_type(), DataType::Float32 | DataType::Float64)
+                }
+                _ => false,
+            }),
             names: (selection.undeclared == UndeclaredColumns::Ignore).then(|| names.collect()),
             paths: sources().filter(|from| from.contains('.')).cloned().collect(),
         }
@@ -67,7 +72,33 @@ impl SelectedFields {
                 *value = Json::String(digits.to_owned());
             }
         }
+        self.keep_list_digits(text, &mut fields);
         Ok(fields)
+    }
+
+    /// Replaces each array whose floats may have lost digits with its text, which converts like a CSV cell.
+    fn keep_list_digits(&self, text: &[u8], fields: &mut ParsedFields<'_>) {
+        if self.exact_lists.is_empty() {
+            return;
+        }
+        let mut written: Option<Vec<&str>> = None;
+        for (position, (key, value)) in fields.iter_mut().enumerate() {
+            if value.is_array()
+                && self.exact_lists.contains(&key.trim().to_lowercase())
+                && value
+                    .as_array()
+                    .is_some_and(|items| items.iter().any(Json::is_f64))
+            {
+                let split = || {
+                    str::from_utf8(text)
+                        .map(json_text::field_values)
+                        .unwrap_or_default()
+                };
+                if let Some(list) = written.get_or_insert_with(split).get(position) {
+                    *value = Json::String((*list).to_owned());
+                }
+            }
+        }
     }
 
     fn contains(&self, key: &str) -> bool {
