@@ -25,10 +25,12 @@ mod source;
 pub mod table;
 pub mod tracking;
 mod training;
+mod typed_signature;
 mod value;
 pub mod vector_index;
 
 pub use features::{declared_type, type_parameters};
+pub use typed_signature::decode_typed_signature;
 pub use value::{data_type, digest, value_unchecked};
 
 /// A wire value that has no equivalent in the domain.

@@ -102,6 +102,9 @@ pub fn logged_name(name: &str, sources: &[String]) -> String {
     format!("{LOGGED_PREFIX}{name}:{}", sources.join(","))
 }
 
+/// The version of the outputs in a result that has only a model's typed columns.
+pub const NO_EXPRESSIONS: &str = "none";
+
 /// The output and its sources, if this is a result of [`logged_name`].
 pub fn parse_logged_name(column: &str) -> Option<(&str, impl Iterator<Item = &str>)> {
     let (name, sources) = column.strip_prefix(LOGGED_PREFIX)?.split_once(':')?;

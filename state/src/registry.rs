@@ -1,6 +1,7 @@
 //! The model registry: models, immutable versions, aliases moved by compare-and-set, and alias history.
 
 pub mod component;
+pub mod typed;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,8 +9,10 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use self::typed::{OutputField, ScoreMeaning, TypedSignature};
 use crate::id::{Digest, Timestamp};
 use crate::lineage::TrainingLineage;
+use crate::value::DataType;
 
 /// A registered model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -195,9 +198,38 @@ pub struct VersionSpec {
     #[n(10)]
     #[serde(skip)]
     pub verification: Option<Box<Verification>>,
+    /// What was recorded about an imported model's original; `None` before cluster version 4.
+    #[n(11)]
+    #[serde(skip)]
+    pub typed: Option<Box<TypedSignature>>,
 }
 
 impl VersionSpec {
+    /// The type in which a request gives one of the inputs.
+    pub fn input_type(&self, field: &SignatureField) -> DataType {
+        let recorded = self.typed.as_ref().and_then(|it| it.inputs.get(&field.name));
+        recorded.copied().unwrap_or(match field.kind {
+            FeatureKind::Numeric => DataType::Float64,
+            FeatureKind::Categorical => DataType::String,
+        })
+    }
+
+    /// The outputs that keep their type.
+    pub fn columns(&self) -> &[OutputField] {
+        self.typed.as_ref().map_or(&[], |it| &it.columns)
+    }
+
+    /// The names of the inference parameters.
+    pub fn parameters(&self) -> &[String] {
+        self.typed.as_ref().map_or(&[], |it| &it.parameters)
+    }
+
+    /// Whether the model's predictions are numbers.
+    pub fn has_score(&self) -> bool {
+        let typed = self.typed.as_ref();
+        typed.is_none_or(|it| it.score.meaning != ScoreMeaning::Absent)
+    }
+
     /// Whether it needs cluster version 3.
     pub(crate) const fn needs_v3(&self) -> bool {
         let is_pinned = self.service_revision.is_some() || self.inputs_digest.is_some();

@@ -158,6 +158,7 @@ fn needs_v4(command: &Command) -> bool {
             .iter()
             .any(|grant| grant.actions.contains(&Action::Erase)),
         Command::Owner(_) => true,
+        Command::CreateVersion { spec, .. } => spec.typed.is_some(),
         Command::PushRows { partial, .. } => *partial,
         Command::PushColumns(push) => push.partial,
         Command::PushTraced(push) => push.partial,

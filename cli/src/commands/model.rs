@@ -7,6 +7,7 @@ mod export;
 mod external;
 mod import;
 mod report;
+mod typed;
 
 use std::path::PathBuf;
 
@@ -259,6 +260,7 @@ fn is_trained(spec: &v1::VersionSpec) -> bool {
 /// Whether an imported version was compared with the original model; null for one that Covey trained.
 fn verification(spec: &v1::VersionSpec) -> Json {
     match &spec.verification {
+        Some(result) if result.rows == 0 => "unverified (declared nondeterministic)".into(),
         Some(result) => {
             let difference = match result.largest_difference {
                 0.0 => "0".to_owned(),
@@ -344,6 +346,7 @@ fn card(version: &v1::ModelVersion, output: Output) -> Card {
         )
         .with("inputs", inputs)
         .with("classes", spec.classes.clone());
+    let card = typed::describe(card, &spec);
     let card = match lineage.training.filter(|it| !it.masked.is_empty()) {
         Some(training) => card.with("masked inputs", training.masked),
         None => card,

@@ -17,8 +17,11 @@ use covey_cli_core::output::{Output, print_notice};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
+use covey_state::outputs::{NO_EXPRESSIONS, VERSION_COLUMN};
+use covey_state::registry::typed::PREDICTION;
 use covey_state::value::embedding;
 use covey_state::{Timestamp, Value};
+use serde_json::Value as Json;
 
 use super::dataset::VersionedName;
 use super::feature::{AsOf, Rows};
@@ -73,6 +76,9 @@ pub struct Predict {
     /// Use the rows directly as model inputs, without reading from the feature store
     #[arg(long)]
     raw: bool,
+    /// Inference parameter of an MLflow model, such as threshold=0.9 or 'mode="fast"'. The value is JSON. May be repeated
+    #[arg(long = "param", value_name = "NAME=JSON", value_parser = parameter, conflicts_with = "batch")]
+    parameters: Vec<(String, String)>,
     /// Include the feature values used for each prediction
     #[arg(long)]
     features: bool,
@@ -225,10 +231,29 @@ impl Predict {
             let marks = vec![Value::Bool(true); reply.predictions.len()];
             columns.push((covey_state::outputs::IS_FALLBACK.to_owned(), marks));
         }
+        if !reply.ignored_parameters.is_empty() && results.is_first() {
+            print_notice(&format!(
+                "the model has no parameter `{}`",
+                reply.ignored_parameters.join("`, `")
+            ));
+        }
+        let mut predictions: Vec<Json> = reply
+            .predictions
+            .iter()
+            .copied()
+            .map(covey_cli_core::output::number)
+            .collect();
         if let Some(computed) = reply.output_values {
-            columns.extend(cell::columns_of(computed.table.unwrap_or_default())?);
-            let versions = vec![Value::String(computed.version); reply.predictions.len()];
-            columns.push((covey_state::outputs::VERSION_COLUMN.to_owned(), versions));
+            for (name, values) in cell::columns_of(computed.table.unwrap_or_default())? {
+                match name == PREDICTION {
+                    true => predictions = values.iter().map(covey_files::to_json).collect(),
+                    false => columns.push((name, values)),
+                }
+            }
+            if computed.version != NO_EXPRESSIONS {
+                let versions = vec![Value::String(computed.version); reply.predictions.len()];
+                columns.push((VERSION_COLUMN.to_owned(), versions));
+            }
         }
         columns.extend(cell::columns_of(reply.features.unwrap_or_default())?);
         let mut columns = results::cells_of(columns);
@@ -238,7 +263,7 @@ impl Predict {
                 None => columns.push(explanation::column(explanations, output)),
             }
         }
-        results.add(&batch, (&reply.predictions, &reply.reasons), &columns);
+        results.add(&batch, (&predictions, &reply.reasons), &columns);
         Ok(())
     }
 
@@ -268,6 +293,7 @@ impl Predict {
         let omitted_columns = inputs.keep_declared(&mut rows)?;
         let request = v1::PredictRequest {
             omitted_columns,
+            parameters: self.parameters.iter().cloned().collect(),
             deployment: self.deployment.clone(),
             rows: Some(table::to_wire(rows.names, rows.columns)),
             raw: self.raw,
@@ -308,6 +334,14 @@ impl Predict {
         })?;
         Ok(values.iter().map(id_text).collect())
     }
+}
+
+/// Parses `NAME=JSON`.
+fn parameter(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=JSON")?;
+    serde_json::from_str::<Json>(value)
+        .map_err(|_| format!("`{value}` is not JSON; put a string in double quotes"))?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// Describes the models that served the request.

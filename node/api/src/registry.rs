@@ -242,6 +242,7 @@ impl Registry for RegistryApi {
         };
         if !force {
             registry::check_alias_unused(&self.context, &caller, &change).await?;
+            registry::check_alias_meaning(&self.context, &caller, &change).await?;
         }
         registry::set_alias(&self.context, &caller, change).await?;
         Ok(Response::new(v1::SetAliasReply {}))

@@ -86,7 +86,7 @@ impl Serving for ServingApi {
             it.members
                 .iter_mut()
                 .map(|it| &mut it.error)
-                .chain([&mut it.error])
+                .chain([&mut it.error, &mut it.warning])
         });
         ErrorFilter::apply_to_all(&extensions, errors);
         Ok(Response::new(v1::ListDeploymentsReply { deployments }))

@@ -66,7 +66,7 @@ pub(crate) async fn check_job(
         dataset = Some((manifest.spec, origin));
     }
     let file = RowFile::open(context, id, &batch.file).await?;
-    let result = Layout::new(file.schema(), models.outputs(), models.output_columns()).schema();
+    let result = Layout::new(file.schema(), models.outputs(), &models.output_columns()).schema();
     let requests = catalog.lineage().request_features(&provenance);
     // The result starts with the input columns, some of which it renames.
     let mut inputs: BTreeMap<&str, PiiColumn> = BTreeMap::new();
@@ -128,8 +128,9 @@ fn check_columns(
         let mut sources = catalog.lineage().pii_sources(Owner::Stored(provenance), name);
         sources.pop_first().or_else(|| copied(name))
     };
+    let output_columns = models.output_columns();
     for column in into.columns.iter().filter(|column| !column.pii) {
-        let outputs = models.output_columns().iter().filter(|it| it.name == column.name);
+        let outputs = output_columns.iter().filter(|it| it.name == column.name);
         let mut inputs: Vec<&str> = outputs.flat_map(|it| &it.sources).map(String::as_str).collect();
         if embedding::dimension(models.outputs()).is_some() && takes_vector(into, column) {
             inputs.extend(

@@ -254,7 +254,15 @@ impl RowGroup {
         times.extend(rows.at.into_iter().map(Value::Timestamp));
         models.extend(vec![Value::String(rows.version.model); count]);
         versions.extend(vec![Value::Int64(rows.version.number.cast_signed()); count]);
-        predictions.extend(rows.scores.into_iter().map(Value::Float64));
+        // A model with typed columns may return no score.
+        let score = |score: f64| {
+            if score.is_nan() {
+                Value::Null
+            } else {
+                Value::Float64(score)
+            }
+        };
+        predictions.extend(rows.scores.into_iter().map(score));
         for label in labels {
             let values = |it: EffectiveLabel| {
                 (

@@ -29,7 +29,7 @@ pub(super) struct Layout {
     width: usize,
     /// The dimension, if these outputs are one vector.
     dimension: Option<u16>,
-    /// The deployment's output expressions.
+    /// The model's typed columns and the deployment's output expressions.
     expressions: Vec<OutputColumn>,
 }
 
@@ -54,7 +54,7 @@ impl Layout {
                 .collect(),
         };
         additional.extend(expressions.iter().map(|it| (it.name.as_str(), it.data_type)));
-        let added = added_fields(&additional);
+        let added = added_fields(&additional, has_score(expressions));
         let input = file.fields().iter().map(|field| {
             let mut name = field.name().clone();
             while added.iter().any(|added| *added.name() == name) {
@@ -105,7 +105,7 @@ impl Layout {
             Arc::new((0..rows.num_rows()).map(value).collect::<Float64Array>())
         };
         let mut columns = rows.columns().to_vec();
-        columns.push(column(&scores.predictions, 0, 1));
+        columns.extend(has_score(&self.expressions).then(|| column(&scores.predictions, 0, 1)));
         match self.dimension {
             Some(dimension) => {
                 let mut vectors = embedding::values(&scores.outputs, dimension);
@@ -135,11 +135,17 @@ impl Layout {
     }
 }
 
+/// Whether `prediction` is the score, and not a typed column of the model.
+fn has_score(expressions: &[OutputColumn]) -> bool {
+    expressions.iter().all(|it| it.name != PREDICTION)
+}
+
 /// The prediction columns, with unique names.
-fn added_fields(additional: &[(&str, DataType)]) -> Vec<Arc<Field>> {
+fn added_fields(additional: &[(&str, DataType)], has_score: bool) -> Vec<Arc<Field>> {
     let field = |name: &str, data_type: ArrowType| Arc::new(Field::new(name, data_type, true));
-    let mut fields = vec![field(PREDICTION, ArrowType::Float64)];
-    let mut taken = BTreeSet::from([PREDICTION, VERSION, REASON].map(str::to_owned));
+    let mut fields = Vec::from_iter(has_score.then(|| field(PREDICTION, ArrowType::Float64)));
+    let mut taken = BTreeSet::from([VERSION, REASON].map(str::to_owned));
+    taken.extend(has_score.then(|| PREDICTION.to_owned()));
     for (name, data_type) in additional {
         let mut name = (*name).to_owned();
         while !taken.insert(name.clone()) {
@@ -162,10 +168,11 @@ impl RowPredictions {
     }
 
     /// Adds the predictions for the rows at these indexes.
-    pub(super) fn add(&mut self, rows: &[usize], prediction: Prediction) {
+    pub(super) fn add(&mut self, rows: &[usize], mut prediction: Prediction) {
+        let columns = prediction.take_columns();
         self.scores
             .put(rows, &prediction.scores, prediction.outputs.len());
-        if let Some(outputs) = prediction.output_values {
+        if let Some(outputs) = columns {
             let count = self.reasons.len();
             self.expressions
                 .resize_with(outputs.values.len(), || vec![Value::Null; count]);
@@ -231,6 +238,7 @@ mod tests {
         results.scores = ModelScores {
             predictions: vec![0.5, f64::NAN, f64::NAN],
             outputs: vec![0.5, 0.25, f64::NAN, f64::NAN, 0.0, 1.0],
+            columns: Vec::new(),
         };
         assert_eq!(results.rejected_rows(), 1);
         let batch = layout.batch(&rows(), &results, 7).unwrap();

@@ -41,6 +41,7 @@ use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
 use covey_state::lineage::{Owner, Provenance};
 use covey_state::registry::{FeatureKind, ModelVersion, component};
 use covey_state::residency::Flow;
+use covey_state::value::list::Element;
 use covey_state::{ClusterVersion, Command, DataType, Rejection};
 use futures::future::BoxFuture;
 
@@ -107,7 +108,8 @@ pub async fn submit(
     };
     check(context, caller, (&effective, &file), &pinned).await?;
     spec.model = selection.primary.model;
-    let outputs = pinned.output_columns().iter().flat_map(|output| &output.sources);
+    let columns = pinned.output_columns();
+    let outputs = columns.iter().flat_map(|output| &output.sources);
     let sources: BTreeSet<String> = outputs.chain(&batch.sources).cloned().collect();
     spec.batch = Some(BatchPrediction {
         sources: sources.into_iter().collect(),
@@ -211,7 +213,7 @@ async fn check(
     }
     let types = input_types(context, pinned.version(), batch.raw)?;
     let input_columns = InputColumns::new(&types, batch, context.clock.now(), file.head())?;
-    layout::Layout::new(file.schema(), pinned.outputs(), pinned.output_columns()).check()?;
+    layout::Layout::new(file.schema(), pinned.outputs(), &pinned.output_columns()).check()?;
     // An empty query surfaces only the errors that would affect every row.
     let rows = (input_columns.empty_table()?, batch.raw);
     let empty_query = PredictQuery::from_rows(&batch.deployment, rows, Vec::new(), Freshness::Local);
@@ -253,14 +255,15 @@ pub fn raw_input_types(context: &Context, version: &ModelVersion) -> ColumnTypes
     let inputs = version.spec.signature.iter().map(|field| {
         let data_type = match field.kind {
             FeatureKind::Numeric if dates.contains(&&field.name) => DataType::Date,
-            FeatureKind::Numeric => DataType::Float64,
-            FeatureKind::Categorical => DataType::String,
+            FeatureKind::Numeric | FeatureKind::Categorical => version.spec.input_type(field),
         };
         (field.name.clone(), data_type)
     });
     let vectors = component::vectors_of(&version.spec.signature).into_iter();
+    let list = Element::new(DataType::Float64)
+        .filter(|_| covey_registry::inputs::reads_lists_exactly(&version.spec));
     vectors
-        .map(|(name, dimension)| (name, DataType::Vector(dimension)))
+        .map(|(name, dimension)| (name, list.map_or(DataType::Vector(dimension), DataType::List)))
         .chain(inputs)
         .collect()
 }

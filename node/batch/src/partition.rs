@@ -78,7 +78,7 @@ impl LoadedJob {
         Ok(Self {
             group: context.groups.group_of_name(&job.id),
             inputs: InputColumns::new(&types, &batch, job.submitted_at, file.head())?,
-            layout: Layout::new(file.schema(), pinned.outputs(), pinned.output_columns()),
+            layout: Layout::new(file.schema(), pinned.outputs(), &pinned.output_columns()),
             replica_table: covey_serving::replica_table(context).await?,
             id: job.id,
             batch,

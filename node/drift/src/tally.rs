@@ -45,8 +45,10 @@ pub struct ScoredBatch<'a> {
     pub profile: Option<&'a ReferenceProfile>,
     /// The inputs that it read.
     pub inputs: &'a Frame,
-    /// Its predictions; a row with NaN has no prediction, and is not counted.
+    /// Its predictions; a row with NaN has no prediction, and is not counted unless it `has_result`.
     pub predictions: &'a [f64],
+    /// Whether each row was served even if its prediction is NaN, as by a model with typed columns. May be empty.
+    pub has_result: &'a [bool],
     /// The event time of each row, or of all of them.
     pub at: &'a [Timestamp],
     /// The caller's id of each row, or none at all; an empty id is not logged.
@@ -55,6 +57,12 @@ pub struct ScoredBatch<'a> {
     pub columns: &'a LoggedColumns,
     /// Length of a window, in microseconds.
     pub window_micros: i64,
+}
+
+impl ScoredBatch<'_> {
+    fn is_predicted(&self, row: usize) -> bool {
+        !self.predictions[row].is_nan() || self.has_result.get(row) == Some(&true)
+    }
 }
 
 /// The contents of one flush.
@@ -258,7 +266,7 @@ impl TallyState {
     fn count(&mut self, served: &ScoredBatch<'_>, layout: (&ReferenceProfile, &[String])) {
         let start = |row: usize| at(served, row).floor_to(served.window_micros);
         let rows = served.inputs.rows();
-        let is_predicted = |row: usize| !served.predictions[row].is_nan();
+        let is_predicted = |row: usize| served.is_predicted(row);
         let all_predicted = (0..rows).all(is_predicted);
         let is_uniform = served.at.len() == 1 && all_predicted;
         let mut starts: Vec<Timestamp> = (0..if is_uniform { rows.min(1) } else { rows })
@@ -327,7 +335,7 @@ impl TallyState {
 
     fn log(&mut self, served: &ScoredBatch<'_>) {
         for (row, (id, score)) in served.ids.iter().zip(served.predictions).enumerate() {
-            if id.is_empty() || score.is_nan() {
+            if id.is_empty() || !served.is_predicted(row) {
                 continue;
             }
             let prediction = PredictionEntry {

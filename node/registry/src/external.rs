@@ -17,13 +17,18 @@ mod output;
 mod process;
 mod watchdog;
 mod workdir;
+mod worker_messages;
+mod workers;
 
 pub(crate) use description::{Description, Invocation, SOCKET};
 pub use guard::{guard, own_binary};
 pub use job::{JobConnection, JobProcess, has_container_engine};
 pub use model::ExternalModel;
 pub(crate) use process::run_to_end;
+pub use watchdog::Health;
 pub use workdir::{WorkDir, clean};
+pub(crate) use worker_messages::column as typed_column;
+pub use worker_messages::with_parameters;
 
 /// The name under which versions with external models are registered, in place of an algorithm.
 pub(crate) const ALGORITHM: &str = "external";

@@ -16,6 +16,7 @@ use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::lineage::TrainingLineage;
+use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
     Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec, component,
 };
@@ -26,7 +27,8 @@ use futures::future::BoxFuture;
 
 use crate::python;
 use crate::registry::{
-    AliasChange, check_cluster, check_format, check_vectors, create_model, external, register, set_alias,
+    AliasChange, check_cluster, check_format, check_typed, check_vectors, create_model, external, meaning,
+    register, set_alias,
 };
 use crate::scorer::{READ_TIMEOUT, Scorer};
 use crate::verification::ExpectedOutputs;
@@ -62,6 +64,8 @@ pub struct Import {
     pub expected: Option<ExpectedOutputs>,
     /// The features that were masked in the model's training data.
     pub masked_inputs: Vec<String>,
+    /// What was recorded about the original object.
+    pub typed: Option<TypedSignature>,
 }
 
 impl Import {
@@ -78,6 +82,7 @@ impl Import {
             files: Vec::new(),
             expected: None,
             masked_inputs: Vec::new(),
+            typed: None,
         }
     }
 
@@ -103,6 +108,7 @@ impl Import {
             service_revision: Some(wire.service_revision).filter(|number| *number > 0),
             inputs: wire.inputs,
             masked_inputs: wire.masked_inputs,
+            typed: wire.typed_signature.map(TypedSignature::try_from).transpose()?,
             reference: wire.reference.map(Artifact::try_from).transpose()?,
             alias: non_empty(wire.alias),
             expected: wire.expected.map(ExpectedOutputs::from_wire).transpose()?,
@@ -122,6 +128,7 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
     if let Some(alias) = &alias {
         // Checked first, so that a denial leaves no version behind.
         crate::readers::check_import(context, caller, &model, alias, &spec).await?;
+        meaning::check_takeover(context, caller, (&model, alias), &spec).await?;
     }
     create_model(context, caller, &model, "").await?;
     let version = register(context, caller, caller.next_request_id(), (&model, spec)).await?;
@@ -154,14 +161,7 @@ pub fn prepare<'a>(
             .try_for_each(|alias| check_name("alias", alias))?;
         check_uploaded(context, &import).await?;
         let scorer = read_file(context, caller, &import.file).await?;
-        if scorer.is_python() && import.file.name != python::DESCRIPTION_FILE {
-            let reason = format!(
-                "`{}` describes a Python model, so it must be named `{}`",
-                import.file.name,
-                python::DESCRIPTION_FILE
-            );
-            return Err(Failure::invalid("file", reason));
-        }
+        let scorer = scorer.with_signature(import.typed.as_ref());
         check_format(context, &scorer, import.expected.is_some())?;
         let signature = signature(&scorer, &component::expand(&import.inputs))?;
         // A model file may number the columns of a matrix in the same way, although they are unrelated features.
@@ -170,18 +170,21 @@ pub fn prepare<'a>(
             signature: signature.clone(),
             service: import.service.clone(),
             service_revision: import.service_revision,
+            algorithm: scorer.algorithm().to_owned(),
+            classes: scorer.class_names().to_vec(),
+            typed: import.typed.clone().map(Box::new),
             ..VersionSpec::default()
         };
+        check_typed(context, &scorer, &spec)?;
         bind_service(context, caller, &mut spec).await?;
         record_masked(context, &import.masked_inputs, &mut spec)?;
-        let algorithm = scorer.algorithm().to_owned();
-        let classes = scorer.class_names().to_vec();
         let mut scorer = start_scorer(context, caller, &import, scorer).await?;
         let mut files = import.files;
         if let Some(expected) = import.expected {
             let name = format!("model file {} on {}", import.file.digest, expected.file.digest);
             let verification;
-            (scorer, verification) = expected.verify(context, &name, scorer).await?;
+            (scorer, verification) = expected.verify(context, (&name, &spec), scorer).await?;
+            let verification = verification?;
             // During an upgrade, the model is checked but the result cannot be stored.
             if context.control.current().version() >= ClusterVersion::V3 {
                 spec.verification = Some(Box::new(verification));
@@ -198,11 +201,12 @@ pub fn prepare<'a>(
         }
         let profile = artifacts.get(1).map(|profile| profile.digest);
         artifacts.extend(files);
+        if spec.typed.is_some() {
+            meaning::warn_of_change(context, caller, &import.model, &mut spec).await;
+        }
         Ok(VersionSpec {
             profile,
             artifacts,
-            algorithm,
-            classes,
             ..spec
         })
     })
@@ -216,7 +220,13 @@ async fn read_file(context: &Context, caller: &Caller, file: &Artifact) -> Resul
     let name = format!("reading model file {}", file.digest);
     let read = move || Scorer::import(&bytes);
     let limit = caller.remaining().min(READ_TIMEOUT);
-    context.background.run(&name, limit, read).await?
+    let scorer = context.background.run(&name, limit, read).await??;
+    if scorer.is_python() && file.name != python::DESCRIPTION_FILE {
+        let (given, required) = (&file.name, python::DESCRIPTION_FILE);
+        let reason = format!("`{given}` describes a Python model, so it must be named `{required}`");
+        return Err(Failure::invalid("file", reason));
+    }
+    Ok(scorer)
 }
 
 /// Records the masked inputs where a training job does, so that every load of the version applies them.

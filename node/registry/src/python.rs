@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use covey_proto::convert::decode_typed_signature;
 use covey_runtime::artifacts::Artifacts;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
-use covey_state::registry::{Artifact, VersionSpec};
+use covey_state::registry::{Artifact, VersionSpec, component};
 use serde::Deserialize;
 
 use crate::external::{Invocation, run_to_end};
@@ -50,6 +51,8 @@ pub(crate) fn worker(context: &Context, arguments: &[&str]) -> Result<Invocation
     let pools = ["OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"];
     let mut environment: BTreeMap<String, String> =
         pools.map(|name| (name.to_owned(), "1".to_owned())).into();
+    // Arrow's default allocator reserves address space, which counts against the memory limit.
+    environment.insert("ARROW_DEFAULT_MEMORY_POOL".to_owned(), "system".to_owned());
     let inherited = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     for (name, value) in inherited {
@@ -86,6 +89,8 @@ struct Converted {
     native: Option<PathBuf>,
     /// The files that the worker needs besides the description and the MLflow model.
     python: Vec<PathBuf>,
+    /// An encoded `TypedSignature`, if the cluster can store one.
+    typed_signature: Option<PathBuf>,
 }
 
 /// Converts the MLflow model in `import.files` as `log_model` would, in a worker. The verified version includes those files.
@@ -97,7 +102,14 @@ pub async fn prepare_mlflow(
     mut import: Import,
 ) -> Result<VersionSpec, Failure> {
     let mut logged = std::mem::take(&mut import.files);
-    let invocation = worker(context, &["convert", CONVERTED_DIR])?;
+    let is_typed = context.control.current().version() >= ClusterVersion::V4;
+    let invocation = worker(
+        context,
+        &[
+            if is_typed { "convert" } else { "convert-untyped" },
+            CONVERTED_DIR,
+        ],
+    )?;
     let workdir = workdir(context, &import.model, &logged.iter().collect::<Vec<_>>()).await?;
     let what = format!("converting model `{}`", import.model);
     let ended = tokio::time::timeout_at(caller.deadline, run_to_end(&what, &invocation, &workdir)).await;
@@ -111,7 +123,14 @@ pub async fn prepare_mlflow(
     let converted: Converted =
         serde_json::from_slice(&result).map_err(|error| Failure::internal(what, error))?;
     if import.inputs.is_empty() {
-        import.inputs = converted.inputs;
+        import.inputs.clone_from(&converted.inputs);
+    }
+    if let Some(file) = &converted.typed_signature {
+        let mut typed = decode_typed_signature(&read(&directory, file).await?)?;
+        let names = converted.inputs.iter().zip(component::expand(&import.inputs));
+        let renamed = names.filter_map(|(own, given)| Some((given, *typed.inputs.get(own)?)));
+        typed.inputs = renamed.collect();
+        import.typed = Some(typed);
     }
     import.expected = Some(ExpectedOutputs {
         file: store(&artifacts, &directory, &converted.expected).await?,
@@ -149,9 +168,11 @@ fn append_missing(files: &mut Vec<Artifact>, mut more: Vec<Artifact>) {
 }
 
 async fn store(artifacts: &Artifacts, directory: &Path, file: &Path) -> Result<Artifact, Failure> {
-    let name = file.display().to_string();
+    let content = read(directory, file).await?;
+    artifacts.store(&file.display().to_string(), content.into()).await
+}
+
+async fn read(directory: &Path, file: &Path) -> Result<Vec<u8>, Failure> {
     let content = tokio::fs::read(directory.join(file)).await;
-    let content =
-        content.map_err(|error| Failure::internal(format!("reading the converted `{name}`"), error))?;
-    artifacts.store(&name, content.into()).await
+    content.map_err(|error| Failure::internal(format!("reading the converted `{}`", file.display()), error))
 }

@@ -4,6 +4,7 @@ mod check;
 pub mod external;
 mod load;
 mod masked;
+pub(crate) mod meaning;
 mod pin;
 mod protection;
 pub mod reference;
@@ -11,8 +12,8 @@ pub mod report;
 
 use std::collections::BTreeMap;
 
-pub(crate) use check::check_format;
 pub use check::{check_cluster, check_vectors};
+pub(crate) use check::{check_format, check_typed};
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
 use covey_ml::feature::{FeatureKind as MlKind, FeatureSpec};
@@ -23,8 +24,9 @@ use covey_state::output::CommandOutput;
 use covey_state::registry::{AliasMove, FeatureKind, Model, ModelVersion, SignatureField, VersionSpec};
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection, RequestId, Timestamp};
 use futures::future::BoxFuture;
-pub use load::{load, read as read_model};
+pub use load::{Loaded, load, read as read_model};
 pub(crate) use masked::features as masked_inputs;
+pub use meaning::check_alias_meaning;
 pub(crate) use pin::pin;
 pub use protection::{protect, publish_protection};
 

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use covey_formats::{Format, ImportError, ImportedModel, InputKind, OutputSemantics};
@@ -10,11 +9,13 @@ use covey_ml::feature::FeatureKind as MlKind;
 use covey_ml::profile::ReferenceProfile;
 use covey_ml::{Frame, Model, Output};
 use covey_runtime::error::Failure;
+use covey_state::registry::typed::{OutputField, Score, ScoreMeaning, TypedSignature};
 use covey_state::registry::{FeatureKind, SignatureField, component};
 use tokio::time::Instant;
 
 use crate::external::{self, Description, ExternalModel};
 use crate::python;
+pub use crate::scores::{ModelScores, argmax};
 
 /// Time limit for reading a model file.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
@@ -31,88 +32,6 @@ pub enum Scorer {
     Imported(Box<ImportedModel>, Vec<usize>),
     /// A process that implements the Open Inference Protocol, with the positions of its masked inputs.
     External(Box<ExternalModel>, Vec<usize>),
-}
-
-/// The outputs of a model for a batch of rows.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct ModelScores {
-    /// One prediction per row: a probability, a value, or the index of the cluster or most probable class.
-    pub predictions: Vec<f64>,
-    /// All outputs in row-major order, if the model has several per row.
-    pub outputs: Vec<f64>,
-}
-
-impl ModelScores {
-    /// Wraps a model's raw outputs and derives each row's prediction.
-    fn new(meaning: OutputSemantics, scores: covey_formats::PredictionMatrix) -> Self {
-        let rows = scores.values.chunks_exact(scores.width.max(1));
-        let predictions = rows.map(|row| match (meaning, row) {
-            (OutputSemantics::Classes, [_, positive]) => *positive,
-            (OutputSemantics::Classes, classes) => argmax(classes),
-            (OutputSemantics::Probability | OutputSemantics::Numbers, values) => values[0],
-        });
-        Self {
-            predictions: predictions.collect(),
-            outputs: if scores.width > 1 {
-                scores.values
-            } else {
-                Vec::new()
-            },
-        }
-    }
-
-    /// NaN for `rows` rows, with `width` outputs each for a multi-output model.
-    pub fn nan(rows: usize, width: usize) -> Self {
-        Self {
-            predictions: vec![f64::NAN; rows],
-            outputs: vec![f64::NAN; rows * width],
-        }
-    }
-
-    /// Copies the scores of some rows to the indexes in `indexes`. A multi-output model has `width` outputs per row.
-    pub fn put(&mut self, indexes: &[usize], scores: &Self, width: usize) {
-        for (from, to) in indexes.iter().enumerate().take(scores.predictions.len()) {
-            self.predictions[*to] = scores.predictions[from];
-            let scores = &scores.outputs[from * width..(from + 1) * width];
-            self.outputs[to * width..(to + 1) * width].copy_from_slice(scores);
-        }
-    }
-
-    /// The scores for some of the rows.
-    pub fn slice(&self, rows: Range<usize>) -> Self {
-        let width = self
-            .outputs
-            .len()
-            .checked_div(self.predictions.len())
-            .unwrap_or(0);
-        Self {
-            outputs: self.outputs[rows.start * width..rows.end * width].to_vec(),
-            predictions: self.predictions[rows].to_vec(),
-        }
-    }
-
-    /// Adds the scores for more rows.
-    pub fn append(&mut self, more: Self) {
-        self.predictions.extend(more.predictions);
-        self.outputs.extend(more.outputs);
-    }
-
-    /// Whether the scores are bitwise equal.
-    pub fn bitwise_eq(&self, others: &Self) -> bool {
-        let equal = |these: &[f64], others: &[f64]| {
-            let bits = |values: &[f64]| values.iter().map(|value| value.to_bits()).collect::<Vec<_>>();
-            bits(these) == bits(others)
-        };
-        equal(&self.predictions, &others.predictions) && equal(&self.outputs, &others.outputs)
-    }
-
-    /// Expands the scores, `width` for each row if there are several, to `rows` rows of which only those at `indexes` were scored.
-    /// The others are NaN.
-    pub fn scatter(&self, indexes: &[usize], (rows, width): (usize, usize)) -> Self {
-        let mut scattered = Self::nan(rows, width);
-        scattered.put(indexes, self, width);
-        scattered
-    }
 }
 
 impl Scorer {
@@ -154,6 +73,39 @@ impl Scorer {
                 let fields = fields.filter(|(_, field)| is_masked(&field.name));
                 *masked = fields.map(|(position, _)| position).collect();
             }
+        }
+    }
+
+    /// Gives a Python model the signature of its version.
+    pub(crate) fn with_signature(mut self, typed: Option<&TypedSignature>) -> Self {
+        if let (Self::External(model, _), Some(typed)) = (&mut self, typed) {
+            model.typed = typed.clone();
+        }
+        self
+    }
+
+    /// The outputs that keep their type.
+    pub fn columns(&self) -> &[OutputField] {
+        self.external().map_or(&[], |model| &model.typed.columns)
+    }
+
+    /// The meaning of the predictions, as far as the model file shows it.
+    pub(crate) fn score(&self) -> Score {
+        let (meaning, name, choices) = match (self.output(), self.outputs()) {
+            (Output::Probability, choices @ [_, positive]) => {
+                (ScoreMeaning::Probability, positive.as_str(), choices)
+            }
+            (Output::Probability, _) => (ScoreMeaning::Probability, "1", &[][..]),
+            (_, choices) if self.has_class_outputs() => (ScoreMeaning::ClassIndex, "", choices),
+            (_, choices @ [first, ..]) if covey_state::value::embedding::dimension(choices).is_none() => {
+                (ScoreMeaning::FirstOutput, first.as_str(), choices)
+            }
+            _ => (ScoreMeaning::Unspecified, "", &[][..]),
+        };
+        Score {
+            meaning,
+            name: name.to_owned(),
+            choices: choices.to_vec(),
         }
     }
 
@@ -349,7 +301,10 @@ impl Scorer {
     pub fn has_prediction(&self, scores: &ModelScores, row: usize) -> bool {
         let width = self.outputs().len();
         let all = &scores.outputs[row * width..(row + 1) * width];
+        let is_absent = |model: &ExternalModel| model.typed.score.meaning == ScoreMeaning::Absent;
         match self.has_class_outputs() {
+            _ if self.external().is_some_and(is_absent) => true,
+            _ if scores.columns.iter().any(|column| !column[row].is_null()) => true,
             true => !all.iter().any(|score| score.is_nan()),
             false if width > 0 => !all.iter().all(|score| score.is_nan()),
             false => !scores.predictions[row].is_nan(),
@@ -367,6 +322,7 @@ impl Scorer {
                 Ok(ModelScores {
                     predictions: scores.predictions,
                     outputs: scores.probabilities,
+                    columns: Vec::new(),
                 })
             }
             Self::Imported(model, masked) => {
@@ -374,10 +330,7 @@ impl Scorer {
                 let scores = scores.map_err(|error| invalid(error.to_string()))?;
                 Ok(ModelScores::new(model.meaning, scores))
             }
-            Self::External(model, masked) => {
-                let scores = model.predict_blocking(&with_nulls(inputs, masked))?;
-                Ok(ModelScores::new(model.description().output_schema().0, scores))
-            }
+            Self::External(model, masked) => model.predict_blocking(&with_nulls(inputs, masked)),
         }
     }
 
@@ -392,9 +345,7 @@ impl Scorer {
         };
         let inputs = with_nulls(inputs, masked);
         // Boxed, so that it does not enlarge the future for other models.
-        let scores = Box::pin(model.predict(&inputs, deadline)).await;
-        let (meaning, _) = model.description().output_schema();
-        Some(scores.map(|scores| ModelScores::new(meaning, scores)))
+        Some(Box::pin(model.predict(&inputs, deadline)).await)
     }
 
     /// Whether the Python runtime serves the model.
@@ -429,18 +380,4 @@ fn with_nulls<'a>(inputs: &'a Frame, positions: &[usize]) -> Cow<'a, Frame> {
         .filter_map(|position| inputs.columns().get(*position));
     let names: BTreeSet<String> = columns.map(|column| column.name.clone()).collect();
     Cow::Owned(inputs.with_nulls(&names))
-}
-
-/// The index of the first maximum; NaN if any value is missing.
-pub fn argmax(classes: &[f64]) -> f64 {
-    let mut best = 0;
-    for (index, value) in classes.iter().enumerate() {
-        if value.is_nan() {
-            return f64::NAN;
-        }
-        if *value > classes[best] {
-            best = index;
-        }
-    }
-    best as f64
 }

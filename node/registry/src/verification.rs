@@ -1,8 +1,11 @@
 //! Compares an imported model with the recorded outputs of its original.
 //!
-//! Invariant: a version with expected outputs is registered, and later loaded, only if it reproduces them.
+//! Invariants: a version with expected outputs is registered only if it reproduces them. With a typed signature, the inputs have
+//! their original types, and are converted as those of a request are.
 
-use covey_features::frames::DatasetFile;
+mod columns;
+mod rows;
+
 use covey_ml::{ColumnValues, Frame};
 use covey_proto::v1;
 use covey_runtime::context::Context;
@@ -10,6 +13,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_state::registry::{Artifact, Verification, VersionSpec};
 
+pub use self::rows::ExpectedRows;
 use crate::scorer::{ModelScores, READ_TIMEOUT, Scorer, argmax};
 
 /// The field that errors name.
@@ -54,35 +58,23 @@ impl ExpectedOutputs {
         }))
     }
 
-    /// Reads the rows, and splits them into the first `inputs` columns and the outputs.
-    pub async fn read(&self, context: &Context, inputs: usize) -> Result<(Frame, Frame), Failure> {
+    /// Reads the rows of a version with these inputs and typed columns.
+    pub async fn read(&self, context: &Context, spec: &VersionSpec) -> Result<ExpectedRows, Failure> {
         check_size(self.file.bytes)?;
-        let bytes = context.artifacts.load(&self.file).await?;
-        let read = move || {
-            let unreadable = |_: Failure| invalid("the rows are not a Parquet file of numbers and strings");
-            let file = DatasetFile::open(bytes).map_err(unreadable)?;
-            check_size(file.memory_bytes())?;
-            let frame = file.read_all().map_err(unreadable)?;
-            let (rows, width) = (frame.rows(), frame.columns().len());
-            if rows == 0 || width <= inputs {
-                return Err(invalid(format!(
-                    "{rows} rows of {width} columns do not hold {inputs} inputs and an output"
-                )));
-            }
-            let mut columns = Vec::from(frame);
-            let outputs = Frame::new(columns.split_off(inputs)).map_err(invalid)?;
-            Ok((Frame::new(columns).map_err(invalid)?, outputs))
-        };
-        context.compute.run(read).await
+        let (bytes, spec) = (context.artifacts.load(&self.file).await?, spec.clone());
+        context
+            .compute
+            .run(move || ExpectedRows::read(bytes, &spec))
+            .await
     }
 
-    /// Scores the rows with a started model and compares the outputs. `name` identifies the version.
+    /// Scores the rows with a started model and compares the outputs. `name` identifies the version. The inner error is a difference.
     pub(crate) async fn verify(
         &self,
         context: &Context,
-        name: &str,
+        (name, spec): (&str, &VersionSpec),
         scorer: Scorer,
-    ) -> Result<(Scorer, Verification), Failure> {
+    ) -> Result<(Scorer, Result<Verification, Failure>), Failure> {
         let tolerances = (self.relative_tolerance, self.absolute_tolerance);
         for (field, value) in [
             ("relative_tolerance", tolerances.0),
@@ -95,28 +87,39 @@ impl ExpectedOutputs {
                 ));
             }
         }
-        let (inputs, outputs) = self.read(context, scorer.inputs().len()).await?;
+        let expected = self.read(context, spec).await?;
         let file = self.file.digest;
-        let verify = move || -> Result<_, Failure> {
-            let scores = scorer.predict(&inputs).map_err(|failure| match failure {
+        let is_compared = spec.typed.as_ref().is_none_or(|it| !it.is_nondeterministic);
+        let verify = move || {
+            let scores = scorer.predict(&expected.inputs).map_err(|failure| match failure {
                 Failure::Invalid { reason, .. } => {
                     invalid(format!("rows that the original accepts are rejected: {reason}"))
                 }
                 failure => failure,
-            })?;
-            let verification = Verification {
-                file,
-                rows: inputs.rows() as u64,
-                relative_tolerance: tolerances.0,
-                absolute_tolerance: tolerances.1,
-                largest_difference: compare(scorer.class_names(), &scores, &outputs, tolerances)?,
-            };
-            Ok((scorer, verification))
+            });
+            let verification = scores.and_then(|scores| {
+                let mut verification = Verification {
+                    file,
+                    rows: 0,
+                    relative_tolerance: tolerances.0,
+                    absolute_tolerance: tolerances.1,
+                    largest_difference: 0.0,
+                };
+                if is_compared {
+                    let numbers = compare(scorer.class_names(), &scores, &expected.outputs, tolerances)?;
+                    let typed =
+                        columns::compare(scorer.columns(), &scores.columns, &expected.columns, tolerances.0)?;
+                    verification.rows = expected.inputs.rows() as u64;
+                    verification.largest_difference = numbers.max(typed);
+                }
+                Ok(verification)
+            });
+            (scorer, verification)
         };
         context
             .background
             .run(&format!("verifying {name}"), READ_TIMEOUT, verify)
-            .await?
+            .await
     }
 }
 
@@ -144,6 +147,10 @@ fn compare(
     for (row, served) in served.chunks_exact(width).enumerate() {
         let expected: Vec<f64> = columns.iter().map(|column| column[row]).collect();
         for (output, (served, expected)) in served.iter().zip(&expected).enumerate() {
+            // A model with typed columns may have no score, and one with several outputs may omit some.
+            if served.is_nan() && expected.is_nan() {
+                continue;
+            }
             let difference = (served - expected).abs();
             if !difference.is_finite() || difference > absolute + relative * expected.abs() {
                 return Err(invalid(format!(
@@ -219,6 +226,7 @@ mod tests {
             } else {
                 Vec::new()
             },
+            columns: Vec::new(),
         };
         let columns = expected
             .iter()

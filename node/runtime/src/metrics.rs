@@ -114,6 +114,10 @@ pub struct ServingMetrics {
     pub fallbacks: IntCounterVec,
     /// Requests that wait for replicas on this node, by deployment.
     pub queue_depth: IntGaugeVec,
+    /// The Python workers on this node that are ready, by deployment.
+    workers_ready: IntGaugeVec,
+    /// The Python workers on this node that are being replaced, by deployment.
+    workers_restarting: IntGaugeVec,
     /// The desired replica count per deployment; only on the leader of the control group.
     pub desired_replicas: IntGaugeVec,
     /// Restarts of replicas after a failure, by deployment.
@@ -385,6 +389,14 @@ impl ServingMetrics {
                 &["deployment"],
             )?,
             queue_depth: gauge("covey_replica_queue_depth", "Requests queued at local replicas.")?,
+            workers_ready: gauge(
+                "covey_python_workers_ready",
+                "Local Python workers that are ready.",
+            )?,
+            workers_restarting: gauge(
+                "covey_python_workers_restarting",
+                "Local Python workers that are being replaced.",
+            )?,
             desired_replicas: gauge("covey_replicas_wanted", "Desired number of model replicas.")?,
             restarts: counter(
                 "covey_replica_restarts_total",
@@ -397,6 +409,22 @@ impl ServingMetrics {
                 &["deployment"],
             )?,
         })
+    }
+
+    /// Sets the numbers of a deployment's ready and restarting Python workers, or removes them.
+    pub fn set_workers(&self, deployment: &str, workers: Option<(usize, usize)>) {
+        let (ready, restarting) = workers.unzip();
+        for (gauge, count) in [
+            (&self.workers_ready, ready),
+            (&self.workers_restarting, restarting),
+        ] {
+            match count {
+                Some(count) => gauge
+                    .with_label_values(&[deployment])
+                    .set(count.cast_signed() as i64),
+                None => drop(gauge.remove_label_values(&[deployment])),
+            }
+        }
     }
 
     /// Initializes a deployment's counters to 0, because a rate misses the first event of a counter that first appears as 1.
@@ -431,7 +459,12 @@ impl ServingMetrics {
         registry
             .register(Box::new(self.seconds.clone()))
             .map_err(metrics_error)?;
-        for gauge in [&self.queue_depth, &self.desired_replicas] {
+        for gauge in [
+            &self.queue_depth,
+            &self.workers_ready,
+            &self.workers_restarting,
+            &self.desired_replicas,
+        ] {
             registry
                 .register(Box::new(gauge.clone()))
                 .map_err(metrics_error)?;

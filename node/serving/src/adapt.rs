@@ -9,7 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
-use covey_state::registry::{FeatureKind, ModelVersion};
+use covey_state::registry::{FeatureKind, ModelVersion, SignatureField, VersionSpec};
 use covey_state::{DataType, Timestamp, Value};
 
 use super::preparation::PREDICTING;
@@ -35,6 +35,7 @@ pub(super) async fn adapt_query<'a>(
     version: &ModelVersion,
 ) -> Result<Cow<'a, PredictQuery>, Failure> {
     check_version(query, version)?;
+    check_shapes(query, &version.spec)?;
     let Some(tensors) = query.tensors() else {
         return Ok(Cow::Borrowed(query));
     };
@@ -61,6 +62,32 @@ pub(super) async fn adapt_query<'a>(
         rows.map_column(name, vector_tensors::parse)
     });
     Ok(Cow::Owned(query.with_rows(with_timestamps(rows, &inputs))))
+}
+
+/// Rejects a flattened tensor that had another shape than the model's. A model's only tensor may have any name.
+fn check_shapes(query: &PredictQuery, spec: &VersionSpec) -> Result<(), Failure> {
+    let tensors = spec.typed.as_ref().map_or(&[][..], |it| &it.tensors);
+    for given in query.shapes() {
+        let expected = tensors
+            .iter()
+            .find(|it| tensors.len() == 1 || it.name == given.name);
+        let is_flat = |shape: &[u64]| given.shape == [shape.iter().product::<u64>()];
+        if expected.is_some_and(|it| it.shape == given.shape || is_flat(&it.shape)) {
+            continue;
+        }
+        let text = |shape: &[u64]| shape.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+        // Matches the wording of other servers, which clients recognize.
+        let reason = format!(
+            "unexpected shape for input '{}' for model '{}'. Expected [-1,{}], got [{},{}]",
+            given.name,
+            query.deployment,
+            text(expected.map_or(&[1], |it| &it.shape)),
+            query.rows.len(),
+            text(&given.shape)
+        );
+        return Err(Failure::invalid("inputs", reason));
+    }
+    Ok(())
 }
 
 /// Adapts the request for an ensemble, whose models look up their inputs by name.
@@ -105,7 +132,13 @@ pub(super) async fn inputs(
         .collect())
 }
 
-/// The inputs of the model itself.
+/// The inputs of the model itself, with the types that were recorded for them.
+pub(super) fn typed_inputs(spec: &VersionSpec) -> Vec<(String, DataType)> {
+    let input = |field: &SignatureField| (field.name.clone(), spec.input_type(field));
+    spec.signature.iter().map(input).collect()
+}
+
+/// The inputs of the model itself, as numbers and strings.
 pub(super) fn model_inputs(version: &ModelVersion) -> Vec<(String, DataType)> {
     let signature = version.spec.signature.iter();
     let data_type = |kind| match kind {

@@ -39,6 +39,7 @@ pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<
     Ok(ServedModel {
         name: name.to_owned(),
         versions,
+        columns: version.spec.columns().to_vec(),
         algorithm: version.spec.algorithm,
         model,
         service: version.spec.service,

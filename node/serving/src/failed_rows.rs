@@ -1,6 +1,6 @@
 //! Rows for which the model has no prediction.
 //!
-//! Invariant: NaN is never returned as a prediction. Depending on the request, either the row or the whole request is rejected.
+//! Invariant: NaN is returned as a prediction only beside typed columns. Otherwise, either the row or the whole request is rejected.
 
 use covey_ml::Frame;
 use covey_ml::frame::ColumnValues;
@@ -38,6 +38,12 @@ pub(super) fn reasons(loaded: &LoadedVersion, inputs: &Frame, scores: &mut Model
         reasons[row] = reason(&loaded.name(), inputs, row) + hint;
     }
     reasons
+}
+
+/// For a model with typed columns, whose prediction may be NaN, whether each row was served. Empty for other models.
+pub(super) fn has_result(scores: &ModelScores, has_succeeded: impl Fn(usize) -> bool) -> Vec<bool> {
+    let rows = scores.columns.first().map_or(0, Vec::len);
+    (0..rows).map(has_succeeded).collect()
 }
 
 /// The number of rows that have a prediction.

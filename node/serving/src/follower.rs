@@ -318,12 +318,12 @@ impl FollowerState {
     }
 
     /// Checks a version before it replaces the serving one. If a moved alias or a rollout names one that cannot serve the current
-    /// requests, the deployment is rolled back, so that all nodes keep the same version. Stale state never decides a rollback.
+    /// requests, or whose outputs have a `mismatch`, the deployment is rolled back, so that all nodes keep the same version. Stale state never decides a rollback.
     async fn may_take_over(
         &self,
         caller: &Caller,
         spec: &Deployment,
-        next: &ModelVersion,
+        (next, mismatch): (&ModelVersion, Option<&String>),
     ) -> Result<bool, Failure> {
         let context = &self.args.context;
         let (catalog, name) = (context.control.current(), ensemble::deployment_of(&spec.name));
@@ -361,6 +361,10 @@ impl FollowerState {
         let obstacle = match checked.await {
             Err(Failure::Rejected(rejection)) if may_revert => Some(rejection.to_string()),
             Err(failure) => return Err(failure),
+            // A rollback to an earlier version must work on any later day.
+            Ok(next) if may_revert && mismatch.is_some() => {
+                mismatch.filter(|_| next.number > serving.id.number).cloned()
+            }
             Ok(next) if may_revert => {
                 local
                     .recent
@@ -402,7 +406,7 @@ impl FollowerState {
 
     async fn load(&mut self, caller: &Caller, spec: &Deployment, number: u64) -> Result<(), Failure> {
         let version = registry::version(&self.args.context, caller, &spec.model, number).await?;
-        if !self.may_take_over(caller, spec, &version).await? {
+        if !self.may_take_over(caller, spec, (&version, None)).await? {
             return Ok(());
         }
         let version = self.bind(spec, version)?;
@@ -410,6 +414,10 @@ impl FollowerState {
         outputs::check_version(&self.args.context.control.current(), &spec.name, &loaded)?;
         // Loading can be slow, and a version that was rolled back meanwhile must not be served.
         if self.has_reverted(&loaded.id).await {
+            return Ok(());
+        }
+        let changed = (&loaded.version, loaded.mismatch.as_ref());
+        if changed.1.is_some() && !self.may_take_over(&resolving_caller(), spec, changed).await? {
             return Ok(());
         }
         let context = &self.args.context;

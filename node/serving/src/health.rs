@@ -59,7 +59,16 @@ pub(super) async fn signature(
             }
         }
     }
+    let tensors = version.spec.typed.iter().flat_map(|it| &it.tensors);
+    let columns = version.spec.columns().iter().filter(|it| !it.shape.is_empty());
     Ok(v1::DeploymentSignature {
+        input_tensors: tensors.cloned().map(Into::into).collect(),
+        output_tensors: columns
+            .map(|it| v1::TensorShape {
+                name: it.name.clone(),
+                shape: it.shape.clone(),
+            })
+            .collect(),
         version: version.number,
         raw: version.spec.service.is_none(),
         inputs,
@@ -159,10 +168,15 @@ pub async fn findings(context: &Context, caller: &Caller) -> Vec<v1::Finding> {
             .await
         };
         let failure = inputs.await.err().filter(|failure| !failure.is_transient());
+        let warnings = replicas
+            .iter()
+            .filter(|it| it.state == "ready")
+            .map(|it| &it.warning);
         let error = replicas
             .iter()
-            .map(|replica| &replica.error)
-            .find(|error| !error.is_empty());
+            .map(|it| &it.error)
+            .chain(warnings)
+            .find(|it| !it.is_empty());
         let is_ready = replicas.iter().any(|replica| replica.state == "ready");
         let is_unreachable =
             !replicas.is_empty() && replicas.iter().all(|replica| replica.state == "unreachable");
@@ -255,7 +269,7 @@ fn accepted_inputs(context: &Context, version: &ModelVersion) -> Result<Vec<Inpu
         join_key,
     };
     let Some(service) = version.spec.pinned_service() else {
-        return Ok(adapt::model_inputs(version)
+        return Ok(adapt::typed_inputs(&version.spec)
             .iter()
             .map(|(name, data_type)| input(name, *data_type, false))
             .collect());

@@ -23,13 +23,13 @@ mod explanations;
 mod failed_rows;
 mod follower;
 mod health;
-mod inputs;
 mod loaded;
 mod log_entry;
 mod logged_inputs;
 mod logged_vectors;
 mod outcome;
 mod outputs;
+mod parameters;
 mod pinned;
 mod placement;
 mod preparation;
@@ -43,6 +43,7 @@ mod replica;
 mod replica_slot;
 mod replica_table;
 mod repository;
+mod request_schema;
 mod rollback;
 mod rollout;
 mod route;
@@ -88,6 +89,7 @@ pub use query::{PredictQuery, Prediction};
 pub use recommend::{check_search, recommend, required_inputs};
 pub use replica_table::ReplicaTable;
 pub use repository::{deployment_to_load, load, unload};
+pub use request_schema::RequestSchema;
 pub use rollback::roll_back;
 pub use rollout::{apply_action, ineffective_limits, limit_warnings};
 
@@ -237,7 +239,10 @@ pub async fn predict(
         Some(name) => Box::pin(record::predict(context, replica_table, caller, (query, name))).await,
     };
     outcome.end(reply.as_ref().err());
-    reply.inspect(|reply| staleness::record(caller, reply))
+    let mut reply = reply?;
+    staleness::record(caller, &reply);
+    parameters::report_ignored(query, &mut reply);
+    Ok(reply)
 }
 
 /// Serves a peer's `NodePeer.Predict` request without forwarding it again. `replica_table` is this node's table.

@@ -32,6 +32,8 @@ pub(super) struct LoadedVersion {
     pub(super) version: ModelVersion,
     /// The model itself.
     pub(super) model: Scorer,
+    /// How its outputs have changed since its registration, if they have.
+    pub(super) mismatch: Option<String>,
     /// Its reference profile. Without one, drift monitoring does not count its rows.
     pub(super) profile: Option<ReferenceProfile>,
     /// The features whose values it receives.
@@ -78,6 +80,7 @@ impl LoadedVersion {
             id,
             version,
             model,
+            mismatch: None,
             profile,
             reader,
             access: ColumnAccess::default(),
@@ -115,6 +118,11 @@ impl LoadedVersion {
     /// Whether a row's prediction is independent of the other rows in its call. Batching and caching require this.
     pub(super) fn is_batchable(&self) -> bool {
         self.is_batchable.load(Ordering::Relaxed)
+    }
+
+    /// The number of calls that it can run at the same time for one replica.
+    pub(super) fn concurrency(&self) -> usize {
+        self.model.external().map_or(1, |it| it.description().workers())
     }
 
     /// Records the results of the warm-up.
@@ -155,16 +163,20 @@ impl LoadedVersion {
 
 /// Loads a version, with files from this node or from any other one that has them.
 pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc<LoadedVersion>, Failure> {
-    let model = registry::load(context, &version).await?;
+    let registry::Loaded { scorer, mismatch } = registry::load(context, &version).await?;
     let profile = registry::profile(context, &version).await?;
     let verified_rows = match ExpectedOutputs::of(&version.spec)? {
-        Some(expected) => Some(expected.read(context, version.spec.signature.len()).await?.0),
+        Some(expected) => Some(expected.read(context, &version.spec).await?.inputs),
         None => None,
     };
     let (background, warming_up) = (&context.background, format!("warming up {}", name(&version)));
     let resources = (context.compute.clone(), Arc::clone(&context.metrics));
     let reader = Reader::of(context, &version).await?;
-    let loaded = LoadedVersion::new(version, (model, profile, reader), resources);
+    let mut loaded = LoadedVersion::new(version, (scorer, profile, reader), resources);
+    if mismatch.is_some() {
+        loaded.record_faults(ModelFault::Mismatch, 1);
+    }
+    loaded.mismatch = mismatch;
     let warmed_up = background.run(&warming_up, warm_up::TIMEOUT, move || {
         warm_up::run(&loaded, verified_rows.as_ref()).map(|()| loaded)
     });

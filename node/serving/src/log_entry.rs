@@ -7,8 +7,10 @@ use covey_drift::{LoggedColumns, ScoredBatch, Tally};
 use covey_ml::Frame;
 use covey_runtime::context::Context;
 use covey_state::Timestamp;
-use covey_state::prediction_log::{LogSample, ServedRows};
+use covey_state::outputs::logged_name;
+use covey_state::prediction_log::{LogSample, ServedColumn, ServedRows};
 use covey_state::registry::VersionId;
+use covey_state::registry::typed::PREDICTION;
 
 use super::ensemble::deployment_of;
 use super::query::{PredictQuery, Prediction};
@@ -46,12 +48,38 @@ impl<'a> LogEntry<'a> {
     ) {
         let (rows, times) = (self.rows, query.event_times(self.now));
         let LoggedColumns { keys, mut features } = self.columns;
+        for (field, values) in prediction.columns.iter().zip(&prediction.scores.columns) {
+            // The log has a numeric `prediction` of its own, and colons separate the parts of its names.
+            let name = if field.name == PREDICTION {
+                "value"
+            } else {
+                &field.name
+            };
+            features.push(ServedColumn {
+                name: logged_name(&format!("{PREDICTION}_{}", name.replace(':', "_")), &[]),
+                data_type: field.data_type,
+                values: rows.iter().map(|row| values[*row].clone()).collect(),
+            });
+        }
         if let Some(outputs) = &prediction.output_values {
             features.extend(outputs.logged(&rows));
         }
+        let has_failed = |row: usize| {
+            prediction
+                .reasons
+                .get(row)
+                .is_some_and(|reason| !reason.is_empty())
+        };
+        let id = |row: &usize| {
+            if has_failed(*row) {
+                String::new()
+            } else {
+                query.ids[*row].clone()
+            }
+        };
         let served = ServedRows {
             version: self.version.clone(),
-            ids: rows.iter().map(|row| query.ids[*row].clone()).collect(),
+            ids: rows.iter().map(id).collect(),
             at: rows
                 .iter()
                 .map(|row| times[(*row).min(times.len() - 1)])
@@ -86,6 +114,8 @@ pub(super) fn write(context: &Context, (deployment, tally): (&str, &Tally), mut 
         features: rows.features,
     };
     let served = ScoredBatch {
+        // A failed row has no id.
+        has_result: &vec![true; rows.ids.len()],
         version: &rows.version,
         // The rows have been counted for drift monitoring already.
         profile: None,

@@ -22,6 +22,7 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::deployment::Deployment;
 use covey_state::outputs::{IS_FALLBACK, OutputColumn, Program, Scope};
+use covey_state::registry::typed::{OutputField, PREDICTION};
 use covey_state::registry::{FeatureKind, ModelVersion, SignatureField};
 use covey_state::value::embedding;
 use covey_state::{DataType, Timestamp, Value};
@@ -33,6 +34,7 @@ use super::query::{PredictQuery, Prediction};
 pub(super) use cache::OutputCache;
 pub(super) use check::{check_declaration, check_version, describe};
 pub use values::OutputValues;
+pub(super) use values::model_columns;
 
 /// The outputs of a deployment, checked against one model version or ensemble.
 #[derive(Debug)]
@@ -53,6 +55,8 @@ pub(super) struct ModelResults {
     pub(super) names: Vec<String>,
     /// Whether they are classes.
     pub(super) classes: bool,
+    /// The typed columns.
+    pub(super) columns: Vec<OutputField>,
     /// The names and types of the step outputs.
     pub(super) steps: Vec<(String, DataType)>,
     /// Whether the model is the deployment's fallback.
@@ -65,6 +69,8 @@ enum Origin {
     Prediction,
     /// The class probability or target at this position.
     Score(usize),
+    /// The typed column at this position.
+    Column(usize),
     PredictedClass,
     IsFallback(bool),
     Feature,
@@ -86,6 +92,7 @@ impl ModelResults {
         Self {
             names: primary.map(|model| model.outputs().to_vec()).unwrap_or_default(),
             classes: primary.is_some_and(Scorer::has_class_outputs),
+            columns: primary.map(|model| model.columns().to_vec()).unwrap_or_default(),
             steps: steps.collect(),
             is_fallback: false,
         }
@@ -106,7 +113,15 @@ impl ModelResults {
         ];
         let class = ("predicted_class", (DataType::String, Origin::PredictedClass));
         let fixed = fixed.into_iter().chain(self.classes.then_some(class));
+        let columns = self.columns.iter().enumerate().map(|(at, column)| {
+            let name = match column.name.as_str() {
+                PREDICTION => PREDICTION.to_owned(),
+                name => format!("{PREDICTION}_{name}"),
+            };
+            (name, (column.data_type, Origin::Column(at)))
+        });
         each.chain(fixed.map(|(name, it)| (name.to_owned(), it)))
+            .chain(columns)
             .collect()
     }
 
@@ -116,6 +131,14 @@ impl ModelResults {
         spec: &Deployment,
         mut features: BTreeMap<String, DataType>,
     ) -> Result<(Program, Vec<Origin>), Failure> {
+        let is_taken = |name: &str| self.columns.iter().any(|column| column.name == name);
+        if let Some(at) = spec.outputs.iter().position(|it| is_taken(it.name())) {
+            let reason = format!(
+                "the model returns a column `{}`; rename the output",
+                spec.outputs[at].name()
+            );
+            return Err(Failure::invalid(format!("outputs[{at}]"), reason));
+        }
         features.extend(self.steps.iter().cloned());
         let scores = self.scores();
         let scope = Scope {
@@ -274,15 +297,12 @@ pub(super) fn for_constant(
             Some((name.clone(), data_type))
         });
     let (program, origins) = results.compile(spec, features.collect())?;
-    let scores = ModelScores {
-        predictions: reply.predictions.clone(),
-        outputs: Vec::new(),
-    };
+    let scores = ModelScores::single(reply.predictions.clone());
     let times = query.event_times(context.clock.now());
     let feature = |name: &str| query.rows.column(name);
     let values = evaluate((&program, &origins), (&scores, &[]), feature, &times)?;
     Ok(v1::PredictReply {
-        output_values: Some(values.into_wire()),
+        output_values: Some(values.into_wire(&[])),
         ..reply
     })
 }
@@ -309,6 +329,13 @@ fn evaluate<'a>(
         inputs.push(match *origin {
             Origin::Prediction => scores.predictions.iter().copied().map(number).collect(),
             Origin::Score(position) => by_row.map(|row| number(row[position])).collect(),
+            Origin::Column(at) => Cow::Owned(
+                scores
+                    .columns
+                    .get(at)
+                    .cloned()
+                    .unwrap_or_else(|| vec![Value::Null; rows]),
+            ),
             Origin::PredictedClass => by_row.map(class).collect(),
             Origin::IsFallback(is_fallback) => Cow::Owned(vec![Value::Bool(is_fallback); rows]),
             Origin::Feature => typed(name, *data_type, feature(name))?,

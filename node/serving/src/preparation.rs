@@ -6,6 +6,7 @@ use std::sync::Arc;
 use covey_features::consistency::ReadPoints;
 use covey_features::online::{self, OnlineRead};
 use covey_ml::Frame;
+use covey_registry::inputs;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -14,7 +15,6 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::registry::ModelVersion;
 
-use super::inputs;
 use super::loaded::LoadedVersion;
 use super::query::PredictQuery;
 use super::staleness;
@@ -53,8 +53,8 @@ pub(super) async fn prepare<'a>(
         loaded.authorize(context, caller, &query.deployment)?;
     }
     let inputs = match query.is_in_order(&loaded.version) {
-        true => inputs::frame_in_order(signature, &read.features)?,
-        false => inputs::frame(signature, &read.features)?,
+        true => inputs::frame_in_order(&loaded.version.spec, &read.features)?,
+        false => inputs::frame(&loaded.version.spec, &read.features)?,
     };
     Ok((loaded.model.as_read(inputs), read))
 }

@@ -1,5 +1,7 @@
 //! A prediction request and its result, with conversions to and from protocol messages.
 
+use std::collections::BTreeMap;
+
 use covey_features::consistency::{Freshness, ReadPoints};
 use covey_features::online::READ_ROWS_MAX;
 use covey_proto::v1;
@@ -8,6 +10,7 @@ use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::prediction_log::ServedRows;
+use covey_state::registry::typed::OutputField;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::revision::ServiceRef;
 use covey_state::{NodeId, Timestamp};
@@ -46,6 +49,10 @@ pub struct Prediction {
     pub scores: ModelScores,
     /// The names of a row's outputs, if there are several.
     pub outputs: Vec<String>,
+    /// The model's typed columns, whose values are in `scores`.
+    pub(crate) columns: Vec<OutputField>,
+    /// The parameters that the models declare.
+    pub(crate) parameters: Vec<String>,
     /// Whether the outputs are class probabilities.
     pub(crate) classes: bool,
     /// The model's name.
@@ -69,7 +76,7 @@ pub struct Prediction {
     /// For each row, the index of its version in that list; empty if every version scored every row.
     pub row_versions: Vec<u32>,
     /// The deployment's outputs, if it has any and a row was valid.
-    pub output_values: Option<OutputValues>,
+    pub(crate) output_values: Option<OutputValues>,
     /// The prediction log rows of a request that records events, which the node that received it logs.
     pub(crate) deferred_log: Vec<ServedRows>,
     /// The definitions of its features, explanations and outputs, if it has any. Without them, PII is masked by name.
@@ -242,6 +249,16 @@ impl PredictQuery {
         self.rest.tensors
     }
 
+    /// The inference parameters, each as JSON text.
+    pub(super) const fn parameters(&self) -> &BTreeMap<String, String> {
+        &self.rest.parameters
+    }
+
+    /// The original shapes of the tensors that were flattened.
+    pub(super) fn shapes(&self) -> &[v1::TensorShape] {
+        &self.rest.shapes
+    }
+
     /// The same request to the entry of another model of the deployment.
     pub(super) fn to_entry(&self, entry: &str) -> Self {
         let mut query = self.clone();
@@ -314,6 +331,8 @@ impl Prediction {
         Self {
             scores: ModelScores::default(),
             outputs: loaded.model.outputs().to_vec(),
+            columns: loaded.model.columns().to_vec(),
+            parameters: loaded.version.spec.parameters().to_vec(),
             classes: loaded.model.has_class_outputs(),
             model: loaded.version.model.clone(),
             version: loaded.version.number,
@@ -363,8 +382,22 @@ impl Prediction {
         self
     }
 
+    /// Removes and returns the model's typed columns, followed by the deployment's outputs; `None` if there are neither.
+    pub fn take_columns(&mut self) -> Option<OutputValues> {
+        let expressions = self.output_values.take();
+        if self.columns.is_empty() {
+            return expressions;
+        }
+        self.scores.pad_columns(self.columns.len());
+        let values = std::mem::take(&mut self.scores.columns);
+        let mut all = OutputValues::with_model_columns((&self.columns, values), expressions);
+        all.clear_failed(&self.reasons);
+        Some(all)
+    }
+
     /// The result as a protocol message.
-    pub fn into_wire(self) -> v1::PredictReply {
+    pub fn into_wire(mut self) -> v1::PredictReply {
+        let output_values = self.take_columns().map(|it| it.into_wire(&self.columns));
         let answered_by = self.served_by.into_iter().map(|version| AnsweredBy {
             model: version.model,
             version: version.number,
@@ -386,7 +419,8 @@ impl Prediction {
             answered: self.row_versions,
             fallback: false,
             origins: self.origins,
-            output_values: self.output_values.map(OutputValues::into_wire),
+            output_values,
+            declared_parameters: self.parameters,
             deferred_log: ServedRows::encode_all(&self.deferred_log).into(),
             key_digests: self.key_digests,
             ..v1::PredictReply::default()

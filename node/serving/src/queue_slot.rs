@@ -3,6 +3,7 @@
 //! Requests that finish faster than a handoff are scored inline: batching on a replica could only save the fixed cost of a call,
 //! which is less than the round trip.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use super::admission::Permit;
 use super::call::INLINE_MAX;
 use super::ensemble::{deployment_of, has_fallback};
 use super::loaded::LoadedVersion;
+use super::parameters;
 use super::query::PredictQuery;
 use super::replica::{Message, Work};
 use super::replica_slot::ReplicaSlot;
@@ -92,8 +94,14 @@ impl<'a> QueueSlot<'a> {
         })
     }
 
-    /// Scores the input with this version.
-    pub(super) async fn score(self, caller: &Caller, input: ScoreInput) -> Result<ScoreResponse, Failure> {
+    /// Scores the input with this version, which receives the parameters that it declares.
+    pub(super) async fn score(
+        self,
+        caller: &Caller,
+        mut input: ScoreInput,
+        given: &BTreeMap<String, String>,
+    ) -> Result<ScoreResponse, Failure> {
+        input.inputs = parameters::attach((self.context, caller), &self.loaded, given, input.inputs)?;
         let _trace_guard = caller.span("score", input.inputs.rows());
         let SlotReservation {
             replica_slot,

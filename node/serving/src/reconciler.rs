@@ -197,6 +197,8 @@ impl ReconcilerState {
             .set(waiting);
         let restarts = &self.context.metrics.serving.restarts;
         restarts.with_label_values(&[name]).inc_by(local.count_failures());
+        let workers = local.workers().map(|it| (it.ready, it.down.len()));
+        self.context.metrics.serving.set_workers(name, workers);
     }
 
     async fn start_follower(&mut self, myself: &ActorCell, name: &str, local: &Arc<ServedDeployment>) {
@@ -315,6 +317,7 @@ impl ReconcilerState {
             .serving
             .queue_depth
             .remove_label_values(&[name]);
+        self.context.metrics.serving.set_workers(name, None);
         tracing::info!(deployment = name, "deployment stopped on this node");
     }
 }

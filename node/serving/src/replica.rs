@@ -2,7 +2,8 @@
 //!
 //! Requests are processed in FIFO order. Those already queued are batched if the version's cost model predicts that this is
 //! faster. Only a model with a high fixed cost waits for more requests; see [`BatchWindow`]. Requests that finish faster than a
-//! handoff run inline and never get here, but still hold a queue slot.
+//! handoff run inline and never get here, but still hold a queue slot. A version with several Python workers runs as many calls at
+//! a time, so that one that hangs does not hold up the others.
 //!
 //! Invariants: a request is never scored, alone or in a batch, after its caller has stopped waiting. A model fault affects only
 //! the requests in its call; any other panic ends the actor, and its supervisor restarts it.
@@ -51,6 +52,8 @@ pub(super) enum Message {
     Next,
     /// Ends the wait for a larger batch.
     Timeout,
+    /// A concurrent call has ended, and these requests must be scored individually.
+    Finished(Vec<Work>),
 }
 
 /// A request to the replica.
@@ -69,10 +72,12 @@ pub(super) struct Work {
 
 /// The state of the actor.
 pub(super) struct ReplicaState {
-    args: ReplicaArgs,
+    args: Arc<ReplicaArgs>,
     queue: VecDeque<Work>,
     /// The number of requests at the front of the queue to score individually, because their batch failed.
     unbatched: usize,
+    /// The number of concurrent calls.
+    running: usize,
     /// Whether [`Message::Next`] is pending.
     is_scheduled: bool,
     window: BatchWindow,
@@ -92,7 +97,8 @@ impl Actor for Replica {
         let metrics = &args.context.metrics.serving;
         args.local.counters.cache_hits(metrics, &args.deployment);
         Ok(ReplicaState {
-            args,
+            args: Arc::new(args),
+            running: 0,
             queue: VecDeque::new(),
             unbatched: 0,
             is_scheduled: false,
@@ -117,8 +123,13 @@ impl Actor for Replica {
             Message::Next => state.is_scheduled = false,
             // The timer of an earlier wait must not start a batch while requests are still in the mailbox.
             Message::Timeout => return state.schedule(&myself),
+            Message::Finished(unscored) => {
+                state.running -= 1;
+                state.requeue(unscored);
+            }
         }
-        if state.queue.is_empty() {
+        let concurrency = state.queue.front().map(|work| work.request.loaded.concurrency());
+        if concurrency.is_none_or(|concurrency| state.running >= concurrency) {
             return Ok(());
         }
         let deadlines = state.queue.iter().map(|work| work.request.deadline);
@@ -131,7 +142,7 @@ impl Actor for Replica {
             }
         }
         fail::fail_point!("serving::score");
-        state.score_next_batch().await;
+        state.score_next_batch(&myself).await;
         match state.queue.is_empty() {
             true => Ok(()),
             false => state.schedule(&myself),
@@ -148,70 +159,47 @@ impl ReplicaState {
         Ok(())
     }
 
-    /// Scores the next requests in one call.
-    async fn score_next_batch(&mut self) {
-        let mut batch = self.take_batch();
-        let started = Instant::now();
-        let Some(deadline) = batch.iter().map(|work| work.request.deadline).max() else {
-            return;
-        };
-        let slot = Arc::clone(&self.args.replica_slot);
-        if batch.len() == 1
-            && let Some(work) = batch.pop()
+    /// Scores the next requests in one call, or starts that call if the version runs several at a time.
+    async fn score_next_batch(&mut self, myself: &ActorRef<Message>) {
+        let batch = self.take_batch();
+        if batch
+            .first()
+            .is_some_and(|work| work.request.loaded.concurrency() > 1)
         {
-            let has_caller = || !work.reply.is_closed();
-            let call_timeout = CallTimeout::while_awaited(deadline, &has_caller)
-                .with_miss_signal(&slot.missed)
-                .strict(work.request.has_fallback);
-            let scored = work
-                .request
-                .score(call_timeout)
-                .instrument(work.span.clone())
-                .await;
-            self.open_window(&work.request.loaded);
-            return self.respond(work, scored, started);
+            let (args, myself) = (Arc::clone(&self.args), myself.clone());
+            self.running += 1;
+            tokio::spawn(async move {
+                let unscored = args.score(batch, |_| ()).await;
+                // An error means that the replica has stopped, which its callers notice.
+                drop(myself.cast(Message::Finished(unscored)));
+            });
+            return;
         }
-        let loaded = Arc::clone(&batch[0].request.loaded);
-        let inputs: Vec<&Arc<Frame>> = batch.iter().map(|work| &work.request.input.inputs).collect();
-        let has_caller = || batch.iter().any(|work| !work.reply.is_closed());
-        let call_timeout = CallTimeout::while_awaited(deadline, &has_caller)
-            .with_miss_signal(&slot.missed)
-            .strict(batch.iter().any(|work| work.request.has_fallback));
-        match call::score(&loaded, &inputs, call_timeout).await {
-            Ok(scored) => {
-                self.open_window(&loaded);
-                for (work, scored) in batch.into_iter().zip(scored) {
-                    self.respond(work, Ok(scored), started);
-                }
+        let (args, window, is_drained) = (&self.args, &mut self.window, self.queue.is_empty());
+        // The next batch waits for the current callers, unless this one leaves requests behind.
+        let open_window = |loaded: &LoadedVersion| {
+            if is_drained
+                && loaded.is_batchable()
+                && let Some(cost) = loaded.cost_model().high_fixed_cost()
+            {
+                window.open(
+                    args.replica_slot.admission.waiting() as usize,
+                    cost,
+                    Instant::now(),
+                );
             }
-            // Any of them may be the cause, and a retry would block another replica.
-            Err(Failure::DeadlineExceeded { what }) => {
-                for work in batch {
-                    let what = what.clone();
-                    self.respond(work, Err(Failure::DeadlineExceeded { what }), started);
-                }
-            }
-            Err(_) => {
-                // A single request may be the cause.
-                self.unbatched += batch.len();
-                batch
-                    .into_iter()
-                    .rev()
-                    .for_each(|work| self.queue.push_front(work));
-            }
-        }
+        };
+        let unscored = args.score(batch, open_window).await;
+        self.requeue(unscored);
     }
 
-    /// Lets the next batch wait for the current callers, unless the last one left requests behind. Must precede the responses, which
-    /// release their queue slots.
-    fn open_window(&mut self, loaded: &LoadedVersion) {
-        if self.queue.is_empty()
-            && loaded.is_batchable()
-            && let Some(cost) = loaded.cost_model().high_fixed_cost()
-        {
-            let callers = self.args.replica_slot.admission.waiting() as usize;
-            self.window.open(callers, cost, Instant::now());
-        }
+    /// Puts the requests of a failed batch first, to be scored individually.
+    fn requeue(&mut self, batch: Vec<Work>) {
+        self.unbatched += batch.len();
+        batch
+            .into_iter()
+            .rev()
+            .for_each(|work| self.queue.push_front(work));
     }
 
     /// Dequeues the next batch, and expires requests whose callers have stopped waiting.
@@ -251,13 +239,64 @@ impl ReplicaState {
         let count = loaded.cost_model().batch_size(&same_version);
         self.queue.drain(..count).collect()
     }
+}
+
+impl ReplicaArgs {
+    /// Scores requests in one call and responds to them. Returns them instead if the call fails, because a single one may be the
+    /// cause. `on_scored` precedes the responses, which release their queue slots.
+    async fn score(&self, mut batch: Vec<Work>, on_scored: impl FnOnce(&LoadedVersion)) -> Vec<Work> {
+        let started = Instant::now();
+        let Some(deadline) = batch.iter().map(|work| work.request.deadline).max() else {
+            return batch;
+        };
+        let missed = &self.replica_slot.missed;
+        if batch.len() == 1
+            && let Some(work) = batch.pop()
+        {
+            let has_caller = || !work.reply.is_closed();
+            let call_timeout = CallTimeout::while_awaited(deadline, &has_caller)
+                .with_miss_signal(missed)
+                .strict(work.request.has_fallback);
+            let scored = work
+                .request
+                .score(call_timeout)
+                .instrument(work.span.clone())
+                .await;
+            on_scored(&work.request.loaded);
+            self.respond(work, scored, started);
+            return batch;
+        }
+        let loaded = Arc::clone(&batch[0].request.loaded);
+        let inputs: Vec<&Arc<Frame>> = batch.iter().map(|work| &work.request.input.inputs).collect();
+        let has_caller = || batch.iter().any(|work| !work.reply.is_closed());
+        let call_timeout = CallTimeout::while_awaited(deadline, &has_caller)
+            .with_miss_signal(missed)
+            .strict(batch.iter().any(|work| work.request.has_fallback));
+        match call::score(&loaded, &inputs, call_timeout).await {
+            Ok(scored) => {
+                on_scored(&loaded);
+                for (work, scored) in batch.into_iter().zip(scored) {
+                    self.respond(work, Ok(scored), started);
+                }
+            }
+            // Any of them may be the cause, and a retry would block another replica.
+            Err(Failure::DeadlineExceeded { what }) => {
+                for work in batch {
+                    let what = what.clone();
+                    self.respond(work, Err(Failure::DeadlineExceeded { what }), started);
+                }
+            }
+            Err(_) => return batch,
+        }
+        Vec::new()
+    }
 
     fn respond(&self, work: Work, scored: Result<ScoredRows, Failure>, started: Instant) {
         let replica = ReplicaContext {
-            context: &self.args.context,
-            name: &self.args.deployment,
-            local: &self.args.local,
-            replica_slot: &self.args.replica_slot,
+            context: &self.context,
+            name: &self.deployment,
+            local: &self.local,
+            replica_slot: &self.replica_slot,
         };
         let has_caller = is_awaited(&work, Instant::now());
         let response =

@@ -10,7 +10,7 @@ use covey_drift::{Tallies, Tally};
 use covey_proto::inference::ModelStatistics;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
-use covey_registry::external::ExternalModel;
+use covey_registry::external::{ExternalModel, Health};
 use covey_registry::scorer::Scorer;
 use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
@@ -325,6 +325,12 @@ impl ServedDeployment {
         failures
     }
 
+    /// The state of its Python workers, if it has any.
+    pub(super) fn workers(&self) -> Option<Health> {
+        let loaded = self.loaded().filter(|loaded| loaded.model.is_python())?;
+        loaded.model.external().map(ExternalModel::health)
+    }
+
     /// The number of requests that wait for its replicas.
     pub(super) fn waiting(&self) -> u32 {
         lock(&self.state)
@@ -385,11 +391,13 @@ impl ServedDeployment {
             true => pending_reason,
             false => state.error.clone(),
         };
-        let external = state
-            .loaded
-            .as_ref()
-            .and_then(|(loaded, _)| loaded.model.external());
-        let fault = external.and_then(ExternalModel::fault);
+        let loaded = state.loaded.as_ref().map(|(loaded, _)| loaded);
+        let health = loaded
+            .and_then(|it| it.model.external())
+            .map(ExternalModel::health)
+            .unwrap_or_default();
+        let fault = health.down.first().filter(|_| health.ready == 0).cloned();
+        let warning = loaded.map(|loaded| warning(loaded, &health)).unwrap_or_default();
         let replica = |replica_slot: &Arc<ReplicaSlot>| {
             let (name, error) = match (replica_slot.status(), &fault) {
                 (SlotStatus::Running(_), Some(fault)) => ("restarting", fault.clone()),
@@ -407,10 +415,24 @@ impl ServedDeployment {
                 model: model.clone(),
                 revision: state.revision.min(revision),
                 members: members.to_vec(),
+                warning: warning.clone(),
             }
         };
         state.replica_slots.iter().map(replica).collect()
     }
+}
+
+/// The problems that do not stop a version from serving; empty if there are none.
+fn warning(loaded: &LoadedVersion, health: &Health) -> String {
+    let (down, all) = (health.down.len(), health.down.len() + health.ready);
+    let workers = match (health.down.first(), &health.replaced) {
+        _ if !loaded.model.is_python() => None,
+        (Some(reason), _) => Some(format!("{down} of {all} workers are being replaced: {reason}")),
+        (None, Some(reason)) => Some(format!("a worker was replaced recently: {reason}")),
+        (None, None) => None,
+    };
+    let problems: Vec<String> = workers.into_iter().chain(loaded.mismatch.clone()).collect();
+    problems.join("; ")
 }
 
 /// Ignores poisoning, because no code panics while it holds a lock of the table.

@@ -191,6 +191,9 @@ fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Predi
     let output_values = OutputValues::gather(rows, outputs);
     let [(_, mut stable), (_, candidate)] = parts;
     stable.deferred_log.extend(candidate.deferred_log);
+    stable
+        .parameters
+        .retain(|name| candidate.parameters.contains(name));
     stable.origins.extend(candidate.origins);
     stable.key_digests.extend(candidate.key_digests);
     Prediction {

@@ -226,7 +226,7 @@ async fn score(
         input_time: started.elapsed(),
         metadata: (!query.is_counted()).then_some(ServingMetadata { at }),
     };
-    let scored = slot.score(&attempt, input).await?;
+    let scored = slot.score(&attempt, input, query.parameters()).await?;
     let mut prediction = Prediction {
         scores: scored.scores,
         read_point,

@@ -156,6 +156,9 @@ impl ReplicaContext<'_> {
             profile: request.loaded.profile.as_ref(),
             inputs: components.as_ref().unwrap_or(&*request.input.inputs),
             predictions,
+            has_result: &failed_rows::has_result(&scored.scores, |row| {
+                scored.reasons.get(row).is_none_or(String::is_empty)
+            }),
             at,
             ids: &[],
             columns: &LoggedColumns::default(),

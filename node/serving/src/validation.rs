@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 
 use covey_features::{lookup, online, retention};
+use covey_registry::inputs;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, format_timestamps};
 use covey_state::registry::ModelVersion;
 
-use super::inputs;
 use super::query::{PredictQuery, Prediction};
 
 /// The validation result for each row of a request.
@@ -65,7 +65,7 @@ async fn rejection_reasons(
 ) -> Result<Vec<String>, Failure> {
     let spec = &version.spec;
     let faults = match (spec.pinned_service(), query.raw) {
-        (_, true) => inputs::row_errors(&spec.signature, &query.rows)?,
+        (_, true) => inputs::row_errors(spec, &query.rows)?,
         // The request as a whole is invalid, and is rejected later.
         (None, false) => return Ok(Vec::new()),
         (Some(service), false) => {

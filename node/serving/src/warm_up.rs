@@ -44,10 +44,13 @@ pub(super) fn run(loaded: &LoadedVersion, verified_rows: Option<&Frame>) -> Resu
             .and_then(|rows| measure(&rows, score))
             .map_err(|_| failure)
     });
+    // The recorded rows may be out of date for a model that reads the clock.
+    let must_predict =
+        loaded.mismatch.is_none() && spec.typed.as_ref().is_none_or(|it| !it.is_nondeterministic);
     let measurements = match (tried, &loaded.profile) {
         (Ok(measurements), _) => measurements,
-        (Err(failure), Some(_)) => return Err(failure),
-        (Err(reason), None) => {
+        (Err(failure), Some(_)) if must_predict => return Err(failure),
+        (Err(reason), _) => {
             let version = loaded.name();
             tracing::info!(
                 version,
@@ -59,7 +62,7 @@ pub(super) fn run(loaded: &LoadedVersion, verified_rows: Option<&Frame>) -> Resu
     };
     let is_missing = |row: usize| !loaded.model.has_prediction(&measurements.scores, row);
     let tried = measurements.scores.predictions.len();
-    if loaded.profile.is_some() && (0..tried).all(is_missing) {
+    if must_predict && loaded.profile.is_some() && (0..tried).all(is_missing) {
         return Err(format!("it returns NaN for each of {tried} typical rows").into());
     }
     record(loaded, &measurements);
@@ -202,13 +205,6 @@ mod tests {
 
     use super::*;
 
-    fn make_scores(predictions: Vec<f64>) -> ModelScores {
-        ModelScores {
-            predictions,
-            outputs: Vec::new(),
-        }
-    }
-
     fn signature() -> Vec<SignatureField> {
         let field = |name: &str, kind| SignatureField {
             name: name.to_owned(),
@@ -225,13 +221,14 @@ mod tests {
     fn interdependent_rows_are_detected() {
         let rows = warm_up_rows(&signature(), None).unwrap();
         let wind = |frame: &Frame| frame.floats("wind").map(<[f64]>::to_vec);
-        let own = measure(&rows, |frame| Ok(make_scores(wind(frame)?))).unwrap();
+        let own = measure(&rows, |frame| Ok(ModelScores::single(wind(frame)?))).unwrap();
         assert!(own.is_batchable);
         assert_eq!(own.scores.predictions, SYNTHETIC_VALUES);
         let mean = |frame: &Frame| {
             let wind = wind(frame)?;
-            Ok(make_scores(vec![
-                wind.iter().sum::<f64>() / wind.len() as f64;
+            Ok(ModelScores::single(vec![
+                wind.iter().sum::<f64>()
+                    / wind.len() as f64;
                 wind.len()
             ]))
         };
@@ -241,7 +238,11 @@ mod tests {
             calls.set(calls.get() + 1);
             let wind = wind(frame)?;
             let differs = calls.get() == rows.rows() + 1;
-            Ok(make_scores(if differs { vec![7.0; wind.len()] } else { wind }))
+            Ok(ModelScores::single(if differs {
+                vec![7.0; wind.len()]
+            } else {
+                wind
+            }))
         };
         assert!(!measure(&rows, flaky).unwrap().is_batchable, "one call is enough");
     }
@@ -256,7 +257,7 @@ mod tests {
             while started.elapsed() < MEASUREMENT_BUDGET {
                 std::hint::spin_loop();
             }
-            Ok(make_scores(vec![1.0; frame.rows()]))
+            Ok(ModelScores::single(vec![1.0; frame.rows()]))
         });
         assert_eq!(calls.get(), 1);
         assert!(measurements.unwrap().cost_model.estimate(1).unwrap() >= MEASUREMENT_BUDGET);

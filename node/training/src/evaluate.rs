@@ -57,7 +57,7 @@ pub(super) async fn load(
             return Err(Failure::invalid("dataset", reason));
         }
     }
-    registry::load(context, version).await
+    Ok(registry::load(context, version).await?.scorer)
 }
 
 /// The metrics of a newly trained model on its test rows; empty without a holdout.

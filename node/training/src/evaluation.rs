@@ -33,6 +33,13 @@ pub fn evaluate_dataset<'a>(
                 ));
             }
         }
+        if !version.spec.has_score() {
+            let reason = format!(
+                "`{}` returns no score; register it with `classes` or `score`",
+                version.model
+            );
+            return Err(Failure::invalid("model", reason));
+        }
         let scorer = load(context, &version, dataset).await?;
         if !scorer.has_class_outputs() && !scorer.outputs().is_empty() {
             let (model, outputs) = (&version.model, scorer.outputs().len());

@@ -92,6 +92,7 @@ pub(super) async fn register(
         service_revision: dataset.pinned_service().revision,
         inputs_digest: None,
         verification: None,
+        typed: None,
     };
     let provenance = lineage::of_dataset(context, caller, &dataset.spec, dataset.service_revision).await?;
     spec.lineage.training = Some(Box::new(TrainingLineage::new(dataset, provenance, &spec)));

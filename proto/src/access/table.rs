@@ -460,6 +460,9 @@ const ROWS: &[Row] = &[
     row("v1/models", &[some(Describe, Deployment, "")]),
     // Checks readiness or predicts, depending on the method suffix after the name.
     row("v1/models/{call}", &[to(Predict, Deployment, "call")]),
+    // MLflow's scoring protocol.
+    row("deployments/{model}/invocations", &[to(Predict, Deployment, "model")]),
+    row("deployments/{model}/ping", &[to(Describe, Deployment, "model")]),
     authenticated("v1/{*path}"),
     authenticated("v2/{*path}"),
 ];

@@ -2,6 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::lineage::TrainingLineage;
+use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
     AliasMove, Artifact, FeatureKind, Lineage, Model, ModelVersion, SignatureField, Verification, VersionSpec,
 };
@@ -168,6 +169,11 @@ impl TryFrom<v1::VersionSpec> for VersionSpec {
                 .map(Verification::try_from)
                 .transpose()?
                 .map(Box::new),
+            typed: spec
+                .typed_signature
+                .map(TypedSignature::try_from)
+                .transpose()?
+                .map(Box::new),
             classes: spec.classes,
         })
     }
@@ -189,6 +195,7 @@ impl From<VersionSpec> for v1::VersionSpec {
                 .unwrap_or_default(),
             profile_sha256: spec.profile.map(|digest| digest.to_string()).unwrap_or_default(),
             verification: spec.verification.map(|it| (*it).into()),
+            typed_signature: spec.typed.map(|it| (*it).into()),
             classes: spec.classes,
         }
     }
@@ -310,6 +317,7 @@ mod tests {
             service_revision: None,
             inputs_digest: None,
             verification: None,
+            typed: None,
         };
         let created_at = Timestamp::from_micros(5);
         ModelVersion {

@@ -66,7 +66,12 @@ pub(super) fn show(deployment: &v1::Deployment, output: Output) {
             covey_cli_core::output::version(replica.version),
             replica.predictions.into(),
             replica.restarts.into(),
-            replica.error.clone().into(),
+            [&replica.error, &replica.warning]
+                .into_iter()
+                .find(|it| !it.is_empty())
+                .cloned()
+                .unwrap_or_default()
+                .into(),
         ]);
     }
     let card = Card::default()

@@ -27,8 +27,9 @@ pub enum Alias {
         /// Remove the alias
         #[arg(long, conflicts_with = "version")]
         remove: bool,
-        /// Remove the alias even if deployments use it. Their replicas keep serving their current version
-        #[arg(long, requires = "remove")]
+        /// Remove the alias even if deployments use it. Their replicas keep serving their current version. With a version, move the
+        /// alias even if that changes the meaning of their predictions
+        #[arg(long)]
         force: bool,
         /// Fail unless the alias currently points to this version. Use 0 to require that it is unset
         #[arg(long, value_name = "VERSION")]

@@ -62,6 +62,7 @@ impl Import {
             alias: self.alias.clone().unwrap_or_default(),
             files: self.external.upload(client).await?,
             expected: None,
+            typed_signature: None,
             masked_inputs: self.masked_inputs.clone(),
         };
         // Importing a large model or starting an external one can be slow.

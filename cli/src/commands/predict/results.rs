@@ -1,7 +1,7 @@
 //! Lists predictions next to the rows that they belong to, in the order of the file.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, number, print_notice};
+use covey_cli_core::output::{Listing, Output, print_notice};
 use covey_files::Batch;
 use covey_state::Value;
 use serde_json::Value as Json;
@@ -77,7 +77,7 @@ impl PredictionResults {
     pub(super) fn add(
         &mut self,
         batch: &Batch,
-        (predictions, reasons): (&[f64], &[String]),
+        (predictions, reasons): (&[Json], &[String]),
         extra: &[(String, Vec<Json>)],
     ) {
         let inputs = batch.names.iter().zip(&batch.columns);
@@ -98,12 +98,7 @@ impl PredictionResults {
                     .get(response_row)
                     .filter(|reason| !reason.is_empty())
                     .cloned();
-                cells.push((
-                    0,
-                    predictions
-                        .get(response_row)
-                        .map_or(Json::Null, |score| number(*score)),
-                ));
+                cells.push((0, predictions.get(response_row).cloned().unwrap_or_default()));
                 let extra = extra.iter();
                 cells.extend(
                     extra.filter_map(|(position, column)| {

@@ -166,13 +166,7 @@ impl Scoring {
         step: &Caller,
         rows: Unpacked,
     ) -> Result<Vec<Vec<Value>>, Failure> {
-        if rows
-            .bad_cells
-            .iter()
-            .any(|cell| cell.column == self.ticket.time_column)
-        {
-            return rows.into_valid("as_of").map(|_| Vec::new());
-        }
+        let untimed = untimed_rows(&rows, &self.ticket.time_column);
         let (rows, bad_cells) = rows.into_scorable();
         let (ctx, ticket) = (&session.ctx, &self.ticket);
         let mut table = vec![Vec::new(); self.columns().len()];
@@ -181,6 +175,15 @@ impl Scoring {
             rows.names().len() + table.len() + self.model.outputs().len(),
         );
         step.reserve(&ctx.memory.requests, READING, bytes)?;
+        let count = rows.len();
+        let rows = match untimed.is_empty() {
+            true => rows,
+            false => rows.select(
+                &(0..count)
+                    .filter(|row| !untimed.contains(row))
+                    .collect::<Vec<_>>(),
+            ),
+        };
         let times = match ticket.time_column.as_str() {
             "" => vec![self.at; rows.len()],
             column => exchange::row_times(&rows, column)?,
@@ -194,11 +197,14 @@ impl Scoring {
                 PredictQuery::from_rows(&ticket.score, (inputs, ticket.raw), at, self.freshness.clone());
             let attempt = step.attempt();
             let prediction = self.model.predict(ctx, &attempt, &query, &|| true).await?;
-            let columns = self.to_columns(session, &prediction, slice.len());
+            let columns = self.to_columns(session, prediction, slice.len());
             for (column, values) in table.iter_mut().zip(columns) {
                 column.extend(values);
             }
             throttle::pause_while_busy(started.elapsed(), || self.replica_table.waiting() > 0).await;
+        }
+        if !untimed.is_empty() {
+            self.insert_untimed(&mut table, &untimed, count);
         }
         let reasons = table.last_mut().expect("the last column has the reasons");
         for cell in bad_cells.iter().rev() {
@@ -209,8 +215,28 @@ impl Scoring {
         Ok(table)
     }
 
+    /// Extends the results to `count` rows. Those without a timestamp have only the version and a reason.
+    fn insert_untimed(&self, table: &mut [Vec<Value>], untimed: &BTreeSet<usize>, count: usize) {
+        let version = self.ticket.snapshot.as_ref().map_or(0, |it| it.version);
+        let reason = format!(
+            "column `{}`: it is empty; a timestamp is required",
+            self.ticket.time_column
+        );
+        let last = [Value::String(reason), Value::Int64(version.cast_signed())];
+        let fillers = last.into_iter().chain(std::iter::repeat(Value::Null));
+        for (column, filler) in table.iter_mut().rev().zip(fillers) {
+            let mut scored = std::mem::take(column).into_iter();
+            let value = |row: usize| match untimed.contains(&row) {
+                true => filler.clone(),
+                false => scored.next().unwrap_or(Value::Null),
+            };
+            column.extend((0..count).map(value));
+        }
+    }
+
     /// The values of [`Self::columns`]. Outputs that derive from PII which the caller may not read are null.
-    fn to_columns(&self, session: &Session, prediction: &Prediction, rows: usize) -> Vec<Vec<Value>> {
+    fn to_columns(&self, session: &Session, mut prediction: Prediction, rows: usize) -> Vec<Vec<Value>> {
+        let computed = prediction.take_columns();
         let (width, scores) = (self.model.outputs().len(), &prediction.scores);
         let numbers = |values: &[f64], first: usize, step: usize| -> Vec<Value> {
             let value = |number: &f64| match number.is_nan() {
@@ -219,7 +245,7 @@ impl Scoring {
             };
             values.iter().skip(first).step_by(step).map(value).collect()
         };
-        let mut columns = vec![numbers(&scores.predictions, 0, 1)];
+        let mut columns = Vec::from_iter(has_score(&self.model).then(|| numbers(&scores.predictions, 0, 1)));
         match embedding::dimension(self.model.outputs()) {
             Some(dimension) => columns.push(embedding::values(&scores.outputs, dimension)),
             None => columns.extend((0..width).map(|output| numbers(&scores.outputs, output, width))),
@@ -232,7 +258,7 @@ impl Scoring {
                 .sources
                 .iter()
                 .any(|it| session.pii_policy.hides(owner, it));
-            let visible = prediction.output_values.as_ref().filter(|_| !is_hidden);
+            let visible = computed.as_ref().filter(|_| !is_hidden);
             let values = visible.and_then(|outputs| outputs.values.get(index));
             columns.push(values.cloned().unwrap_or_default());
         }
@@ -255,6 +281,18 @@ impl Scoring {
     }
 }
 
+/// The rows whose value in the time column is null or was rejected.
+fn untimed_rows(unpacked: &Unpacked, column: &str) -> BTreeSet<usize> {
+    let times = unpacked
+        .rows
+        .column(column)
+        .filter(|_| !column.is_empty())
+        .unwrap_or_default();
+    let nulls = (0..times.len()).filter(|row| times[*row].is_null());
+    let rejected = unpacked.bad_cells.iter().filter(|cell| cell.column == column);
+    nulls.chain(rejected.map(|cell| cell.row)).collect()
+}
+
 fn raw_metadata(model: &PinnedDeployment, rows: &TicketRows) -> Metadata {
     let signature = &model.version().spec.signature;
     let vectors = component::vectors_of(signature).into_iter();
@@ -273,6 +311,17 @@ fn raw_metadata(model: &PinnedDeployment, rows: &TicketRows) -> Metadata {
     }
 }
 
+/// Whether `prediction` is the score, and not a typed column of the model.
+fn has_score(model: &PinnedDeployment) -> bool {
+    let [prediction, ..] = FIXED_COLUMNS;
+    model
+        .version()
+        .spec
+        .columns()
+        .iter()
+        .all(|it| it.name != prediction)
+}
+
 fn columns(model: &PinnedDeployment) -> Columns {
     let [prediction, version, reason] = FIXED_COLUMNS.map(str::to_owned);
     let names = model.outputs();
@@ -280,10 +329,13 @@ fn columns(model: &PinnedDeployment) -> Columns {
         Some(dimension) => vec![(embedding::NAME.to_owned(), DataType::Vector(dimension))],
         None => names.iter().map(|it| (it.clone(), DataType::Float64)).collect(),
     };
-    let expressions = model.output_columns().iter();
-    let expressions = expressions.map(|it| (it.name.clone(), it.data_type));
-    let mut taken = BTreeSet::from(FIXED_COLUMNS.map(str::to_owned));
-    let mut columns = vec![(prediction, DataType::Float64)];
+    let expressions = model
+        .output_columns()
+        .into_iter()
+        .map(|it| (it.name, it.data_type));
+    let mut taken = BTreeSet::from([version.clone(), reason.clone()]);
+    taken.extend(has_score(model).then(|| prediction.clone()));
+    let mut columns = Vec::from_iter(has_score(model).then_some((prediction, DataType::Float64)));
     for (mut name, data_type) in scores.into_iter().chain(expressions) {
         while !taken.insert(name.clone()) {
             name = format!("output_{name}");

@@ -1,5 +1,7 @@
-//! The protocol over HTTP: version 2 with Triton's extensions, and KServe's version 1.
+//! The protocol over HTTP: version 2 with Triton's extensions, KServe's version 1, and the routes of MLflow's
+//! scoring protocol.
 
+mod invocations;
 mod models;
 mod predict;
 mod settings;
@@ -98,6 +100,8 @@ fn build_router() -> Router<InferenceApi> {
         .route("/v2/repository/models/{model}/unload", post(models::unload))
         .route("/v1/models", get(models::names))
         .route("/v1/models/{call}", get(models::is_ready).post(predict::call))
+        .route("/deployments/{model}/invocations", post(invocations::invoke))
+        .route("/deployments/{model}/ping", get(models::ready))
         .merge(settings::routes());
     let model_routes = [
         ("", get(models::metadata)),

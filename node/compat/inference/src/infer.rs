@@ -6,9 +6,9 @@ use covey_auth::PiiPolicy;
 use covey_http::masking;
 use covey_proto::convert::inference::datatype::Datatype;
 use covey_proto::convert::inference::error::InferError;
-use covey_proto::convert::inference::outputs;
 use covey_proto::convert::inference::request::InferRequest;
 use covey_proto::convert::inference::response::{InferResponse, to_stream_response};
+use covey_proto::convert::inference::{outputs, parameters};
 use covey_proto::inference::{ModelInferRequest, ModelStreamInferResponse};
 use covey_proto::v1;
 use covey_proto::v1::predict_request::Tensors;
@@ -25,7 +25,7 @@ use super::InferenceApi;
 use super::models::unknown_model;
 
 /// The purpose of the reserved memory, for error messages.
-const READING: Purpose = Purpose {
+pub(super) const READING: Purpose = Purpose {
     what: "reading these tensors",
     hint: "send fewer rows at a time",
 };
@@ -113,8 +113,11 @@ impl InferenceApi {
             ..
         } = request;
         let elements = reply.values.len().max(reply.predictions.len());
+        let mut ignored = reply.ignored_parameters.clone();
+        ignored.retain(|name| !parameters::OWN.contains(&name.as_str()));
         let response = move || {
             Ok::<_, InferError>(InferResponse {
+                ignored,
                 outputs: outputs::select(&reply, &model, &requested)?,
                 version: reply.version,
                 model,
@@ -139,6 +142,7 @@ impl InferenceApi {
             id,
             options,
             columns,
+            parameters,
             ..
         } = request;
         let (version, columns) = (*version, std::mem::take(columns));
@@ -157,6 +161,8 @@ impl InferenceApi {
             raw: options.raw,
             version: version.unwrap_or(0),
             priority: options.priority,
+            parameters: std::mem::take(parameters),
+            shapes: columns.shapes,
             tensors: Some(Tensors {
                 in_order: columns.in_order,
             }),

@@ -1,11 +1,12 @@
 //! The Open Inference Protocol with the extensions of the Triton Inference Server, over gRPC and HTTP: converts requests and replies
 //! for serving.
 //!
-//! Model names are deployment names.
+//! Model names are deployment names. Each deployment also has MLflow's scoring protocol, in `invocations`.
 
 mod explain;
 mod http;
 mod infer;
+mod invocations;
 mod models;
 mod settings;
 

@@ -280,6 +280,7 @@ pub(super) async fn set_alias(request: MlflowRequest) -> MlflowResult {
         annotate(&request, (&found.model.name, 0), set, Vec::new()).await?;
     }
     let change = alias_change(&found, &internal_name, Some(version));
+    registry::check_alias_meaning(&request.context, &request.caller, &change).await?;
     registry::set_alias(&request.context, &request.caller, change).await?;
     Ok(Reply::empty())
 }

@@ -276,6 +276,16 @@ impl<'r> Version<'r> {
             .iter()
             .filter(|(_, version)| **version == number);
         let aliases: Vec<&str> = aliases.map(|(alias, _)| self.parent.alias_name(alias)).collect();
+        let mut tags = self.parent.tags(number);
+        if let Some(typed) = self
+            .version
+            .spec
+            .typed
+            .as_ref()
+            .filter(|it| !it.warnings.is_empty())
+        {
+            tags.insert(WARNING_TAG.to_owned(), typed.warnings.join(". "));
+        }
         json!({
             "name": self.parent.name(),
             "version": number.to_string(),
@@ -290,11 +300,14 @@ impl<'r> Version<'r> {
             "model_id": self.note(note::MODEL).unwrap_or_default(),
             "status": "READY",
             "status_message": self.note(note::STATUS_MESSAGE).unwrap_or_default(),
-            "tags": pairs(&self.parent.tags(number)),
+            "tags": pairs(&tags),
             "aliases": aliases,
         })
     }
 }
+
+/// The tag with what was ambiguous when a version was registered.
+const WARNING_TAG: &str = "covey.warning";
 
 /// A tag's value for searches.
 fn tag<'r>(model: &'r RegisteredModel, number: u64, key: &str) -> Option<Value<'r>> {

@@ -174,7 +174,10 @@ impl SpanRows {
                 let segment = segments.segment_of(values.map(|values| &values[row]), &mut bytes);
                 segments.add(segment, label.is_some());
             }
-            let Some(label) = label else { continue };
+            // A model with typed columns may return no score.
+            let Some(label) = label.as_ref().filter(|_| !rows.scores[row].is_nan()) else {
+                continue;
+            };
             bytes += ROW_BYTES + size_of::<usize>() * segments.len() + rows.ids[row].len();
             match self.ids.get_mut(&key) {
                 Some(ids) => ids.push(rows.ids[row].clone()),
@@ -238,6 +241,9 @@ impl SpanRows {
         let key = (start.floor_to(plan.window_micros), outcome.version);
         let window = window(&mut self.windows, &key, plan);
         window.predictions += 1;
+        if outcome.score.is_nan() {
+            return Ok(());
+        }
         window.labeled.push(LabeledRow {
             label: outcome.label,
             score: outcome.score,

@@ -22,6 +22,7 @@ fn count_rows_for(model: &str, tally: &Tally, times: &[Timestamp], ids: &[String
         number: 2,
     };
     let served = ScoredBatch {
+        has_result: &[],
         version: &version,
         profile: Some(&profile),
         inputs: &inputs,
@@ -56,6 +57,7 @@ fn row_without_a_prediction_is_neither_counted_nor_logged() {
     let ids = ["a", "b", "c", "d"].map(str::to_owned);
     for predictions in [[0.1, f64::NAN, 0.3, 0.4], [f64::NAN; 4]] {
         let served = ScoredBatch {
+            has_result: &[],
             version: &VersionId::default(),
             profile: Some(&profile),
             inputs: &inputs,
@@ -78,6 +80,7 @@ fn rows_are_counted_by_segment_and_window_lengths_are_kept_apart() {
     let (tally, profile, inputs) = (Tally::default(), profile(), rows(4, "EWR"));
     for (window_micros, columns) in [(HOUR, &["origin", "unknown"][..]), (2 * HOUR, &[][..])] {
         let served = ScoredBatch {
+            has_result: &[],
             version: &VersionId::default(),
             profile: Some(&profile),
             inputs: &inputs,
@@ -128,6 +131,7 @@ fn equal_version_numbers_of_different_models_are_counted_separately() {
 fn log_rows(tally: &Tally, rows: usize) {
     let ids: Vec<String> = (0..rows).map(|row| row.to_string()).collect();
     let served = ScoredBatch {
+        has_result: &[],
         version: &VersionId::default(),
         profile: None,
         inputs: &Frame::default(),

@@ -171,6 +171,7 @@ const qualityChart = (versions, qualities) =>
 function verification({ spec }) {
   if (!spec.verification) return TRAINED.test(spec.algorithm) ? '' : 'unverified';
   const { rows = 0, largestDifference = 0 } = spec.verification;
+  if (!Number(rows)) return 'unverified';
   return `verified (${rows} rows, largest difference ${largestDifference && number(largestDifference).toExponential(1)})`;
 }
 

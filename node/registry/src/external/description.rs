@@ -21,6 +21,12 @@ const START_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 pub(super) const MEMORY: ByteCount = ByteCount(2 << 30);
 const MEMORY_MIN: ByteCount = ByteCount(64 << 20);
 
+/// The maximum number of Python workers per version and node.
+const WORKERS_MAX: u32 = 64;
+/// The default and maximum durations of a Python worker's call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
+
 /// Placeholder for the port on which the process must listen.
 pub(super) const PORT: &str = "{port}";
 /// Placeholder for the path of the Unix socket on which the process must listen.
@@ -57,6 +63,10 @@ pub struct Description {
     pub(super) environment: BTreeMap<String, String>,
     start_within: Option<TimeSpan>,
     memory: Option<ByteCount>,
+    /// The number of Python workers on each node.
+    workers: Option<u32>,
+    /// How long a call may take before its Python worker is replaced.
+    timeout: Option<TimeSpan>,
 }
 
 /// A command with its environment variables.
@@ -140,6 +150,14 @@ impl Description {
             }
             return self.schema_error().or_else(|| self.limits_error());
         }
+        if self.workers.is_some() || self.timeout.is_some() {
+            let field = if self.workers.is_some() {
+                "workers"
+            } else {
+                "timeout"
+            };
+            return Some((field, "it applies only to the Python runtime".to_owned()));
+        }
         if self.command.is_empty() && self.image.is_none() {
             return Some(("command", "either a command or an image is needed".to_owned()));
         }
@@ -204,11 +222,21 @@ impl Description {
     }
 
     fn limits_error(&self) -> Option<(&'static str, String)> {
-        let limit = self.start_timeout();
-        if limit.is_zero() || limit > START_TIMEOUT_MAX {
-            let (given, max) = (limit.as_secs_f64(), START_TIMEOUT_MAX.as_secs());
-            let reason = format!("{given} s is out of range; it must be above 0 and at most {max} s");
-            return Some(("start_within", reason));
+        for (field, limit, max) in [
+            ("start_within", self.start_timeout(), START_TIMEOUT_MAX),
+            ("timeout", self.call_timeout(), CALL_TIMEOUT_MAX),
+        ] {
+            if limit.is_zero() || limit > max {
+                let (given, max) = (limit.as_secs_f64(), max.as_secs());
+                let reason = format!("{given} s is out of range; it must be above 0 and at most {max} s");
+                return Some((field, reason));
+            }
+        }
+        if let Some(workers) = self.workers.filter(|it| !(1..=WORKERS_MAX).contains(it)) {
+            return Some((
+                "workers",
+                format!("{workers} is out of range; it must be 1 to {WORKERS_MAX}"),
+            ));
         }
         (self.memory() < MEMORY_MIN).then(|| {
             let reason = format!("{} is less than {MEMORY_MIN}", self.memory());
@@ -247,6 +275,16 @@ impl Description {
     /// The startup timeout.
     pub(super) fn start_timeout(&self) -> Duration {
         self.start_within.map_or(START_TIMEOUT, TimeSpan::duration)
+    }
+
+    /// How long a process may leave a call or a liveness probe without a response.
+    pub(super) fn call_timeout(&self) -> Duration {
+        self.timeout.map_or(CALL_TIMEOUT, TimeSpan::duration)
+    }
+
+    /// The number of processes, which is also the number of concurrent calls.
+    pub fn workers(&self) -> usize {
+        self.workers.unwrap_or(1) as usize
     }
 
     /// The memory limit.
@@ -363,6 +401,18 @@ mod tests {
             (
                 format!("command: ['{{port}}']\nenvironment: {{A=B: c}}\n{inputs}"),
                 "file.environment",
+            ),
+            (
+                format!("python_runtime: true\nworkers: 0\n{inputs}"),
+                "file.workers",
+            ),
+            (
+                format!("python_runtime: true\ntimeout: 2h\n{inputs}"),
+                "file.timeout",
+            ),
+            (
+                format!("command: ['{{port}}']\nworkers: 2\n{inputs}"),
+                "file.workers",
             ),
             (format!("command: ['{{port}}']\ncomand: 1\n{inputs}"), "comand"),
         ] {

@@ -1,4 +1,4 @@
-//! An external model: its description and, once started, its process.
+//! An external model: its description and, once started, its process or its Python workers.
 
 use std::borrow::Cow;
 use std::error::Error as _;
@@ -9,32 +9,33 @@ use covey_formats::PredictionMatrix;
 use covey_ml::{Column, ColumnValues, Frame};
 use covey_proto::convert::inference::client::{InputColumn, OutputMatrix, RemoteInferRequest};
 use covey_proto::convert::inference::error::InferError;
+use covey_proto::inference::ModelInferRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
-use covey_proto::inference::infer_parameter::ParameterChoice;
-use covey_proto::inference::{InferParameter, ModelInferRequest};
 use covey_runtime::error::Failure;
 use covey_state::registry::FeatureKind;
+use covey_state::registry::typed::TypedSignature;
 use covey_state::value::embedding;
+use futures::future::select_all;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Status};
 
-use super::container;
 use super::description::{Description, Invocation};
 use super::process::{Plan, describe_status};
-use super::watchdog::{BACKOFF_MAX, ProcessWatchdog, State};
+use super::watchdog::{BACKOFF_MAX, Health, ProcessWatchdog, State};
 use super::workdir::WorkDir;
+use super::workers::WorkerPool;
+use super::{container, worker_messages};
+use crate::scores::ModelScores;
 
 /// Rows per request to the process, to stay within common message size limits.
 const ROWS_PER_REQUEST: usize = 1_024;
 /// Rows per request to a model that returns vectors. An encoder is slow, and cannot respond to liveness probes during a call.
 const VECTOR_ROWS_PER_REQUEST: usize = 64;
 /// The maximum response size.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// How long to wait for a process exit after a transport error.
-const EXIT_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// The retry delay when the process is overloaded.
-const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(super) const EXIT_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for requests without a deadline. It is shorter than the timeout for testing a version.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -42,15 +43,23 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub struct ExternalModel {
     description: Description,
-    process: Option<Process>,
+    /// The default, unless it is a Python model with a typed signature.
+    pub(crate) typed: TypedSignature,
+    running: Option<(Running, Handle)>,
 }
 
-/// The process of a model that was started.
+/// What serves a model that was started.
+#[derive(Debug)]
+enum Running {
+    Process(Process),
+    Workers(WorkerPool),
+}
+
+/// A server that implements the Open Inference Protocol.
 #[derive(Debug)]
 struct Process {
     plan: Arc<Plan>,
     watchdog: ProcessWatchdog,
-    runtime: Handle,
 }
 
 impl ExternalModel {
@@ -58,7 +67,8 @@ impl ExternalModel {
     pub fn read(bytes: &[u8]) -> Result<Self, Failure> {
         Ok(Self {
             description: Description::read(bytes)?,
-            process: None,
+            typed: TypedSignature::default(),
+            running: None,
         })
     }
 
@@ -83,27 +93,29 @@ impl ExternalModel {
             invocation,
             workdir,
         });
-        let watchdog = ProcessWatchdog::start(Arc::clone(&plan)).await?;
-        let runtime = Handle::current();
+        let running = match description.is_python() {
+            true => Running::Workers(WorkerPool::start(plan).await?),
+            false => {
+                let watchdog = ProcessWatchdog::start(Arc::clone(&plan), 0).await?;
+                Running::Process(Process { plan, watchdog })
+            }
+        };
         Ok(Self {
             description,
-            process: Some(Process {
-                plan,
-                watchdog,
-                runtime,
-            }),
+            typed: self.typed,
+            running: Some((running, Handle::current())),
         })
     }
 
     /// Scores every row of a frame whose columns are the inputs in order.
-    pub async fn predict(&self, inputs: &Frame, deadline: Instant) -> Result<PredictionMatrix, Failure> {
+    pub async fn predict(&self, inputs: &Frame, deadline: Instant) -> Result<ModelScores, Failure> {
         self.predict_in_batches(inputs, || deadline).await
     }
 
     /// Blocking version of [`Self::predict`]. Panics on an async runtime thread.
-    pub(crate) fn predict_blocking(&self, inputs: &Frame) -> Result<PredictionMatrix, Failure> {
+    pub(crate) fn predict_blocking(&self, inputs: &Frame) -> Result<ModelScores, Failure> {
         let deadline = || Instant::now() + CALL_TIMEOUT;
-        let runtime = &self.process()?.runtime;
+        let (_, runtime) = self.running()?;
         runtime.block_on(self.predict_in_batches(inputs, deadline))
     }
 
@@ -112,10 +124,8 @@ impl ExternalModel {
         &self,
         inputs: &Frame,
         deadline: impl Fn() -> Instant,
-    ) -> Result<PredictionMatrix, Failure> {
-        let process = self.process()?;
-        let width = self.description.outputs.len();
-        let mut values = Vec::with_capacity(width * inputs.rows());
+    ) -> Result<ModelScores, Failure> {
+        let mut scores = ModelScores::default();
         let batch_rows = match embedding::dimension(&self.description.outputs) {
             Some(_) => VECTOR_ROWS_PER_REQUEST,
             None => ROWS_PER_REQUEST,
@@ -129,9 +139,42 @@ impl ExternalModel {
                     Cow::Owned(rows.map_err(|error| Failure::invalid("rows", error.to_string()))?)
                 }
             };
-            values.extend(process.predict(&rows, deadline()).await?);
+            scores.append(self.call(&rows, deadline()).await?);
         }
-        Ok(PredictionMatrix { width, values })
+        Ok(scores)
+    }
+
+    async fn call(&self, rows: &Frame, deadline: Instant) -> Result<ModelScores, Failure> {
+        let (plan, response) = match &self.running()?.0 {
+            Running::Process(process) => {
+                let numbers = process.infer(rows, deadline).await?;
+                let numbers =
+                    numbers.map(|OutputMatrix { width, values }| PredictionMatrix { width, values });
+                (
+                    &process.plan,
+                    numbers.map(|it| (it, Vec::new())).map_err(Into::into),
+                )
+            }
+            Running::Workers(pool) => {
+                let message = worker_messages::encode(rows);
+                let message = message.map_err(|error| Failure::internal(pool.plan.name.clone(), error))?;
+                let response = pool.call(message, deadline).await?;
+                (
+                    &pool.plan,
+                    worker_messages::decode(&response, rows.rows(), &self.typed.columns),
+                )
+            }
+        };
+        let failed = |reason: String| Failure::internal(plan.name.clone(), reason);
+        let (numbers, columns) =
+            response.map_err(|error| failed(format!("its response cannot be read: {error}")))?;
+        match self.description.width_error(numbers.width) {
+            None => Ok(ModelScores {
+                columns,
+                ..ModelScores::new(self.description.output_schema().0, numbers)
+            }),
+            Some(reason) => Err(failed(reason)),
+        }
     }
 
     /// Checks the declared outputs against the response for a synthetic row. Passes if the process rejects that row.
@@ -143,7 +186,10 @@ impl ExternalModel {
         let row = Frame::new(self.description.inputs().map(column).collect());
         let row = row.map_err(|error| Failure::invalid("file.inputs", error.to_string()))?;
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let Ok(response) = self.process()?.infer(&row, deadline).await else {
+        let (Running::Process(process), _) = self.running()? else {
+            return Ok(());
+        };
+        let Ok(response) = process.infer(&row, deadline).await else {
             return Ok(());
         };
         let mismatch = match response {
@@ -153,26 +199,29 @@ impl ExternalModel {
         mismatch.map_or(Ok(()), |reason| Err(Failure::invalid("file.outputs", reason)))
     }
 
-    /// Waits for a failed process to become ready, up to the deadline or the maximum restart time.
+    /// Waits until a process is ready, up to the deadline or the maximum restart time.
     pub async fn wait_for_recovery(&self, deadline: Instant) {
-        if let Some(process) = &self.process {
-            let started = Instant::now() + BACKOFF_MAX + self.description.start_timeout();
-            process.watchdog.ready(deadline.min(started)).await;
+        let deadline = deadline.min(Instant::now() + BACKOFF_MAX + self.description.start_timeout());
+        let ready: Vec<_> = self
+            .watchdogs()
+            .into_iter()
+            .map(|it| Box::pin(it.ready(deadline)))
+            .collect();
+        if !ready.is_empty() {
+            select_all(ready).await;
         }
     }
 
-    /// Why the process is down, if it was started and has failed.
-    pub fn fault(&self) -> Option<String> {
-        match self.process.as_ref()?.watchdog.state() {
-            State::Ready(_) => None,
-            State::Down(reason) => Some(reason),
-        }
+    /// The state of its processes.
+    pub fn health(&self) -> Health {
+        let mut health = Health::default();
+        self.watchdogs().iter().for_each(|it| it.report(&mut health));
+        health
     }
 
     /// The number of failures since the last call.
     pub fn take_failures(&self) -> u64 {
-        let process = self.process.as_ref();
-        process.map_or(0, |process| process.watchdog.take_failures())
+        self.watchdogs().iter().map(|it| it.take_failures()).sum()
     }
 
     /// Whether the model needs a container engine that this node lacks.
@@ -180,24 +229,21 @@ impl ExternalModel {
         self.description.image.is_some() && container::find_engine().is_none()
     }
 
-    fn process(&self) -> Result<&Process, Failure> {
-        let process = self.process.as_ref();
-        process.ok_or_else(|| Failure::unavailable("the process of the external model"))
+    fn running(&self) -> Result<&(Running, Handle), Failure> {
+        let running = self.running.as_ref();
+        running.ok_or_else(|| Failure::unavailable("the process of the external model"))
+    }
+
+    fn watchdogs(&self) -> Vec<&ProcessWatchdog> {
+        match &self.running {
+            None => Vec::new(),
+            Some((Running::Process(process), _)) => vec![&process.watchdog],
+            Some((Running::Workers(pool), _)) => pool.watchdogs().collect(),
+        }
     }
 }
 
 impl Process {
-    /// The process's predictions in row-major order.
-    async fn predict(&self, rows: &Frame, deadline: Instant) -> Result<Vec<f64>, Failure> {
-        let failed = |reason: String| Failure::internal(self.plan.name.clone(), reason);
-        let numbers = self.infer(rows, deadline).await?;
-        let numbers = numbers.map_err(|error| failed(format!("its response cannot be read: {error}")))?;
-        match self.plan.description.width_error(numbers.width) {
-            None => Ok(numbers.values),
-            Some(reason) => Err(failed(reason)),
-        }
-    }
-
     /// The process's raw response, which may not match its description.
     async fn infer(
         &self,
@@ -206,19 +252,16 @@ impl Process {
     ) -> Result<Result<OutputMatrix, InferError>, Failure> {
         let channel = match self.watchdog.state() {
             State::Ready(channel) => channel,
-            State::Down(reason) => return Err(self.unavailable(reason)),
+            State::Down(reason) => return Err(self.plan.unavailable(reason)),
         };
         let mut request = Request::new(ModelInferRequest::from(self.build_request(rows)?));
-        if self.plan.description.is_python() {
-            mark_missing_strings(request.get_mut(), rows);
-        }
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         let client = GrpcInferenceServiceClient::new(channel);
         let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
         let response = match timeout_at(deadline, client.model_infer(request)).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) if Instant::now() < deadline => return Err(self.failure(status).await),
-            Ok(Err(_)) | Err(_) => return Err(self.deadline_exceeded()),
+            Ok(Err(_)) | Err(_) => return Err(self.plan.deadline_exceeded()),
         };
         let output = self.plan.description.output.as_deref();
         Ok(OutputMatrix::read(response, rows.rows(), output))
@@ -250,7 +293,6 @@ impl Process {
 
     /// Converts an error status or a transport error to a [`Failure`].
     async fn failure(&self, status: Status) -> Failure {
-        let name = || self.plan.name.clone();
         // Only local transport errors have a source.
         if status.source().is_some() && status.code() != Code::DeadlineExceeded {
             // The same rows would crash the process on another node too.
@@ -259,49 +301,10 @@ impl Process {
                 .exit_reason(Instant::now() + EXIT_DETECTION_TIMEOUT)
                 .await
             {
-                Some(reason) => Failure::internal(name(), reason),
-                None => self.unavailable(describe_status(&status)),
+                Some(reason) => Failure::internal(self.plan.name.clone(), reason),
+                None => self.plan.unavailable(describe_status(&status)),
             };
         }
-        match status.code() {
-            Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => Failure::invalid(
-                "rows",
-                format!("{}: {}", self.plan.name, describe_status(&status)),
-            ),
-            Code::DeadlineExceeded => self.deadline_exceeded(),
-            Code::Unavailable | Code::Cancelled => self.unavailable(describe_status(&status)),
-            Code::ResourceExhausted => Failure::Busy {
-                what: name(),
-                retry_after: BUSY_RETRY_DELAY,
-            },
-            _ => Failure::internal(name(), describe_status(&status)),
-        }
-    }
-
-    fn unavailable(&self, reason: String) -> Failure {
-        Failure::Unavailable {
-            what: self.plan.name.clone(),
-            source: Some(reason.into()),
-        }
-    }
-
-    fn deadline_exceeded(&self) -> Failure {
-        Failure::DeadlineExceeded {
-            what: self.plan.name.clone(),
-        }
-    }
-}
-
-/// The protocol sends missing strings as empty ones, so the parameter `missing` lists their rows.
-fn mark_missing_strings(request: &mut ModelInferRequest, rows: &Frame) {
-    for (tensor, column) in request.inputs.iter_mut().zip(rows.columns()) {
-        if let ColumnValues::Text(strings) = &column.values {
-            let missing = strings.iter().enumerate().filter(|(_, text)| text.is_none());
-            let missing: Vec<String> = missing.map(|(row, _)| row.to_string()).collect();
-            let parameter_choice = Some(ParameterChoice::StringParam(missing.join(" ")));
-            tensor
-                .parameters
-                .insert("missing".to_owned(), InferParameter { parameter_choice });
-        }
+        self.plan.failure(&status)
     }
 }

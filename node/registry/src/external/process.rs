@@ -15,8 +15,8 @@ use covey_runtime::error::Failure;
 use tokio::net::TcpSocket;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
-use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
 use super::container::Container;
 use super::description::{Description, Invocation, MEMORY, PORT, SOCKET};
@@ -28,9 +28,11 @@ use super::workdir::WorkDir;
 const READINESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of a readiness probe.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval and timeout of liveness probes.
+/// The interval and minimum timeout of liveness probes.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(30);
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(120);
+/// The retry delay when the process is overloaded.
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the guard may take to end its process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,11 +69,42 @@ pub(super) struct ModelProcess {
     pub(super) channel: Channel,
 }
 
+impl Plan {
+    /// Converts an error status that the process has returned.
+    pub(super) fn failure(&self, status: &Status) -> Failure {
+        match status.code() {
+            Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => {
+                Failure::invalid("rows", format!("{}: {}", self.name, describe_status(status)))
+            }
+            Code::DeadlineExceeded => self.deadline_exceeded(),
+            Code::Unavailable | Code::Cancelled => self.unavailable(describe_status(status)),
+            Code::ResourceExhausted => Failure::Busy {
+                what: self.name.clone(),
+                retry_after: BUSY_RETRY_DELAY,
+            },
+            _ => Failure::internal(self.name.clone(), describe_status(status)),
+        }
+    }
+
+    pub(super) fn unavailable(&self, reason: String) -> Failure {
+        Failure::Unavailable {
+            what: self.name.clone(),
+            source: Some(reason.into()),
+        }
+    }
+
+    pub(super) fn deadline_exceeded(&self) -> Failure {
+        Failure::DeadlineExceeded {
+            what: self.name.clone(),
+        }
+    }
+}
+
 impl ModelProcess {
-    /// Starts the process and waits until it is ready.
-    pub(super) async fn start(plan: &Plan) -> Result<Self, Failure> {
+    /// Starts the plan's process with this number, and waits until it is ready.
+    pub(super) async fn start(plan: &Plan, number: usize) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::internal(format!("starting {}", plan.name), error);
-        let address = Address::choose(plan).map_err(failed)?;
+        let address = Address::choose(plan, number).map_err(failed)?;
         let endpoint = Endpoint::from_shared(address.url());
         let endpoint = endpoint.map_err(|error| Failure::internal(plan.name.clone(), error))?;
         let mut guard = command(plan, &address)?.spawn().map_err(failed)?;
@@ -134,10 +167,12 @@ impl ModelProcess {
 
     /// Waits until the process exits or hangs, and returns the reason.
     pub(super) async fn wait_for_failure(&mut self, plan: &Plan) -> String {
-        let hang = wait_for_hang(self.channel.clone(), plan.model.clone());
+        // A probe waits for the call that is running.
+        let limit = LIVENESS_TIMEOUT.max(plan.description.call_timeout());
+        let hang = wait_for_hang(self.channel.clone(), plan.model.clone(), limit);
         tokio::select! {
             reason = wait_for_exit(&mut self.guard, &mut self.output) => reason,
-            () = hang => format!("it has not responded for {} s", LIVENESS_TIMEOUT.as_secs()),
+            () = hang => format!("it has not responded for {} s", limit.as_secs()),
         }
     }
 
@@ -150,14 +185,14 @@ impl ModelProcess {
 }
 
 /// Resolves when a liveness probe times out. An error response counts as alive.
-async fn wait_for_hang(channel: Channel, model: String) {
+async fn wait_for_hang(channel: Channel, model: String, limit: Duration) {
     let mut client = GrpcInferenceServiceClient::new(channel);
     loop {
         // sleep: the protocol only supports polling.
         tokio::time::sleep(LIVENESS_INTERVAL).await;
         let (name, version) = (model.clone(), String::new());
         let probe = client.model_ready(ModelReadyRequest { name, version });
-        if timeout(LIVENESS_TIMEOUT, probe).await.is_err() {
+        if timeout(limit, probe).await.is_err() {
             return;
         }
     }
@@ -184,9 +219,9 @@ pub(super) fn describe_status(status: &Status) -> String {
 }
 
 impl Address {
-    fn choose(plan: &Plan) -> io::Result<Self> {
+    fn choose(plan: &Plan, number: usize) -> io::Result<Self> {
         if plan.description.has_socket() {
-            let path = WorkDir::socket_in(plan.workdir.socket_dir());
+            let path = plan.workdir.socket(number);
             return match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 _ => Ok(Self::Socket(path)),
@@ -300,7 +335,10 @@ mod tests {
         let hang = |name: &str| {
             let url = format!("unix://{}", directory.path().join(name).display());
             let channel = Endpoint::from_shared(url).unwrap().connect_lazy();
-            timeout(10 * LIVENESS_TIMEOUT, wait_for_hang(channel, "scores".to_owned()))
+            timeout(
+                10 * LIVENESS_TIMEOUT,
+                wait_for_hang(channel, "scores".to_owned(), LIVENESS_TIMEOUT),
+            )
         };
         // It accepts connections, and never reads from them.
         let _listener = UnixListener::bind(directory.path().join("hangs")).unwrap();

@@ -1,13 +1,12 @@
-//! Restarts an external model's process with exponential backoff when it exits or hangs.
+//! Restarts an external model's process with exponential backoff when it exits or hangs, and at once on request.
 //!
 //! Invariant: the process is stopped when the watchdog is dropped.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_runtime::error::{Failure, chain};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
@@ -19,6 +18,28 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The uptime after which the backoff resets.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(120);
+
+/// How long a failure is reported after it has happened.
+const REPORTED_FOR: Duration = Duration::from_secs(600);
+
+/// The state of a model's processes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Health {
+    /// The number of processes that are ready.
+    pub ready: usize,
+    /// Why each of the others is not.
+    pub down: Vec<String>,
+    /// Why a process was replaced recently, if one was.
+    pub replaced: Option<String>,
+}
+
+/// The failures of a process.
+#[derive(Debug, Default)]
+struct Failures {
+    /// Their number since it was last read.
+    unread: u64,
+    last: Option<(Instant, String)>,
+}
 
 /// Whether the process can serve requests.
 #[derive(Debug, Clone)]
@@ -33,24 +54,53 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(super) struct ProcessWatchdog {
     state: watch::Receiver<State>,
-    /// The number of failures since the counter was last read.
-    failures: Arc<AtomicU64>,
+    failures: Arc<Mutex<Failures>>,
+    /// Takes the reason for replacing the process.
+    replace: mpsc::Sender<String>,
     _stop: DropGuard,
 }
 
 impl ProcessWatchdog {
-    /// Starts the process, and keeps it running if that has worked.
-    pub(super) async fn start(plan: Arc<Plan>) -> Result<Self, Failure> {
-        let running = ModelProcess::start(&plan).await?;
+    /// Starts the plan's process with this number, and keeps it running if that has worked.
+    pub(super) async fn start(plan: Arc<Plan>, number: usize) -> Result<Self, Failure> {
+        let running = ModelProcess::start(&plan, number).await?;
         let (sender, state) = watch::channel(State::Ready(running.channel.clone()));
+        let (replace, replacements) = mpsc::channel(1);
         let (stop, failures) = (CancellationToken::new(), Arc::default());
-        let counter = Arc::clone(&failures);
-        tokio::spawn(supervise(plan, running, (sender, counter), stop.clone()));
+        let supervisor = Supervisor {
+            plan,
+            number,
+            state: sender,
+            failures: Arc::clone(&failures),
+            replacements,
+        };
+        tokio::spawn(supervisor.run(running, stop.clone()));
         Ok(Self {
             state,
             failures,
+            replace,
             _stop: stop.drop_guard(),
         })
+    }
+
+    /// Adds the state of the process to that of its model.
+    pub(super) fn report(&self, health: &mut Health) {
+        match self.state() {
+            State::Ready(_) => health.ready += 1,
+            State::Down(reason) => health.down.push(reason),
+        }
+        if let Some((at, reason)) = &lock(&self.failures).last
+            && at.elapsed() < REPORTED_FOR
+        {
+            health.replaced = Some(reason.clone());
+        }
+    }
+
+    /// Ends the process and starts another. Returns when it is no longer ready, or at the deadline.
+    pub(super) async fn replace(&self, reason: String, deadline: Instant) {
+        // An error means that it is being replaced already.
+        let _ = self.replace.try_send(reason);
+        self.exit_reason(deadline).await;
     }
 
     /// The current state of the process.
@@ -60,7 +110,7 @@ impl ProcessWatchdog {
 
     /// The number of failures since the last call.
     pub(super) fn take_failures(&self) -> u64 {
-        self.failures.swap(0, Ordering::Relaxed)
+        std::mem::take(&mut lock(&self.failures).unread)
     }
 
     /// Waits until the process is ready or the deadline passes.
@@ -82,49 +132,74 @@ impl ProcessWatchdog {
     }
 }
 
-async fn supervise(
+/// The task that owns a process.
+struct Supervisor {
     plan: Arc<Plan>,
-    running: ModelProcess,
-    (sender, failures): (watch::Sender<State>, Arc<AtomicU64>),
-    stop: CancellationToken,
-) {
-    let (mut running, mut backoff) = (running, BACKOFF_MIN);
-    loop {
-        let started = Instant::now();
-        let reason = tokio::select! {
-            reason = running.wait_for_failure(&plan) => reason,
-            () = stop.cancelled() => break,
-        };
-        tracing::error!(model = plan.name, reason, "external model failed; restarting");
-        sender.send_replace(State::Down(reason));
-        failures.fetch_add(1, Ordering::Relaxed);
-        // An unresponsive process is still running.
-        running.stop().await;
-        if started.elapsed() >= BACKOFF_RESET_AFTER {
-            backoff = BACKOFF_MIN;
-        }
-        running = tokio::select! {
-            running = restart(&plan, &mut backoff, &sender) => running,
-            () = stop.cancelled() => return,
-        };
-        sender.send_replace(State::Ready(running.channel.clone()));
-    }
-    running.stop().await;
+    number: usize,
+    state: watch::Sender<State>,
+    failures: Arc<Mutex<Failures>>,
+    replacements: mpsc::Receiver<String>,
 }
 
-/// Tries to start the process until it runs.
-async fn restart(plan: &Plan, backoff: &mut Duration, sender: &watch::Sender<State>) -> ModelProcess {
-    loop {
-        // sleep: backs off from a crash loop.
-        sleep(*backoff).await;
-        *backoff = BACKOFF_MAX.min(*backoff * 2);
-        match ModelProcess::start(plan).await {
-            Ok(running) => return running,
-            Err(failure) => {
-                let reason = chain(&failure);
-                tracing::warn!(reason, "failed to start an external model");
-                sender.send_replace(State::Down(reason));
+impl Supervisor {
+    async fn run(mut self, mut running: ModelProcess, stop: CancellationToken) {
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let started = Instant::now();
+            let (reason, has_failed) = tokio::select! {
+                reason = running.wait_for_failure(&self.plan) => (reason, true),
+                Some(reason) = self.replacements.recv() => (reason, false),
+                () = stop.cancelled() => break,
+            };
+            tracing::error!(
+                model = self.plan.name,
+                reason,
+                "external model failed; restarting"
+            );
+            self.record(reason);
+            // An unresponsive process is still running.
+            running.stop().await;
+            // A process that is replaced has served requests, so it is not in a crash loop.
+            if !has_failed || started.elapsed() >= BACKOFF_RESET_AFTER {
+                backoff = BACKOFF_MIN;
+            }
+            running = tokio::select! {
+                running = self.restart(&mut backoff) => running,
+                () = stop.cancelled() => return,
+            };
+            // These concern the previous process.
+            while self.replacements.try_recv().is_ok() {}
+            self.state.send_replace(State::Ready(running.channel.clone()));
+        }
+        running.stop().await;
+    }
+
+    fn record(&self, reason: String) {
+        let mut failures = lock(&self.failures);
+        failures.unread += 1;
+        failures.last = Some((Instant::now(), reason.clone()));
+        self.state.send_replace(State::Down(reason));
+    }
+
+    /// Tries to start the process until it runs.
+    async fn restart(&self, backoff: &mut Duration) -> ModelProcess {
+        loop {
+            // sleep: backs off from a crash loop.
+            sleep(*backoff).await;
+            *backoff = BACKOFF_MAX.min(*backoff * 2);
+            match ModelProcess::start(&self.plan, self.number).await {
+                Ok(running) => return running,
+                Err(failure) => {
+                    let reason = chain(&failure);
+                    tracing::warn!(reason, "failed to start an external model");
+                    self.state.send_replace(State::Down(reason));
+                }
             }
         }
     }
+}
+
+/// Ignores poisoning, because no code panics while it holds the lock.
+fn lock(failures: &Mutex<Failures>) -> MutexGuard<'_, Failures> {
+    failures.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -87,6 +87,14 @@ impl WorkDir {
     pub(super) fn socket_in(directory: &Path) -> PathBuf {
         directory.join(SOCKET)
     }
+
+    /// The socket path of one of the model's processes.
+    pub(super) fn socket(&self, process: usize) -> PathBuf {
+        match process {
+            0 => Self::socket_in(self.socket_dir()),
+            number => self.socket_dir().join(format!("{SOCKET}{number}")),
+        }
+    }
 }
 
 /// Removes the leftovers of this node's previous process.
@@ -100,7 +108,10 @@ pub fn clean(parent: &Path) -> io::Result<()> {
         container::remove_stale(&home);
         if let Ok(directory) = std::fs::read_link(home.join(LINK)) {
             // They may already be gone.
-            let _ = std::fs::remove_file(WorkDir::socket_in(&directory));
+            let entries = std::fs::read_dir(&directory).into_iter().flatten().flatten();
+            for socket in entries.filter(|it| it.file_name().to_string_lossy().starts_with(SOCKET)) {
+                let _ = std::fs::remove_file(socket.path());
+            }
             let _ = std::fs::remove_dir(directory);
         }
     }

@@ -8,7 +8,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::registry::{FeatureKind, SignatureField, VersionSpec, component};
-use covey_state::{ClusterVersion, Rejection};
+use covey_state::{ClusterVersion, DataType, Rejection};
 
 use super::external;
 use crate::scorer::Scorer;
@@ -37,6 +37,7 @@ pub(super) async fn files(
     external::check_node(context, &scorer)?;
     scorer.check_signature(&spec.signature)?;
     check_format(context, &scorer, spec.verification.is_some())?;
+    check_typed(context, &scorer, spec)?;
     if let Some(expected) = ExpectedOutputs::of(spec)? {
         let scorer = external::start(
             context,
@@ -45,7 +46,8 @@ pub(super) async fn files(
             &external::process_files(spec),
         )
         .await?;
-        spec.verification = Some(Box::new(expected.verify(context, &name, scorer).await?.1));
+        let (_, verification) = expected.verify(context, (&name, spec), scorer).await?;
+        spec.verification = Some(Box::new(verification?));
     }
     Ok(())
 }
@@ -71,6 +73,34 @@ pub(crate) fn check_format(
         )),
         false => Ok(()),
     }
+}
+
+/// Rejects a typed signature that the cluster cannot store, or that does not fit the model.
+pub(crate) fn check_typed(context: &Context, scorer: &Scorer, spec: &VersionSpec) -> Result<(), Failure> {
+    let Some(typed) = &spec.typed else {
+        return Ok(());
+    };
+    let fits = |(name, data_type): &(&String, &DataType)| {
+        let kind = match data_type {
+            DataType::Timestamp | DataType::Date => FeatureKind::Numeric,
+            DataType::Int64 => FeatureKind::Categorical,
+            _ => return false,
+        };
+        spec.signature
+            .iter()
+            .any(|it| it.name == **name && it.kind == kind)
+    };
+    let needs_python = !typed.columns.is_empty() || !typed.parameters.is_empty() || !spec.has_score();
+    let reason = if context.control.current().version() < ClusterVersion::V4 {
+        "it requires cluster version 4; finish the upgrade with `covey upgrade finalize`".to_owned()
+    } else if let Some((name, data_type)) = typed.inputs.iter().find(|input| !fits(input)) {
+        format!("the model has no input `{name}` that can be {data_type}")
+    } else if needs_python && !scorer.is_python() {
+        "only a Python model can have typed columns or parameters".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::invalid("typed_signature", reason))
 }
 
 /// Rejects a version whose signature does not match its feature service.

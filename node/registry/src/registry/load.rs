@@ -1,7 +1,7 @@
 //! Makes a stored version ready to score.
 
 use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
+use covey_runtime::error::{Failure, chain};
 use covey_state::registry::{ModelVersion, VersionSpec};
 use futures::future::BoxFuture;
 
@@ -9,8 +9,17 @@ use super::external::{process_files, start};
 use crate::scorer::{READ_TIMEOUT, Scorer};
 use crate::verification::ExpectedOutputs;
 
+/// A version that is ready to score.
+#[derive(Debug)]
+pub struct Loaded {
+    /// Its model.
+    pub scorer: Scorer,
+    /// How a Python model differs from its recorded outputs, if it does. It may read the clock, and must still serve after a restart.
+    pub mismatch: Option<String>,
+}
+
 /// Reads a version's model, starts its process if it has one, and repeats its verification.
-pub fn load<'a>(context: &'a Context, version: &'a ModelVersion) -> BoxFuture<'a, Result<Scorer, Failure>> {
+pub fn load<'a>(context: &'a Context, version: &'a ModelVersion) -> BoxFuture<'a, Result<Loaded, Failure>> {
     Box::pin(async move {
         let (spec, name) = (
             &version.spec,
@@ -24,18 +33,34 @@ pub fn load<'a>(context: &'a Context, version: &'a ModelVersion) -> BoxFuture<'a
             &process_files(spec),
         )
         .await?;
-        let Some(expected) = ExpectedOutputs::of(spec)? else {
-            return mask(context, spec, scorer).await;
-        };
         // The expected outputs are those of the original model, which reads every input.
-        match expected.verify(context, &name, scorer).await {
-            Ok((scorer, _)) => mask(context, spec, scorer).await,
+        let (scorer, verified) = match ExpectedOutputs::of(spec)? {
+            Some(expected) => {
+                let (scorer, verified) = expected.verify(context, (&name, spec), scorer).await?;
+                (scorer, verified.map(drop))
+            }
+            None => (scorer, Ok(())),
+        };
+        let mismatch = match verified {
+            Ok(()) => None,
             // It passed at registration, so the cause is on this node and not in the request.
             Err(Failure::Invalid { reason, .. }) => {
-                Err(Failure::internal(format!("verifying {name}"), reason))
+                let failure = Failure::internal(format!("verifying {name}"), reason.clone());
+                if !scorer.is_python() {
+                    return Err(failure);
+                }
+                tracing::warn!(
+                    error = chain(&failure),
+                    "the outputs have changed since the registration"
+                );
+                Some(format!(
+                    "the outputs of {name} have changed since its registration: {reason}"
+                ))
             }
-            Err(failure) => Err(failure),
-        }
+            Err(failure) => return Err(failure),
+        };
+        let scorer = mask(context, spec, scorer).await?;
+        Ok(Loaded { scorer, mismatch })
     })
 }
 
@@ -63,7 +88,8 @@ pub(super) async fn read_unmasked(
     let (bytes, algorithm) = (artifacts.load(file).await?, spec.algorithm.clone());
     let read = move || Scorer::read(&algorithm, &bytes);
     let what = format!("reading {name}");
-    context.background.run(&what, READ_TIMEOUT, read).await?
+    let scorer = context.background.run(&what, READ_TIMEOUT, read).await??;
+    Ok(scorer.with_signature(spec.typed.as_deref()))
 }
 
 async fn mask(context: &Context, spec: &VersionSpec, mut scorer: Scorer) -> Result<Scorer, Failure> {

@@ -12,7 +12,8 @@ use super::Metrics;
 const PEER_SERVICE_PREFIX: &str = "covey.node.v1.";
 
 /// Health probes. They do not count as load, and a busy node must still respond, or the prober restarts it.
-pub const PROBES: [&str; 8] = [
+pub const PROBES: [&str; 9] = [
+    "deployments/{model}/ping",
     "health",
     "inference.GRPCInferenceService/ServerLive",
     "inference.GRPCInferenceService/ServerReady",

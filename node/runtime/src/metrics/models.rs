@@ -25,6 +25,8 @@ pub enum ModelFault {
     Overdue,
     /// A row's prediction was NaN.
     NotANumber,
+    /// A version was loaded although it no longer reproduces its recorded outputs.
+    Mismatch,
 }
 
 impl ModelMetrics {
@@ -32,7 +34,7 @@ impl ModelMetrics {
         let loaded = IntGauge::new("covey_models_loaded", "Model versions loaded on this node.");
         let faults = Opts::new(
             "covey_model_faults_total",
-            "Model calls that panicked or timed out, and rows with a NaN prediction.",
+            "Model calls that panicked or timed out, rows with a NaN prediction, and loads with changed outputs.",
         );
         Ok(Self {
             loaded: loaded.map_err(metrics_error)?,
@@ -61,6 +63,7 @@ impl ModelMetrics {
             ModelFault::Panicked => "panic",
             ModelFault::Overdue => "overdue",
             ModelFault::NotANumber => "nan",
+            ModelFault::Mismatch => "mismatch",
         };
         let labels = [model, &version.to_string(), fault];
         self.faults.with_label_values(&labels).inc_by(count);

@@ -164,10 +164,7 @@ impl PendingRows {
             tokio::task::spawn_blocking(move || drop(evicted));
         }
         ScoredRows {
-            scores: ModelScores {
-                predictions,
-                outputs: Vec::new(),
-            },
+            scores: ModelScores::single(predictions),
             cached: u32::try_from(cached).unwrap_or(u32::MAX),
             lookup_time: Some(lookup_time),
             compute_time: elapsed,

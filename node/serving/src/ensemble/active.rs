@@ -11,6 +11,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::{Ensemble, EnsembleStrategy, Member};
 use covey_state::registry::ModelVersion;
+use covey_state::registry::typed::OutputField;
 use covey_state::value::embedding;
 
 use super::entries::entry;
@@ -300,6 +301,7 @@ pub(crate) struct OutputSchema {
     pub(super) output: Output,
     pub(super) outputs: Vec<String>,
     pub(super) classes: bool,
+    pub(super) columns: Vec<OutputField>,
 }
 
 impl OutputSchema {
@@ -308,6 +310,7 @@ impl OutputSchema {
             output: model.output(),
             outputs: model.outputs().to_vec(),
             classes: model.has_class_outputs(),
+            columns: model.columns().to_vec(),
         }
     }
 
@@ -315,6 +318,13 @@ impl OutputSchema {
     pub(crate) fn describe(&self) -> String {
         if let Some(dimension) = embedding::dimension(&self.outputs) {
             return format!("vector({dimension})");
+        }
+        if !self.columns.is_empty() {
+            let columns = self
+                .columns
+                .iter()
+                .map(|it| format!("{} {}", it.name, it.data_type));
+            return format!("typed columns ({})", columns.collect::<Vec<_>>().join(", "));
         }
         let output = match (self.classes, self.output) {
             (true, _) => "class probabilities",
@@ -335,7 +345,7 @@ pub(super) fn check_output_schemas(ensemble: &Ensemble, schemas: &[OutputSchema]
         return Ok(());
     };
     let is_average = matches!(ensemble.choice, EnsembleStrategy::Average { .. });
-    if is_average && primary.output == Output::Cluster && !primary.classes {
+    if is_average && (primary.output == Output::Cluster && !primary.classes || !primary.columns.is_empty()) {
         let reason = format!("an average of {} is meaningless", primary.describe());
         return Err(Failure::invalid("ensemble.average", reason));
     }

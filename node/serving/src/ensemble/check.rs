@@ -159,7 +159,7 @@ async fn check_fallback(
 
 fn check_value(value: f64, primary: &OutputSchema) -> Result<(), Failure> {
     let field = "ensemble.fallback.value";
-    if !primary.outputs.is_empty() {
+    if !primary.outputs.is_empty() || !primary.columns.is_empty() {
         let reason = format!(
             "the deployment's own model returns {}; use a model as the fallback",
             primary.describe()

@@ -57,7 +57,11 @@ pub(super) fn mean(parts: &[(f64, &ModelScores)], (width, classes): (usize, bool
         true => outputs.chunks_exact(width).map(argmax).collect(),
         false => mean(|scores| &scores.predictions),
     };
-    ModelScores { predictions, outputs }
+    ModelScores {
+        predictions,
+        outputs,
+        columns: Vec::new(),
+    }
 }
 
 #[cfg(test)]
@@ -70,6 +74,7 @@ mod tests {
         ModelScores {
             predictions: predictions.to_vec(),
             outputs: outputs.to_vec(),
+            columns: Vec::new(),
         }
     }
 

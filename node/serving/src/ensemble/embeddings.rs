@@ -71,6 +71,7 @@ pub(crate) fn count_query_vectors(
             continue;
         };
         let served = ScoredBatch {
+            has_result: &[],
             version: &member.loaded.id,
             profile: member.loaded.profile.as_ref(),
             inputs: &components,

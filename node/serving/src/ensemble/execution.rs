@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use covey_ml::Frame;
+use covey_registry::inputs;
 use covey_registry::readers::ensemble_reads;
 use covey_registry::scorer::ModelScores;
 use covey_runtime::caller::Caller;
@@ -32,7 +33,7 @@ use crate::query::{PredictQuery, Prediction};
 use crate::queue_slot::{QueueSlot, replica_of};
 use crate::replica_table::{ReplicaTable, ServedDeployment};
 use crate::scoring::ScoreInput;
-use crate::{failed_rows, inputs, validation};
+use crate::{failed_rows, validation};
 pub(crate) use steps::run_steps;
 use steps::{StepResults, with_failed_rows};
 
@@ -89,7 +90,14 @@ pub(crate) async fn execute(
 
 /// The result for zero rows.
 fn empty_prediction(context: &Context, models: &LoadedEnsemble) -> Prediction {
-    Prediction::empty(&models.members[0].loaded, context.groups.node())
+    let parameters = models
+        .members
+        .iter()
+        .flat_map(|it| it.loaded.version.spec.parameters());
+    Prediction {
+        parameters: parameters.cloned().collect(),
+        ..Prediction::empty(&models.members[0].loaded, context.groups.node())
+    }
 }
 
 impl EnsembleRequest<'_> {
@@ -251,11 +259,11 @@ impl EnsembleRequest<'_> {
         };
         // The ensemble may be older than the replica's current version.
         (queue_slot.loaded, queue_slot.meter) = (Arc::clone(loaded), Arc::clone(meter));
-        let (signature, started) = (&loaded.version.spec.signature, Instant::now());
+        let (spec, started) = (&loaded.version.spec, Instant::now());
         let rows = rows.unwrap_or_else(|| (0..features.len()).collect());
         let inputs = match rows.len() == features.len() {
-            true => inputs::frame(signature, features)?,
-            false => inputs::frame(signature, &features.select(&rows))?,
+            true => inputs::frame(spec, features)?,
+            false => inputs::frame(spec, &features.select(&rows))?,
         };
         let inputs = Arc::new(loaded.model.as_read(inputs));
         let input = ScoreInput {
@@ -267,7 +275,9 @@ impl EnsembleRequest<'_> {
         };
         // The requests of the deployment itself are counted as a whole.
         let guard = (*entry != self.models.spec.name).then(|| InferenceGuard::begin(meter));
-        let scored = queue_slot.score(&self.caller, input).await;
+        let scored = queue_slot
+            .score(&self.caller, input, self.query.parameters())
+            .await;
         if let Some(guard) = guard {
             guard.finish(&scored, self.context.clock.now());
         }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_registry::readers::ensemble_reads;
-use covey_registry::registry;
 use covey_registry::scorer::ModelScores;
+use covey_registry::{inputs, registry};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -28,12 +28,12 @@ use super::combine::{assign_rows, gather_scores, mean};
 use super::{signature, vector_steps};
 use crate::column_access::ColumnAccess;
 use crate::loaded::{self, LoadedVersion};
-use crate::outputs::{ModelResults, OutputPlan};
+use crate::outputs::{ModelResults, OutputPlan, model_columns};
 use crate::pinned::{PinnedVersion, resolve, version_of};
 use crate::preparation::{self, INPUT_BYTES, PREDICTING};
 use crate::query::{PredictQuery, Prediction};
 use crate::timeout::CallTimeout;
-use crate::{call, inputs, validation};
+use crate::{call, validation};
 
 /// Time limit for one model call. No client waits for it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -166,13 +166,15 @@ impl PinnedDeployment {
         }
     }
 
-    /// The deployment's output expressions.
-    pub fn output_columns(&self) -> &[OutputColumn] {
+    /// The model's typed columns, followed by the deployment's output expressions.
+    pub fn output_columns(&self) -> Vec<OutputColumn> {
         let plan = match &self.0 {
             Models::Single(single) => single.output_plan(),
             Models::Ensemble(ensemble) => ensemble.outputs.as_ref(),
         };
-        plan.map(OutputPlan::columns).unwrap_or_default()
+        let mut columns = model_columns(self.version().spec.columns());
+        columns.extend_from_slice(plan.map(OutputPlan::columns).unwrap_or_default());
+        columns
     }
 
     /// Like [`PinnedVersion::predict`].
@@ -366,7 +368,7 @@ async fn score(
     features: &TableRows,
     is_awaited: IsAwaited<'_>,
 ) -> Result<(ModelScores, Vec<String>), Failure> {
-    let inputs = Arc::new(inputs::frame(&model.version.spec.signature, features)?);
+    let inputs = Arc::new(inputs::frame(&model.version.spec, features)?);
     let timeout = CallTimeout::while_awaited(Instant::now() + CALL_TIMEOUT, is_awaited);
     let scored = call::score_row_by_row(model, &inputs, timeout).await?;
     Ok((scored.scores, scored.reasons))

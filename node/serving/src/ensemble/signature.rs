@@ -75,7 +75,12 @@ pub(super) fn combine_versions(
     if let Some((_, features)) = provided {
         check_vectors(&inputs.signature, features)?;
     }
+    let mut typed = primary.spec.typed.clone();
+    for other in versions.iter().skip(1).filter_map(|it| it.spec.typed.as_ref()) {
+        typed.get_or_insert_default().inputs.extend(other.inputs.clone());
+    }
     let spec = VersionSpec {
+        typed,
         signature: inputs.signature,
         service: service(spec, versions).map(str::to_owned),
         ..primary.spec.clone()

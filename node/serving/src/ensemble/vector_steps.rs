@@ -19,6 +19,11 @@ pub(super) fn check(
     for (index, step) in ensemble.steps.iter().enumerate() {
         let reject = |reason: String| Failure::invalid(format!("ensemble.steps[{index}].member"), reason);
         let (member, version) = (&step.member, versions[index + 1]);
+        if !version.spec.has_score() {
+            return Err(reject(format!(
+                "{member} returns no score; register it with `score`"
+            )));
+        }
         let dimension = embedding::dimension(&schemas[index + 1].outputs);
         let mut readers = versions[..1].iter().chain(&versions[index + 2..]);
         if let Some(reason) = readers.find_map(|reader| mismatch(step, (version, dimension), reader)) {

@@ -121,6 +121,7 @@ pub(crate) fn describe(
     let results = ModelResults {
         names: report.outputs.clone(),
         classes: report.classes,
+        columns: version.spec.columns().to_vec(),
         steps: steps
             .map(|step| (step.input.clone(), DataType::Float64))
             .collect(),

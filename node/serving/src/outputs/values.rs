@@ -1,9 +1,10 @@
-//! The values of a deployment's outputs for the rows of a request.
+//! The values of a deployment's outputs, and of its model's typed columns, for the rows of a request.
 
 use covey_proto::convert::table;
 use covey_proto::v1;
-use covey_state::outputs::{OutputColumn, VERSION_COLUMN, logged_name};
+use covey_state::outputs::{NO_EXPRESSIONS, OutputColumn, VERSION_COLUMN, logged_name};
 use covey_state::prediction_log::ServedColumn;
+use covey_state::registry::typed::OutputField;
 use covey_state::{DataType, Value};
 
 /// One column per output. A row without a prediction has only nulls.
@@ -17,9 +18,37 @@ pub struct OutputValues {
     pub values: Vec<Vec<Value>>,
 }
 
+/// Describes a model's typed columns as outputs. Like a score, they are not PII.
+pub(crate) fn model_columns(fields: &[OutputField]) -> Vec<OutputColumn> {
+    let column = |field: &OutputField| OutputColumn {
+        name: field.name.clone(),
+        data_type: field.data_type,
+        sources: Vec::new(),
+    };
+    fields.iter().map(column).collect()
+}
+
 impl OutputValues {
+    /// A model's typed columns, followed by the outputs of its deployment.
+    pub(crate) fn with_model_columns(
+        (fields, values): (&[OutputField], Vec<Vec<Value>>),
+        outputs: Option<Self>,
+    ) -> Self {
+        let mut all = Self {
+            version: NO_EXPRESSIONS.to_owned(),
+            columns: model_columns(fields),
+            values,
+        };
+        if let Some(outputs) = outputs {
+            all.version = outputs.version;
+            all.columns.extend(outputs.columns);
+            all.values.extend(outputs.values);
+        }
+        all
+    }
+
     /// Sets the rows that have a reason to null.
-    pub(super) fn clear_failed(&mut self, reasons: &[String]) {
+    pub(crate) fn clear_failed(&mut self, reasons: &[String]) {
         for column in &mut self.values {
             let failed = column.iter_mut().zip(reasons).filter(|(_, it)| !it.is_empty());
             failed.for_each(|(value, _)| *value = Value::Null);
@@ -84,18 +113,23 @@ impl OutputValues {
         columns.chain([version]).collect()
     }
 
-    /// The values as a protocol message.
-    pub(crate) fn into_wire(self) -> v1::OutputValues {
+    /// The values as a protocol message. The first columns are those in `from_model`.
+    pub(crate) fn into_wire(self, from_model: &[OutputField]) -> v1::OutputValues {
         let names = self.columns.iter().map(|column| column.name.clone()).collect();
-        let column = |column: OutputColumn| v1::output_values::Column {
+        let column = |(position, column): (usize, OutputColumn)| v1::output_values::Column {
             data_type: v1::DataType::from(column.data_type).into(),
             sources: column.sources,
             masked: false,
+            from_model: position < from_model.len(),
+            shape: from_model
+                .get(position)
+                .map(|it| it.shape.clone())
+                .unwrap_or_default(),
         };
         v1::OutputValues {
             version: self.version,
             table: Some(table::to_wire(names, self.values)),
-            columns: self.columns.into_iter().map(column).collect(),
+            columns: self.columns.into_iter().enumerate().map(column).collect(),
         }
     }
 }

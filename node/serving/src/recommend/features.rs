@@ -6,16 +6,16 @@ use std::sync::Arc;
 use covey_features::consistency::ReadPoints;
 use covey_features::online;
 use covey_ml::Frame;
+use covey_registry::inputs;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
-use covey_state::registry::SignatureField;
+use covey_state::registry::{SignatureField, VersionSpec};
 use covey_state::retrieval::FILTER_NAME;
 
 use super::ranking::RankRequest;
-use crate::inputs;
 use crate::preparation::PREDICTING;
 
 /// Features and request columns by name.
@@ -146,13 +146,9 @@ impl Features {
     }
 
     /// A model's inputs for the eligible candidates. Their columns are moved into a table and back instead of being copied.
-    pub(super) fn frame(
-        &mut self,
-        request: RankRequest<'_>,
-        signature: &[SignatureField],
-    ) -> Result<Frame, Failure> {
+    pub(super) fn frame(&mut self, request: RankRequest<'_>, spec: &VersionSpec) -> Result<Frame, Failure> {
         let (mut known, mut names, mut columns) = (BTreeSet::new(), Vec::new(), Vec::new());
-        let features = signature.iter().map(SignatureField::feature);
+        let features = spec.signature.iter().map(SignatureField::feature);
         for name in features.filter(|name| known.insert(*name)) {
             let column = match self.per_item.get_mut(name) {
                 Some(column) => Some(std::mem::take(column)),
@@ -164,7 +160,7 @@ impl Features {
             }
         }
         let table = TableRows::new("features", names, columns)?;
-        let frame = inputs::frame(signature, &table);
+        let frame = inputs::frame(spec, &table);
         let (names, columns) = table.into_parts();
         for (name, column) in names.iter().zip(columns) {
             if let Some(moved) = self.per_item.get_mut(name) {

@@ -5,6 +5,7 @@
 use covey_drift::{LoggedColumns, ScoredBatch};
 use covey_ml::Frame;
 use covey_proto::v1;
+use covey_registry::inputs;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::prediction_log::ServedColumn;
@@ -13,9 +14,9 @@ use covey_state::{DataType, Timestamp, Value};
 
 use super::ranking::{RankRequest, Ranked};
 use crate::loaded::LoadedVersion;
+use crate::logged_inputs;
 use crate::query::{PredictQuery, Prediction};
 use crate::replica_table::ServedDeployment;
-use crate::{inputs, logged_inputs};
 
 /// The request ID of a recommendation.
 pub(super) fn request_id(query: &PredictQuery) -> &str {
@@ -66,7 +67,7 @@ pub(super) fn record(
     now: Timestamp,
 ) -> Result<(), Failure> {
     let RankRequest { context, query, .. } = request;
-    let inputs = inputs::frame(&loaded.version.spec.signature, &ranked.features)?;
+    let inputs = inputs::frame(&loaded.version.spec, &ranked.features)?;
     let inputs = loaded.model.as_read(inputs);
     let sample = crate::log_entry::sample_of(context, crate::ensemble::deployment_of(&query.deployment));
     let is_sampled = sample.is_none_or(|sample| sample.keeps(request_id(query)));
@@ -97,6 +98,7 @@ pub(super) fn record(
     let at = query.event_times(now);
     crate::ensemble::count_query_vectors(context, local, &ranked.features, &at);
     let served = ScoredBatch {
+        has_result: &[],
         version: &loaded.id,
         profile: loaded.profile.as_ref(),
         inputs: &inputs,

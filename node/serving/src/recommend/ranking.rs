@@ -1,5 +1,6 @@
 //! Serves a recommendation with one model version, on the node of its replica.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -96,7 +97,7 @@ pub(crate) fn serve<'a>(
             .chain(others)
             .unzip();
         let mut prediction = Prediction {
-            scores: single_output(ranked.scores),
+            scores: ModelScores::single(ranked.scores),
             outputs: Vec::new(),
             classes: false,
             read_point: ranked.read_point,
@@ -126,7 +127,7 @@ pub(crate) fn shadow<'a>(
             retrieval,
         };
         Ok(ScoreResponse {
-            scores: single_output(request.rank(slot).await?.scores),
+            scores: ModelScores::single(request.rank(slot).await?.scores),
             cached: 0,
             reasons: Vec::new(),
         })
@@ -246,21 +247,18 @@ impl RankRequest<'_> {
         let bytes = features.eligible() as u64 * signature.len() as u64 * INPUT_BYTES;
         self.caller
             .reserve(&self.context.memory.requests, PREDICTING, bytes)?;
-        let inputs = features.frame(self, signature)?;
+        let inputs = features.frame(self, &loaded.version.spec)?;
         let input = ScoreInput {
             inputs: Arc::new(inputs),
             row_by_row: false,
             input_time: started.elapsed(),
             metadata: None,
         };
-        Ok(slot.score(self.caller, input).await?.scores.predictions)
-    }
-}
-
-fn single_output(predictions: Vec<f64>) -> ModelScores {
-    ModelScores {
-        predictions,
-        outputs: Vec::new(),
+        Ok(slot
+            .score(self.caller, input, &BTreeMap::new())
+            .await?
+            .scores
+            .predictions)
     }
 }
 
@@ -269,7 +267,7 @@ fn check_output(loaded: &LoadedVersion) -> Result<(), Failure> {
     let outputs = loaded.model.outputs().len();
     match loaded.model.output() {
         Output::Probability if outputs <= 2 => Ok(()),
-        Output::Number if outputs <= 1 => Ok(()),
+        Output::Number if outputs <= 1 && loaded.version.spec.has_score() => Ok(()),
         _ => {
             let reason = format!(
                 "{} predicts no single score to rank by; use a ranker, a regressor or a binary classifier",

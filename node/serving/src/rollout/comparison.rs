@@ -216,6 +216,7 @@ async fn score_shadow(
         // The features were read for the other version.
         loaded.authorize(context, caller, &query.deployment)?;
     }
+    let parameters = query.parameters();
     let query = adapt_query(
         context,
         caller,
@@ -230,7 +231,7 @@ async fn score_shadow(
         input_time: Duration::ZERO,
         metadata: None,
     };
-    slot.score(caller, input).await
+    slot.score(caller, input, parameters).await
 }
 
 /// Whether a model's predictions are continuous.

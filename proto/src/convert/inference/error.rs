@@ -43,6 +43,11 @@ pub enum InferError {
         /// The limit.
         limit: usize,
     },
+    /// An output has a null that its element type cannot hold.
+    #[error(
+        "output '{0}' has a missing value, which its tensor cannot hold; request the other outputs, or use Covey's API"
+    )]
+    NullOutput(String),
     /// An input is given twice.
     #[error("input '{0}' already exists in request")]
     RepeatedInput(String),

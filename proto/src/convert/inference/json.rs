@@ -11,3 +11,4 @@ pub use instances::{predict_request, predict_response};
 pub use messages::{config, index, metadata, statistics};
 pub use request::{infer_request, raw_request};
 pub use response::infer_response;
+pub use scalars::without_nan;

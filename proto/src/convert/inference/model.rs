@@ -1,5 +1,8 @@
 //! Client-facing deployment metadata: inputs, outputs and versions.
 
+use covey_state::registry::typed::OutputField;
+
+use super::computed::column_datatype;
 use super::datatype::Datatype;
 use super::outputs::{LABEL, PREDICTION, PROBABILITIES, VALUES};
 use crate::inference::infer_parameter::ParameterChoice;
@@ -37,6 +40,8 @@ pub struct ServedModel {
     pub classes: bool,
     /// The names and types of the outputs that the deployment computes with expressions.
     pub computed: Vec<(String, Datatype)>,
+    /// The model's typed columns.
+    pub columns: Vec<OutputField>,
     /// The number of replicas.
     pub replicas: u32,
     /// Maximum rows per request.
@@ -60,6 +65,11 @@ impl ServedModel {
                 (PROBABILITIES, Datatype::Fp64, width),
                 (LABEL, Datatype::Bytes, Vec::new()),
             ]),
+        }
+        outputs.retain(|(name, ..)| self.columns.iter().all(|column| column.name != *name));
+        for column in &self.columns {
+            let dims = column.shape.iter().map(|size| size.cast_signed()).collect();
+            outputs.push((&column.name, column_datatype(column), dims));
         }
         let computed = self.computed.iter();
         outputs.extend(computed.map(|(name, datatype)| (name.as_str(), *datatype, Vec::new())));
@@ -87,7 +97,7 @@ impl From<&ServedModel> for ModelMetadataResponse {
                 shape: [vec![ANY], dims].concat(),
                 ..TensorMetadata::default()
             };
-            if tensor.shape.len() > 1 {
+            if [VALUES, PROBABILITIES].contains(&name) && !model.output_names.is_empty() {
                 let names = InferParameter {
                     parameter_choice: Some(ParameterChoice::StringParam(array(&model.output_names))),
                 };

@@ -1,7 +1,7 @@
 //! Predictions as output tensors.
 //!
 //! Every model has `prediction`. A multi-output model also returns `probabilities` if its outputs are classes, or `values`
-//! otherwise. `label` is the name of the most probable class.
+//! otherwise. `label` is the name of the most probable class. A model's typed columns follow, and replace outputs of the same name.
 
 use std::cmp::Ordering;
 
@@ -40,6 +40,12 @@ pub enum OutputData {
     Numbers(Vec<f64>),
     /// BYTES.
     Strings(Vec<String>),
+    /// FP32.
+    Floats(Vec<f32>),
+    /// INT64.
+    Integers(Vec<i64>),
+    /// BOOL.
+    Flags(Vec<bool>),
 }
 
 impl Output {
@@ -48,13 +54,16 @@ impl Output {
         match self.data {
             OutputData::Numbers(_) => Datatype::Fp64,
             OutputData::Strings(_) => Datatype::Bytes,
+            OutputData::Floats(_) => Datatype::Fp32,
+            OutputData::Integers(_) => Datatype::Int64,
+            OutputData::Flags(_) => Datatype::Bool,
         }
     }
 
     /// Returns each row's top `count` values as `value:position` strings, with `:name` appended if named.
     fn top_classes(self, count: usize, names: &[String]) -> Result<Self, InferError> {
         let OutputData::Numbers(numbers) = &self.data else {
-            return Err(InferError::Classification(Datatype::Bytes));
+            return Err(InferError::Classification(self.datatype()));
         };
         let width = self.shape.get(1).copied().unwrap_or(1);
         let mut strings = Vec::new();
@@ -84,10 +93,12 @@ pub fn select(
     model: &str,
     requested: &[RequestedOutput],
 ) -> Result<Vec<Output>, InferError> {
-    let computed = computed::tensors(reply);
+    let computed = computed::tensors(reply, requested)?;
+    let is_typed = |name: &str| computed::is_from_model(reply, name);
     if requested.is_empty() {
         return Ok([PREDICTION, PROBABILITIES, VALUES, LABEL]
             .into_iter()
+            .filter(|name| !is_typed(name))
             .filter_map(|name| output(reply, name))
             .chain(computed)
             .collect());
@@ -96,6 +107,7 @@ pub fn select(
     for spec in requested {
         let declared = || computed.iter().find(|it| it.name == spec.name).cloned();
         let found = output(reply, &spec.name)
+            .filter(|_| !is_typed(&spec.name))
             .or_else(declared)
             .ok_or_else(|| InferError::Output {
                 name: spec.name.clone(),

@@ -10,7 +10,10 @@ use crate::inference::infer_parameter::ParameterChoice;
 /// The parameters of a request, of a tensor or of a requested output, by name.
 pub(super) type Parameters = BTreeMap<String, InferParameter>;
 
-/// The parameters that change how Covey predicts. Others are for other servers, and are ignored.
+/// The request parameters that Covey itself applies.
+pub const OWN: [&str; 4] = ["raw", "timeout", "priority", "binary_data_output"];
+
+/// The parameters that change how Covey predicts. Others are for the model, or are reported as ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Options {
     /// The request has the model's raw inputs, even if the model has a feature service.
@@ -30,6 +33,23 @@ impl Options {
             timeout: timeout.map(Duration::from_micros),
             priority: number(parameters, "priority")?.unwrap_or(0),
         })
+    }
+}
+
+/// Each parameter as JSON text, for the model.
+pub(super) fn to_json_texts(parameters: &Parameters) -> BTreeMap<String, String> {
+    let text = |name: &String| Some((name.clone(), to_json(choice(parameters, name)?).to_string()));
+    parameters.keys().filter_map(text).collect()
+}
+
+/// A parameter's value as JSON.
+pub(super) fn to_json(choice: &ParameterChoice) -> serde_json::Value {
+    match choice {
+        ParameterChoice::BoolParam(flag) => (*flag).into(),
+        ParameterChoice::Int64Param(number) => (*number).into(),
+        ParameterChoice::Uint64Param(number) => (*number).into(),
+        ParameterChoice::DoubleParam(number) => (*number).into(),
+        ParameterChoice::StringParam(text) => text.as_str().into(),
     }
 }
 

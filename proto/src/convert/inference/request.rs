@@ -1,13 +1,15 @@
 //! Inference requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::Value;
+use covey_state::registry::component;
 
 use super::error::{InferError, Input};
 use super::parameters::{self, Options, Parameters};
 use super::tensor::{Data, Tensor};
 use crate::inference::ModelInferRequest;
+use crate::v1::TensorShape;
 
 /// Maximum tensors per request.
 pub const TENSORS_MAX: usize = 10_000;
@@ -26,6 +28,8 @@ pub struct InferRequest {
     pub id: String,
     /// Prediction options.
     pub options: Options,
+    /// All parameters as JSON text, of which the model receives those that it declares.
+    pub parameters: BTreeMap<String, String>,
     /// The inputs.
     pub columns: Columns,
     /// The requested outputs; empty for all.
@@ -43,6 +47,8 @@ pub struct Columns {
     pub values: Vec<Vec<Value>>,
     /// Whether columns match the model's inputs by position instead of by name.
     pub in_order: bool,
+    /// The flattened tensors that only a model with such a tensor accepts.
+    pub shapes: Vec<TensorShape>,
 }
 
 /// An output requested by the client.
@@ -112,6 +118,7 @@ impl InferRequest {
             version: version(&head.model_version)?,
             id: head.id,
             options: Options::from_parameters(&head.parameters)?,
+            parameters: parameters::to_json_texts(&head.parameters),
             columns: columns(&model, tensors)?,
             outputs,
             binary: parameters::flag(&head.parameters, "binary_data_output")?.unwrap_or(binary),
@@ -164,44 +171,46 @@ fn columns(model: &str, tensors: Vec<Tensor>) -> Result<Columns, InferError> {
         names: Vec::with_capacity(count),
         values: Vec::with_capacity(count),
         in_order: false,
+        shapes: Vec::new(),
     };
     for tensor in tensors {
         let name = tensor.name.clone();
+        let sizes = tensor.shape.iter().skip(1);
+        let shape: Vec<u64> = sizes.map(|size| size.unsigned_abs()).collect();
         let values = tensor.into_columns(model)?;
-        let input = || Input {
-            name: name.clone(),
-            model: model.to_owned(),
-        };
-        if count == 1 {
-            return Ok(single_tensor_columns(name, values));
+        if shape.len() > 1 || count > 1 && values.len() > 1 {
+            let name = name.clone();
+            columns.shapes.push(TensorShape { name, shape });
         }
-        let [values] = <[Vec<Value>; 1]>::try_from(values).map_err(|columns| InferError::Shape {
-            input: input(),
-            shape: format!("[{},{}]", columns.first().map_or(0, Vec::len), columns.len()),
-        })?;
+        if count == 1 {
+            // A single tensor has all inputs of the model if it has several columns, and may have them if it is called `input`.
+            return Ok(Columns {
+                in_order: values.len() > 1 || name == ALL_INPUTS,
+                names: vec![name],
+                values,
+                ..columns
+            });
+        }
         if columns
             .values
             .first()
-            .is_some_and(|first| first.len() != values.len())
+            .is_some_and(|first| first.len() != values[0].len())
         {
-            return Err(InferError::BatchSize(input()));
+            let model = model.to_owned();
+            return Err(InferError::BatchSize(Input { name, model }));
         }
         if !seen.insert(name.clone()) {
             return Err(InferError::RepeatedInput(name));
         }
-        columns.names.push(name);
-        columns.values.push(values);
+        match values.len() {
+            1 => columns.names.push(name),
+            width => columns
+                .names
+                .extend((0..width).map(|index| component::name(&name, index))),
+        }
+        columns.values.extend(values);
     }
     Ok(columns)
-}
-
-/// A single tensor has all inputs of the model if it has several columns, and may have them if it is called `input`.
-fn single_tensor_columns(name: String, values: Vec<Vec<Value>>) -> Columns {
-    Columns {
-        in_order: values.len() > 1 || name == ALL_INPUTS,
-        names: vec![name],
-        values,
-    }
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::outputs::{Output, OutputData};
+use crate::inference::infer_parameter::ParameterChoice;
 use crate::inference::model_infer_response::InferOutputTensor;
-use crate::inference::{InferTensorContents, ModelInferResponse, ModelStreamInferResponse};
+use crate::inference::{InferParameter, InferTensorContents, ModelInferResponse, ModelStreamInferResponse};
 
 /// An inference response.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,7 +20,12 @@ pub struct InferResponse {
     pub outputs: Vec<Output>,
     /// Whether outputs are binary unless the request specifies otherwise.
     pub binary: bool,
+    /// The request's parameters that had no effect.
+    pub ignored: Vec<String>,
 }
+
+/// The response parameter that lists the request's parameters without an effect, separated by commas.
+pub(super) const IGNORED: &str = "ignored_parameters";
 
 impl OutputData {
     /// Encodes the elements as little-endian bytes, with length-prefixed strings.
@@ -30,6 +36,9 @@ impl OutputData {
                 bytes.reserve(8 * numbers.len());
                 numbers.iter().for_each(|number| bytes.put_f64_le(*number));
             }
+            Self::Floats(numbers) => numbers.iter().for_each(|number| bytes.put_f32_le(*number)),
+            Self::Integers(numbers) => numbers.iter().for_each(|number| bytes.put_i64_le(*number)),
+            Self::Flags(flags) => flags.iter().for_each(|flag| bytes.put_u8((*flag).into())),
             Self::Strings(strings) => {
                 bytes.reserve(strings.iter().map(|text| 4 + text.len()).sum());
                 for text in strings {
@@ -47,6 +56,9 @@ impl From<OutputData> for InferTensorContents {
         let mut contents = Self::default();
         match data {
             OutputData::Numbers(numbers) => contents.fp64_contents = numbers,
+            OutputData::Floats(numbers) => contents.fp32_contents = numbers,
+            OutputData::Integers(numbers) => contents.int64_contents = numbers,
+            OutputData::Flags(flags) => contents.bool_contents = flags,
             OutputData::Strings(strings) => {
                 contents.bytes_contents = strings.into_iter().map(Bytes::from).collect();
             }
@@ -63,6 +75,12 @@ impl From<InferResponse> for ModelInferResponse {
             id: result.id,
             ..Self::default()
         };
+        if !result.ignored.is_empty() {
+            let parameter_choice = Some(ParameterChoice::StringParam(result.ignored.join(",")));
+            response
+                .parameters
+                .insert(IGNORED.to_owned(), InferParameter { parameter_choice });
+        }
         for output in result.outputs {
             let mut tensor = InferOutputTensor {
                 name: output.name.clone(),
@@ -126,6 +144,7 @@ mod tests {
                 output("label", OutputData::Strings(strings)),
             ],
             binary,
+            ignored: Vec::new(),
         }
     }
 

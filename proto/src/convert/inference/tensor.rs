@@ -10,6 +10,9 @@ use super::elements;
 use super::error::{InferError, Input};
 use crate::inference::InferTensorContents;
 
+/// The maximum number of dimensions.
+const DIMENSIONS_MAX: usize = 8;
+
 /// A tensor of a request.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Tensor {
@@ -32,7 +35,7 @@ pub(super) enum Data {
 }
 
 impl Tensor {
-    /// The values, one list for each column: several if the tensor has all inputs of a model.
+    /// The values, one list for each column: one per element of a row, in row-major order.
     pub(super) fn into_columns(self, model: &str) -> Result<Vec<Vec<Value>>, InferError> {
         let input = Input {
             name: self.name,
@@ -63,14 +66,12 @@ impl Tensor {
     }
 }
 
-/// The numbers of rows and columns; `None` if the shape has other dimensions.
+/// The number of rows, and of elements per row; `None` if the shape is invalid.
 fn dimensions(shape: &[i64]) -> Option<(usize, usize)> {
-    let (rows, width) = match shape {
-        [rows] => (*rows, 1),
-        [rows, width] if *width > 0 => (*rows, *width),
-        _ => return None,
-    };
-    let (rows, width) = (usize::try_from(rows).ok()?, usize::try_from(width).ok()?);
+    let (rows, sizes) = shape.split_first().filter(|_| shape.len() <= DIMENSIONS_MAX)?;
+    let product = |width: i64, size: &i64| width.checked_mul(*size).filter(|_| *size > 0);
+    let width = sizes.iter().try_fold(1, product)?;
+    let (rows, width) = (usize::try_from(*rows).ok()?, usize::try_from(width).ok()?);
     rows.checked_mul(width).map(|_| (rows, width))
 }
 
@@ -91,8 +92,6 @@ fn transpose(values: Vec<Value>, (rows, width): (usize, usize)) -> Vec<Vec<Value
 
 /// Formats a shape in the protocol's notation.
 fn format_shape(shape: &[i64]) -> String {
-    /// Longer shapes are truncated.
-    const DIMENSIONS_MAX: usize = 8;
     let dimensions: Vec<String> = shape.iter().take(DIMENSIONS_MAX).map(i64::to_string).collect();
     let more = if shape.len() > DIMENSIONS_MAX { ",..." } else { "" };
     format!("[{}{more}]", dimensions.join(","))
@@ -130,7 +129,7 @@ mod tests {
 
     #[test]
     fn invalid_or_mismatched_shape_is_rejected_early() {
-        for shape in [&[][..], &[-1], &[2, 0], &[1, 1, 6], &[i64::MAX, i64::MAX]] {
+        for shape in [&[][..], &[-1], &[2, 0], &[1, -1, -6], &[i64::MAX, i64::MAX]] {
             let invalid = tensor(shape, Data::Json(numbers(0..6))).into_columns("m");
             assert!(matches!(invalid, Err(InferError::Shape { .. })), "{shape:?}");
         }
@@ -145,11 +144,11 @@ mod tests {
             "input element count mismatch for input 'x' for model 'm'. Expected 5, got 6"
         );
         assert_eq!(
-            tensor(&[1, 1, 1], Data::Json(Vec::new()))
+            tensor(&[1, 0, 1], Data::Json(Vec::new()))
                 .into_columns("m")
                 .unwrap_err()
                 .to_string(),
-            "unexpected shape for input 'x' for model 'm'. Expected [-1,1], got [1,1,1]"
+            "unexpected shape for input 'x' for model 'm'. Expected [-1,1], got [1,0,1]"
         );
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use covey_state::ClusterVersion;
 use covey_state::expiry::Expiry;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
@@ -189,10 +190,13 @@ fn put_flush(
     let (mut existing, mut seen) = (existing.into_iter(), BTreeSet::new());
     let (mut days, mut outcomes) = (BTreeSet::new(), Vec::new());
     let mut changed = ChangedDays::default();
+    // A model with typed columns may return no score.
+    let keeps_unscored = draft.version >= ClusterVersion::V4;
     for &(ordinal, rows) in &batch.tables {
         let fresh = rows.ids.iter().zip(&rows.scores).map(|(id, score)| {
             let is_taken = existing.next().is_some_and(|existing| existing.is_some());
-            let can_be_joined = score.is_finite() && id.len() <= TEXT_BYTES_MAX;
+            let is_valid = score.is_finite() || (score.is_nan() && keeps_unscored);
+            let can_be_joined = is_valid && id.len() <= TEXT_BYTES_MAX;
             !is_taken && can_be_joined && seen.insert(id)
         });
         let fresh: Vec<bool> = fresh.collect();

@@ -80,7 +80,7 @@ async fn parse_request(
 }
 
 /// Estimates the memory of a body's tensors, in elements.
-fn estimate_elements(body: &[u8], header: Option<&str>) -> usize {
+pub(super) fn estimate_elements(body: &[u8], header: Option<&str>) -> usize {
     let length = header
         .and_then(|header| header.parse().ok())
         .unwrap_or(body.len());

@@ -12,8 +12,8 @@ use covey_state::{DataType, Timestamp};
 use super::{EnsembleRequest, MemberResult};
 use crate::loaded::LoadedVersion;
 use crate::log_entry::LogEntry;
-use crate::logged_inputs;
 use crate::query::Prediction;
+use crate::{failed_rows, logged_inputs};
 
 impl EnsembleRequest<'_> {
     /// Counts the rows of all models that contributed to the result. If any row failed, `reasons` has an entry per row.
@@ -54,7 +54,9 @@ impl EnsembleRequest<'_> {
                 false => f64::NAN,
             });
             let predictions: Vec<f64> = predictions.collect();
+            let has_result = failed_rows::has_result(&result.scores, |at| succeeded(&result.rows[at]));
             let served = ScoredBatch {
+                has_result: &has_result,
                 profile: self.loaded(result).profile.as_ref(),
                 ..self.served(result, (inputs, &predictions), &empty)
             };
@@ -122,6 +124,7 @@ impl EnsembleRequest<'_> {
             profile: None,
             inputs,
             predictions,
+            has_result: &[],
             at: &[],
             ids: &[],
             columns: logged,

@@ -4,13 +4,13 @@ use covey_state::Value;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::params::{JsonParameters, to_grpc_parameters};
+use super::params::{JsonParameters, to_grpc_parameters, to_json_texts};
 use super::scalars::{Instance, read};
 use crate::convert::inference::error::InferError;
-use crate::convert::inference::outputs::OutputData;
+use crate::convert::inference::outputs::Output;
 use crate::convert::inference::parameters::Options;
 use crate::convert::inference::request::{Columns, InferRequest, TENSORS_MAX};
-use crate::convert::inference::response::InferResponse;
+use crate::convert::inference::response::{IGNORED, InferResponse};
 
 /// The request body, with rows in `instances` or `inputs`.
 #[derive(Deserialize)]
@@ -28,6 +28,7 @@ pub fn predict_request(model: &str, body: &[u8]) -> Result<InferRequest, InferEr
         model: model.to_owned(),
         version: None,
         id: String::new(),
+        parameters: to_json_texts(body.parameters.as_ref()),
         options: Options::from_parameters(&to_grpc_parameters(body.parameters))?,
         columns: columns(body.instances)?,
         outputs: Vec::new(),
@@ -38,23 +39,30 @@ pub fn predict_request(model: &str, body: &[u8]) -> Result<InferRequest, InferEr
 /// Builds the response: one number per row, or one object if the model has several outputs.
 pub fn predict_response(response: &InferResponse) -> Json {
     let rows = response.outputs.first().map_or(0, |output| output.shape[0]);
-    let cell = |data: &OutputData, row: usize, rows: usize| match data {
-        OutputData::Numbers(numbers) if numbers.len() == rows => json!(numbers[row]),
-        OutputData::Numbers(numbers) => {
-            let width = numbers.len() / rows;
-            json!(numbers[row * width..(row + 1) * width])
-        }
-        OutputData::Strings(strings) => json!(strings[row]),
+    let cells = |output: &Output| match json!(output.data) {
+        Json::Array(elements) => nested(elements, &output.shape[1..]).into_iter(),
+        _ => Vec::new().into_iter(),
     };
-    let prediction = |row: usize| match response.outputs.as_slice() {
-        [only] => cell(&only.data, row, rows),
-        outputs => {
-            let fields = outputs.iter();
-            let fields = fields.map(|output| (output.name.clone(), cell(&output.data, row, rows)));
+    let mut columns: Vec<_> = response.outputs.iter().map(|it| (&it.name, cells(it))).collect();
+    let prediction = |_| match columns.as_mut_slice() {
+        [(_, only)] => only.next().unwrap_or_default(),
+        columns => {
+            let fields = columns.iter_mut();
+            let fields = fields.map(|(name, cells)| ((*name).clone(), cells.next().unwrap_or_default()));
             Json::Object(fields.collect())
         }
     };
-    json!({ "predictions": (0..rows).map(prediction).collect::<Vec<Json>>() })
+    let mut body = json!({ "predictions": (0..rows).map(prediction).collect::<Vec<Json>>() });
+    if !response.ignored.is_empty() {
+        body[IGNORED] = response.ignored.join(",").into();
+    }
+    body
+}
+
+/// Groups row-major elements into one value of this shape per row.
+fn nested(elements: Vec<Json>, shape: &[usize]) -> Vec<Json> {
+    let group = |items: Vec<Json>, size: &usize| items.chunks((*size).max(1)).map(Json::from).collect();
+    shape.iter().rev().fold(elements, group)
 }
 
 /// Transposes rows into columns. All rows must have the same shape as the first.
@@ -91,6 +99,7 @@ fn columns(instances: Vec<Instance>) -> Result<Columns, InferError> {
         names,
         values,
         in_order,
+        shapes: Vec::new(),
     })
 }
 
@@ -124,7 +133,7 @@ fn finite(value: Value, row: usize) -> Result<Value, InferError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::convert::inference::outputs::Output;
+    use crate::convert::inference::outputs::OutputData;
 
     #[test]
     fn rows_are_positional_lists_or_named_objects() {
@@ -174,6 +183,7 @@ mod tests {
             id: String::new(),
             outputs: vec![output("prediction", &[2], OutputData::Numbers(vec![0.5, 1.0]))],
             binary: false,
+            ignored: Vec::new(),
         };
         assert_eq!(predict_response(&response), json!({"predictions": [0.5, 1.0]}));
         let all = OutputData::Numbers(vec![0.1, 0.9, 0.8, 0.2]);

@@ -154,6 +154,7 @@ mod tests {
             raw_inputs: vec!["wind".to_owned()],
             output_names: vec!["a".to_owned(), "b".to_owned()],
             classes: true,
+            columns: Vec::new(),
             computed: Vec::new(),
             replicas: 2,
             rows_max: 10_000,

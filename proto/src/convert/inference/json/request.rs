@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::params::{JsonParameters, to_grpc_parameters};
+use super::params::{JsonParameters, to_grpc_parameters, to_json_texts};
 use super::scalars::{Elements, read};
 use crate::convert::inference::error::{InferError, Input};
 use crate::convert::inference::model::ServedModel;
@@ -82,6 +82,7 @@ pub fn infer_request(
         name: output.name,
         parameters: to_grpc_parameters(output.parameters),
     };
+    let parameters = to_json_texts(object.parameters.as_ref());
     let head = ModelInferRequest {
         model_name: model.to_owned(),
         model_version: version.to_owned(),
@@ -95,7 +96,10 @@ pub fn infer_request(
             .collect(),
         ..ModelInferRequest::default()
     };
-    InferRequest::new(head, tensors, false)
+    Ok(InferRequest {
+        parameters,
+        ..InferRequest::new(head, tensors, false)?
+    })
 }
 
 /// Parses a request whose entire body is the data of the model's only input.

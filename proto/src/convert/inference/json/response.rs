@@ -1,9 +1,11 @@
 //! HTTP inference responses.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::convert::inference::outputs::{Output, OutputData};
-use crate::convert::inference::response::InferResponse;
+use crate::convert::inference::response::{IGNORED, InferResponse};
 
 #[derive(Serialize)]
 struct Body<'a> {
@@ -11,6 +13,8 @@ struct Body<'a> {
     model_version: String,
     #[serde(skip_serializing_if = "str::is_empty")]
     id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parameters: Option<BTreeMap<&'static str, String>>,
     outputs: Vec<Tensor<'a>>,
 }
 
@@ -35,6 +39,9 @@ impl Serialize for OutputData {
         match self {
             Self::Numbers(numbers) => numbers.serialize(serializer),
             Self::Strings(strings) => strings.serialize(serializer),
+            Self::Floats(numbers) => numbers.serialize(serializer),
+            Self::Integers(numbers) => numbers.serialize(serializer),
+            Self::Flags(flags) => flags.serialize(serializer),
         }
     }
 }
@@ -57,6 +64,7 @@ pub fn infer_response(response: &InferResponse) -> serde_json::Result<(Vec<u8>, 
         model_name: &response.model,
         model_version: response.version.to_string(),
         id: &response.id,
+        parameters: (!response.ignored.is_empty()).then(|| [(IGNORED, response.ignored.join(","))].into()),
         outputs: outputs
             .map(|(output, size)| Tensor {
                 name: &output.name,
@@ -94,6 +102,7 @@ mod tests {
             id: String::new(),
             outputs: vec![output("prediction", None), output("other", Some(true))],
             binary: false,
+            ignored: Vec::new(),
         };
         let (body, length) = infer_response(&response).unwrap();
         let (json, raw) = body.split_at(length.unwrap());

@@ -18,7 +18,7 @@ pub(super) fn read<T: de::DeserializeOwned>(json: &[u8]) -> Result<T, InferError
 }
 
 /// Replaces bare `NaN` tokens, which many clients emit for missing numbers, with `null`.
-fn without_nan(json: &[u8]) -> Cow<'_, [u8]> {
+pub fn without_nan(json: &[u8]) -> Cow<'_, [u8]> {
     const NAN: &[u8] = b"NaN";
     if !json.windows(NAN.len()).any(|word| word == NAN) {
         return Cow::Borrowed(json);

@@ -44,11 +44,17 @@ fn inputs_must_be_consistent() {
         error_message(request(&[])),
         "the request for model 'm' has 0 input tensors, expected 1 to 10000"
     );
-    let mut wide = request(&[("a", 2), ("b", 2)]);
+}
+
+#[test]
+fn a_tensor_among_several_is_flattened_and_keeps_its_shape() {
+    let mut wide = request(&[("a", 1), ("b", 2)]);
     wide.inputs[1].shape = vec![1, 2];
+    let columns = InferRequest::try_from(wide).unwrap().columns;
+    assert_eq!(columns.names, ["a", "b[0]", "b[1]"]);
     assert_eq!(
-        error_message(wide),
-        "unexpected shape for input 'b' for model 'm'. Expected [-1,1], got [1,2]"
+        (columns.shapes[0].name.as_str(), &columns.shapes[0].shape[..]),
+        ("b", &[2][..])
     );
 }
 

@@ -1,4 +1,5 @@
-//! Converts rows to the input frame of a model, and checks each column against the model's signature.
+//! Converts rows to the input frame of a model, and checks each column against the model's signature. Requests and
+//! verification both use it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -6,9 +7,13 @@ use std::collections::btree_map::Entry;
 use covey_ml::frame::{Column, Frame};
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::registry::{FeatureKind, SignatureField, component};
+use covey_state::registry::{FeatureKind, SignatureField, VersionSpec, component};
 use covey_state::value::Content;
 use covey_state::{DataType, Value};
+
+use crate::python;
+
+const DAY_MICROS: i64 = 86_400_000_000;
 
 /// Where the rows have an input.
 enum Source<'a> {
@@ -20,38 +25,38 @@ enum Source<'a> {
 
 /// The inputs of a model in the order of its signature. The error for a missing column or a wrong type names the column and what
 /// is expected.
-pub(super) fn frame(signature: &[SignatureField], rows: &TableRows) -> Result<Frame, Failure> {
-    build_frame(signature, |index, field| source((index, field), rows))
+pub fn frame(spec: &VersionSpec, rows: &TableRows) -> Result<Frame, Failure> {
+    build_frame(spec, |index, field| source((index, field), rows))
 }
 
 /// Builds the input frame from columns that are in signature order, ignoring their names.
-pub(super) fn frame_in_order(signature: &[SignatureField], rows: &TableRows) -> Result<Frame, Failure> {
-    build_frame(signature, |index, _| Ok(Source::Column(&rows.columns()[index])))
+pub fn frame_in_order(spec: &VersionSpec, rows: &TableRows) -> Result<Frame, Failure> {
+    build_frame(spec, |index, _| Ok(Source::Column(&rows.columns()[index])))
 }
 
 fn build_frame<'a>(
-    signature: &[SignatureField],
+    spec: &VersionSpec,
     source: impl Fn(usize, &SignatureField) -> Result<Source<'a>, Failure>,
 ) -> Result<Frame, Failure> {
-    let mut columns = Vec::with_capacity(signature.len());
+    let mut columns = Vec::with_capacity(spec.signature.len());
     let mut vectors: BTreeMap<&str, Vec<Vec<f64>>> = BTreeMap::new();
-    for (index, field) in signature.iter().enumerate() {
-        let name = &field.name;
+    for (index, field) in spec.signature.iter().enumerate() {
+        let input @ (name, _) = (field.name.as_str(), spec.input_type(field));
         columns.push(match (source(index, field)?, field.kind) {
             (Source::Column(values), FeatureKind::Numeric) => Column::float(
                 name,
-                convert_all(values, |row, value| to_number(name, row, value))?,
+                convert_all(values, |row, value| to_number(input, row, value))?,
             ),
             (Source::Column(values), FeatureKind::Categorical) => Column::text(
                 name,
-                convert_all(values, |row, value| to_category(name, row, value))?,
+                convert_all(values, |row, value| to_category(input, row, value))?,
             ),
             (Source::Component(values, position), _) => {
                 let vector = field.feature();
                 let components = match vectors.entry(vector) {
                     Entry::Occupied(entry) => entry.into_mut(),
                     Entry::Vacant(entry) => {
-                        entry.insert(to_components(vector, dimension(signature, vector), values)?)
+                        entry.insert(to_components(VectorInput::of(spec, vector), values)?)
                     }
                 };
                 Column::float(name, std::mem::take(&mut components[position]))
@@ -84,28 +89,25 @@ fn source<'a>((index, field): (usize, &SignatureField), rows: &'a TableRows) -> 
 }
 
 /// The validation error of each row, if any. A missing column fails the whole request.
-pub(super) fn row_errors(
-    signature: &[SignatureField],
-    rows: &TableRows,
-) -> Result<Vec<Option<Failure>>, Failure> {
+pub fn row_errors(spec: &VersionSpec, rows: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
     let mut faults: Vec<Option<Failure>> = (0..rows.len()).map(|_| None).collect();
     let mut vectors: Vec<&str> = Vec::new();
-    for (index, field) in signature.iter().enumerate() {
-        let (name, vector) = (&field.name, field.feature());
-        let (values, dimension) = match source((index, field), rows)? {
+    for (index, field) in spec.signature.iter().enumerate() {
+        let (input, vector) = ((field.name.as_str(), spec.input_type(field)), field.feature());
+        let (values, components) = match source((index, field), rows)? {
             Source::Column(values) => (values, None),
             Source::Component(..) if vectors.contains(&vector) => continue,
             Source::Component(values, _) => {
                 vectors.push(vector);
-                (values, Some(dimension(signature, vector)))
+                (values, Some(VectorInput::of(spec, vector)))
             }
         };
         for (row, (fault, value)) in faults.iter_mut().zip(values).enumerate() {
             if fault.is_none() {
-                *fault = match (dimension, field.kind) {
-                    (Some(dimension), _) => to_vector((vector, dimension), row, value).err(),
-                    (None, FeatureKind::Numeric) => to_number(name, row, value).err(),
-                    (None, FeatureKind::Categorical) => to_category(name, row, value).err(),
+                *fault = match (components, field.kind) {
+                    (Some(vector), _) => vector.numbers(row, value).err(),
+                    (None, FeatureKind::Numeric) => to_number(input, row, value).err(),
+                    (None, FeatureKind::Categorical) => to_category(input, row, value).err(),
                 };
             }
         }
@@ -113,31 +115,60 @@ pub(super) fn row_errors(
     Ok(faults)
 }
 
-/// The length of a vector whose components the model reads.
-fn dimension(signature: &[SignatureField], vector: &str) -> u16 {
-    component::vectors_of(signature).get(vector).copied().unwrap_or(0)
+/// Whether a version reads the numbers of a list as they are. Otherwise a list stands for a vector, which has 32-bit floats.
+pub fn reads_lists_exactly(spec: &VersionSpec) -> bool {
+    spec.typed.is_some() && spec.algorithm == python::ALGORITHM
 }
 
-/// One column per component. All components of a null vector are NaN, as in training.
-fn to_components(name: &str, dimension: u16, values: &[Value]) -> Result<Vec<Vec<f64>>, Failure> {
-    let mut components = vec![vec![f64::NAN; values.len()]; usize::from(dimension)];
-    for (row, value) in values.iter().enumerate() {
-        if let Value::Vector(vector) = to_vector((name, dimension), row, value)? {
-            for (column, number) in components.iter_mut().zip(vector.numbers()) {
-                column[row] = f64::from(number);
+/// A vector whose components the model reads.
+#[derive(Clone, Copy)]
+struct VectorInput<'a> {
+    name: &'a str,
+    dimension: u16,
+    is_exact: bool,
+}
+
+impl<'a> VectorInput<'a> {
+    fn of(spec: &VersionSpec, name: &'a str) -> Self {
+        Self {
+            name,
+            dimension: component::vectors_of(&spec.signature)
+                .get(name)
+                .copied()
+                .unwrap_or(0),
+            is_exact: reads_lists_exactly(spec),
+        }
+    }
+
+    /// The components of a value; none for null.
+    fn numbers(self, row: usize, value: &Value) -> Result<Vec<f64>, Failure> {
+        if let (true, Value::List(list)) = (self.is_exact, value) {
+            let numbers: Option<Vec<f64>> = list.values().map(|item| item.as_number()).collect();
+            if let Some(numbers) = numbers.filter(|it| it.len() == usize::from(self.dimension)) {
+                return Ok(numbers);
+            }
+        }
+        let (name, data_type) = (self.name, DataType::Vector(self.dimension));
+        match value.provided_as(data_type) {
+            Ok(Value::Vector(vector)) => Ok(vector.numbers().map(f64::from).collect()),
+            Ok(_) => Ok(Vec::new()),
+            Err(found) => {
+                let reason = format!("column `{name}` of row {row} must be {data_type} and is {found}");
+                Err(Failure::invalid("rows", reason))
             }
         }
     }
-    Ok(components)
 }
 
-/// A vector of this dimension, or null.
-fn to_vector((name, dimension): (&str, u16), row: usize, value: &Value) -> Result<Value, Failure> {
-    let data_type = DataType::Vector(dimension);
-    value.provided_as(data_type).map_err(|found| {
-        let reason = format!("column `{name}` of row {row} must be {data_type} and is {found}");
-        Failure::invalid("rows", reason)
-    })
+/// One column per component. All components of a null vector are NaN, as in training.
+fn to_components(vector: VectorInput<'_>, values: &[Value]) -> Result<Vec<Vec<f64>>, Failure> {
+    let mut components = vec![vec![f64::NAN; values.len()]; usize::from(vector.dimension)];
+    for (row, value) in values.iter().enumerate() {
+        for (column, number) in components.iter_mut().zip(vector.numbers(row, value)?) {
+            column[row] = number;
+        }
+    }
+    Ok(components)
 }
 
 fn convert_all<T>(
@@ -151,21 +182,40 @@ fn convert_all<T>(
     Ok(converted)
 }
 
-/// A number as the model sees it; missing values become NaN, as in training.
-fn to_number(name: &str, row: usize, value: &Value) -> Result<f64, Failure> {
-    if value.is_null() {
-        return Ok(f64::NAN);
-    }
-    value
-        .as_input()
-        .ok_or_else(|| type_error(name, row, FeatureKind::Numeric, value))
+/// A number as the model sees it; missing values become NaN, as in training. A timestamp input has microseconds, and a date input days.
+fn to_number((name, data_type): (&str, DataType), row: usize, value: &Value) -> Result<f64, Failure> {
+    let number = match (value, data_type) {
+        (Value::Null, _) => Some(f64::NAN),
+        (Value::Date(days), DataType::Timestamp) => Some(f64::from(*days) * DAY_MICROS as f64),
+        (Value::Timestamp(at), DataType::Date) if at.micros() % DAY_MICROS != 0 => {
+            let reason = format!("column `{name}` of row {row} must be a date and has a time of day");
+            return Err(Failure::invalid("rows", reason));
+        }
+        (Value::Timestamp(at), DataType::Date) => Some((at.micros() / DAY_MICROS) as f64),
+        (Value::String(text), DataType::Timestamp | DataType::Date) => {
+            let time = covey_files::value_from_json(&text.as_str().into(), Some(data_type));
+            let invalid =
+                |reason| Failure::invalid("rows", format!("column `{name}` of row {row}: {reason}"));
+            Some(time.map_err(invalid)?.as_input().unwrap_or(f64::NAN))
+        }
+        (value, _) => value.as_input(),
+    };
+    number.ok_or_else(|| type_error(name, row, FeatureKind::Numeric, value))
 }
 
-fn to_category(name: &str, row: usize, value: &Value) -> Result<Option<String>, Failure> {
-    match value.content() {
-        Content::Null => Ok(None),
-        Content::Text(text) => Ok(Some(text.to_owned())),
-        Content::Bits(_) | Content::Bytes(_) => Err(type_error(name, row, FeatureKind::Categorical, value)),
+/// A string as the model sees it. A 64-bit integer input has its digits, because a float would round it.
+fn to_category(
+    (name, data_type): (&str, DataType),
+    row: usize,
+    value: &Value,
+) -> Result<Option<String>, Failure> {
+    match (value.content(), value) {
+        (Content::Null, _) => Ok(None),
+        (Content::Text(text), _) => Ok(Some(text.to_owned())),
+        (_, Value::Int64(_) | Value::Int32(_)) if data_type == DataType::Int64 => Ok(Some(value.to_string())),
+        (Content::Bits(_) | Content::Bytes(_), _) => {
+            Err(type_error(name, row, FeatureKind::Categorical, value))
+        }
     }
 }
 
@@ -196,15 +246,22 @@ mod tests {
 
     use super::*;
 
-    fn signature() -> Vec<SignatureField> {
+    fn spec(signature: Vec<SignatureField>) -> VersionSpec {
+        VersionSpec {
+            signature,
+            ..VersionSpec::default()
+        }
+    }
+
+    fn signature() -> VersionSpec {
         let field = |name: &str, kind| SignatureField {
             name: name.to_owned(),
             kind,
         };
-        vec![
+        spec(vec![
             field("wind", FeatureKind::Numeric),
             field("origin", FeatureKind::Categorical),
-        ]
+        ])
     }
 
     fn rows(names: &[&str], columns: Vec<Vec<Value>>) -> TableRows {
@@ -248,7 +305,7 @@ mod tests {
             &[0.1, 2.0].map(Value::Float64),
         );
         let values = vec![vector(&[0.1, -1.0]), Value::List(list.unwrap()), Value::Null];
-        let signature = component::fields("taste", DataType::Vector(2));
+        let signature = spec(component::fields("taste", DataType::Vector(2)));
         let frame = frame(&signature, &rows(&["taste"], vec![values])).unwrap();
         assert_eq!(frame.floats("taste[0]").unwrap()[..2], [f64::from(0.1_f32); 2]);
         assert_eq!(frame.floats("taste[1]").unwrap()[..2], [-1.0, 2.0]);
@@ -257,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_vector_of_another_length_fails_only_its_row() {
-        let signature = component::fields("taste", DataType::Vector(2));
+        let signature = spec(component::fields("taste", DataType::Vector(2)));
         let table = rows(
             &["taste"],
             vec![vec![vector(&[1.0, 2.0]), vector(&[1.0, 2.0, 3.0])]],
