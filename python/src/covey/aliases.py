@@ -19,7 +19,13 @@ from .wire import serving_pb2 as serving
 
 
 def set_alias(
-    model: str, alias: str, version: int, *, expected: int | None = None, reason: str = ""
+    model: str,
+    alias: str,
+    version: int,
+    *,
+    expected: int | None = None,
+    reason: str = "",
+    force: bool = False,
 ) -> Plan[None]:
     """Points an alias to a version, and waits until the deployments that follow it serve that version.
 
@@ -32,13 +38,14 @@ def set_alias(
         version: The version number, starting at 1.
         expected: Raises `ConflictError` unless the alias points to this version; 0 means it must be new.
         reason: The reason to record in the alias history.
+        force: Whether to move it even if that changes the meaning of a deployment's `prediction`.
     """
     check_version(version)
     check_version(expected or None)
     if version is None:
         raise InvalidError("version None is not valid", "to remove an alias, call `Client.delete_alias`")
     request = registry.SetAliasRequest(
-        model=model, alias=alias, version=version, expected=expected, reason=reason
+        model=model, alias=alias, version=version, expected=expected, reason=reason, force=force
     )
     yield from effects.call(api.SET_ALIAS, request)
     yield from wait_until_served(model, alias, version)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from . import artifacts, conventions, conversion, mixed
+from . import artifacts, conventions, conversion, mixed, tensors
 from .casts import cast_table, has_wide_integers
 from .columns import TIMESTAMP, is_uuid
 from .datasets import parse_reference
@@ -15,7 +15,7 @@ from .errors import InvalidError, PermissionDeniedError
 from .frame import Frame
 from .lengths import Timestamp, timestamp_micros
 from .progress import ProgressCallback, progress_callback
-from .tables import Rows, Types, to_original_table, to_parquet
+from .tables import Rows, Types, to_parquet
 from .training import run_job
 from .wire import training_pb2 as training
 
@@ -60,6 +60,11 @@ def predict_all(
     for index, name in enumerate(given.column_names if given.num_rows == result.num_rows else ()):
         if result.column_names[index] == name:
             result = result.set_column(index, name, given[name])
+    for name, shape in (yield from deployment_inputs(deployment)).output_shapes.items():
+        if name in result.column_names:
+            result = result.set_column(
+                result.column_names.index(name), name, tensors.nested(result[name], shape)
+            )
     return Frame(result)
 
 
@@ -76,7 +81,8 @@ def job_spec(
     if dataset is not None:
         spec.dataset, spec.dataset_version = parse_reference(dataset)
     else:
-        given = to_original_table(rows, inputs.array_columns())
+        given, shapes = tensors.to_flat_table(rows, inputs.array_columns())
+        tensors.check(shapes, inputs.input_shapes)
         # A service's schema does not apply to raw model inputs.
         types: Types = inputs.types if batch.raw == inputs.raw else {}
         time = EVENT_TIME if as_of is None else as_of

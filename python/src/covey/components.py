@@ -29,23 +29,24 @@ def expand_names(names: Iterable[str]) -> list[str]:
     return expanded
 
 
-def expand_columns(table: pa.Table, inputs: Collection[str]) -> pa.Table:
-    """Replaces the vectors that these inputs read by their float32 components."""
+def expand_columns(table: pa.Table, inputs: Collection[str], *, is_exact: bool = False) -> pa.Table:
+    """Replaces the vectors that these inputs read by their components: float32, unless `is_exact`."""
     columns: dict[str, pa.Array | pa.ChunkedArray] = {}
     for name, column in zip(table.column_names, table.columns, strict=True):
         if is_vector(name, inputs) and f"{name}[0]" not in table.column_names:
-            columns |= _components(name, column, sum(each.startswith(f"{name}[") for each in inputs))
+            dimension = sum(each.startswith(f"{name}[") for each in inputs)
+            columns |= _components(name, column, dimension, pa.float64() if is_exact else pa.float32())
         else:
             columns[name] = column
     return table if list(columns) == table.column_names else pa.table(columns)
 
 
-def _components(name: str, column: pa.ChunkedArray, dimension: int) -> dict[str, pa.Array]:
+def _components(name: str, column: pa.ChunkedArray, dimension: int, kind: pa.DataType) -> dict[str, pa.Array]:
     try:
-        present = column.drop_null().cast(pa.list_(pa.float32(), dimension))
+        present = column.drop_null().cast(pa.list_(kind, dimension))
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError, pa.ArrowTypeError):
         reason = f"column `{name}` must be vector({dimension})"
         raise InvalidError(reason, f"pass {dimension} numbers or None in each row") from None
-    matrix = np.full((len(column), dimension), np.nan, np.float32)
+    matrix = np.full((len(column), dimension), np.nan, kind.to_pandas_dtype())
     matrix[column.is_valid().to_numpy()] = pc.list_flatten(present).to_numpy().reshape(-1, dimension)
     return {f"{name}[{index}]": pa.array(values, from_pandas=True) for index, values in enumerate(matrix.T)}

@@ -46,6 +46,9 @@ class Inputs:
     raw: bool = False
     # The columns that only another version reads, such as a rollout's candidate. Arrays do not have them.
     optional: frozenset[str] = frozenset()
+    # The shape of one row of each of the model's tensors.
+    input_shapes: dict[str, list[int]] = field(default_factory=dict)
+    output_shapes: dict[str, list[int]] = field(default_factory=dict)
 
     def array_columns(self) -> list[str]:
         """The names of an array's columns: a model's raw inputs, in order."""
@@ -187,7 +190,11 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
     spec, signature = reply.deployments[0].spec, reply.deployments[0].signature
     if signature.version and not (signature.raw and spec.HasField("ensemble")):
         types = {each.name: _arrow_type(each) for each in (*signature.inputs, *signature.candidate_inputs)}
-        return Inputs(types, signature.raw, frozenset(each.name for each in signature.candidate_inputs))
+        optional = frozenset(each.name for each in signature.candidate_inputs)
+        tensors = (signature.input_tensors, signature.output_tensors)
+        return Inputs(
+            types, signature.raw, optional, *({it.name: list(it.shape) for it in each} for each in tensors)
+        )
     if signature.version:
         # The other models may have inputs of their own. A service of the primary model was only for training.
         return Inputs(raw=True)

@@ -18,12 +18,15 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import artifacts, components
+from . import artifacts, columns, components, tensors
 from .casts import cast_table
 from .effects import Plan
 from .errors import InvalidError
+from .importing.arguments import check_exact
+from .importing.results import Outputs
+from .importing.signature import Column, Tensor
 from .node import find_binary
-from .serving import Predictions, prediction_table
+from .serving import NO_OUTPUTS, Predictions, prediction_table
 from .tables import Rows, require_columns, to_table
 from .versions import find_version
 from .wire import serving_pb2 as serving
@@ -50,26 +53,45 @@ class LocalModel:
         self.classes = scorer.outputs if scorer.has_classes else []
         # The unpickled object of a Python-runtime version; otherwise `None`.
         self.original: Any = scorer.original
+        # The names of the outputs that keep their type.
+        self.columns = [each.name for each in scorer.columns]
         self._scorer = scorer
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
 
     def predict(self, rows: Rows) -> Predictions:
         """Scores rows that contain the model's `inputs`, as `Client.predict` does with `raw=True`."""
-        table = components.expand_columns(to_table(rows, self.inputs), self.inputs)
+        scorer = self._scorer
+        rows, shapes = tensors.to_flat_table(rows, self.inputs)
+        tensors.check(shapes, {each.name: list(each.shape) for each in scorer.tensors})
+        table = components.expand_columns(
+            to_table(rows, self.inputs), self.inputs, is_exact=scorer.original is not None
+        )
         reply = serving.PredictReply(
             model=self.model, version=self.version, outputs=self.outputs, classes=bool(self.classes)
         )
         if table.num_rows:
             require_columns(table, self.inputs)
-            table = cast_table(table.select(self.inputs))
+            table = scorer.adapt(cast_table(table.select(self.inputs)))
+        typed = []
         for start in range(0, table.num_rows, _ROWS_MAX):
-            page, kinds = table.slice(start, _ROWS_MAX), zip(self.inputs, self._scorer.is_text, strict=True)
-            predictions, values = self._scorer.score(
+            page, kinds = table.slice(start, _ROWS_MAX), zip(self.inputs, scorer.is_text, strict=True)
+            predictions, outputs = scorer.score(
                 {name: _input_values(name, page.column(name), is_text=is_text) for name, is_text in kinds}
             )
-            self._check(values.reshape(page.num_rows, -1) if self.outputs else predictions[:, None], start)
+            if outputs.columns:
+                typed.append(pa.table(list(outputs.columns), names=self.columns))
+            else:
+                self._check(outputs.numbers if self.outputs else predictions[:, None], start)
             reply.predictions.extend(predictions.tolist())
-            reply.values.extend(values.tolist())
+            reply.values.extend(outputs.numbers.ravel().tolist() if self.outputs else ())
+        if typed:
+            described = (
+                serving.OutputValues.Column(from_model=True, shape=it.shape) for it in scorer.columns
+            )
+            values = serving.OutputValues(
+                version=NO_OUTPUTS, table=columns.encode(pa.concat_tables(typed)), columns=described
+            )
+            reply.output_values.CopyFrom(values)
         return Predictions(prediction_table(reply, pa.table({})), [reply], pa.table({}))
 
     def _check(self, outputs: _Numbers, start: int) -> None:
@@ -186,15 +208,22 @@ class _NativeScorer:
         self.outputs: list[str] = description["outputs"]
         self.has_classes: bool = description["classes"]
         self.original = None
+        self.columns: tuple[Column, ...] = ()
+        self.tensors: tuple[Tensor, ...] = ()
 
-    def score(self, columns: dict[str, npt.NDArray[Any]]) -> tuple[_Numbers, _Numbers]:
-        """Returns the predictions, and the outputs in row-major order if there are several."""
+    def adapt(self, table: pa.Table) -> pa.Table:
+        """A native model reads only numbers and strings."""
+        return table
+
+    def score(self, inputs: dict[str, npt.NDArray[Any]]) -> tuple[_Numbers, Outputs]:
+        """Returns the predictions, and the outputs if there are several."""
         batch = [
             (name, {"categorical": values.tolist()} if is_text else {"numeric": values.view("u8").tolist()})
-            for (name, values), is_text in zip(columns.items(), self.is_text, strict=True)
+            for (name, values), is_text in zip(inputs.items(), self.is_text, strict=True)
         ]
         _, scores = self._run([batch])
-        return np.array(scores["predictions"], "u8").view("f8"), np.array(scores["values"], "u8").view("f8")
+        predictions, values = (np.array(scores[name], "u8").view("f8") for name in ("predictions", "values"))
+        return predictions, Outputs(values.reshape(len(predictions), -1))
 
     def _run(self, batches: Iterable[Sequence[object]]) -> list[Any]:
         lines = "".join(f"{json.dumps(batch)}\n" for batch in batches).encode()
@@ -230,14 +259,32 @@ class _PythonScorer:
         self.outputs = list(signature.outputs) if len(signature.outputs) > 1 else []
         self.has_classes = signature.answer == "classes"
         self.original = self._predictor.model
+        self.columns, self.tensors = signature.columns, signature.tensors
 
-    def score(self, columns: dict[str, npt.NDArray[Any]]) -> tuple[_Numbers, _Numbers]:
-        """Returns the predictions, and the outputs in row-major order if there are several."""
+    def adapt(self, table: pa.Table) -> pa.Table:
+        """Converts dates to days, and 64-bit integers to their digits, as a node does."""
+        for position, spec in enumerate(self._predictor.signature.inputs):
+            name, column = table.column_names[position], table.column(position)
+            if spec.dtype == "date" and pa.types.is_timestamp(column.type):
+                days = column.cast(pa.date32())
+                if not days.cast(pa.timestamp("us")).cast(column.type).equals(column):
+                    raise InvalidError(
+                        f"column `{name}` must be a date and has a time of day", "convert the column"
+                    )
+                table = table.set_column(position, name, days.cast(pa.int32()))
+            elif spec.is_wide and pa.types.is_integer(column.type):
+                table = table.set_column(position, name, column.cast(pa.string()))
+        return table
+
+    def score(self, inputs: dict[str, npt.NDArray[Any]]) -> tuple[_Numbers, Outputs]:
+        """Returns the predictions and all outputs."""
         try:
-            values = self._predictor.predict(list(columns.values()))
+            check_exact(self._predictor.signature.inputs, list(inputs.values()))
+            outputs = self._predictor.predict(list(inputs.values()))
         except Exception as error:
             raise InvalidError(f"the model raised {error!r}", "correct the rows") from error
+        values = outputs.numbers
         predictions = values[:, 0]
         if self.has_classes:
             predictions = values[:, 1] if len(self.outputs) == 2 else values.argmax(axis=1).astype(np.float64)
-        return predictions, values.ravel() if self.outputs else np.empty(0)
+        return predictions, outputs

@@ -17,7 +17,7 @@ class PyfuncModel:
     def predict(self, data: Rows) -> Any:
         """Returns an array, or for several outputs a DataFrame with the columns of `Client.predict`."""
         frame = self._model.predict(data).to_pandas()
-        if not self._model.outputs:
+        if list(frame.columns) == ["prediction"]:
             return frame["prediction"].to_numpy()
         return frame.set_axis(data.index) if isinstance(data, type(frame)) else frame
 

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 import pyarrow as pa
 
-from . import aliases, api, arguments, artifacts, declared, effects
+from . import aliases, api, arguments, artifacts, conversion, declared, effects
 from .display import Card
 from .effects import Plan
 from .errors import Error, InvalidError, PermissionDeniedError, StateError, warn
-from .importing import native, original
+from .importing import mlflow_models, native, original
 from .importing.inputs import to_arrow
+from .importing.options import TOLERANCE, Options
+from .importing.recorded import EXPECTED_FILE, Original
+from .lengths import Duration
 from .projects import local_name
 from .runtime import stored
-from .runtime.options import WorkerOptions
+from .runtime.options import SETTINGS, WorkerOptions
 from .tables import Rows, to_parquet
 from .wire import features_pb2 as features
 from .wire import registry_pb2 as registry
@@ -73,15 +76,22 @@ def log_model(
     classes: Iterable[object] = (),
     vector: bool = False,
     runtime: Literal["auto", "native", "python"] = "auto",
-    tolerance: float = original.TOLERANCE,
+    tolerance: float = TOLERANCE,
     requirements: arguments.Names = (),
     memory: str | None = None,
+    score: str | None = None,
+    score_meaning: Literal["probability", "value"] | None = None,
+    typed_outputs: bool = False,
+    missing_strings: Literal["none", "nan"] | None = None,
+    deterministic: bool = True,
+    workers: int | None = None,
+    timeout: float | Duration | None = None,
 ) -> Plan[Logged]:
     """Registers a model if Covey reproduces its predictions on the example and on generated probes.
 
     Args:
-        model: A fitted estimator or pipeline, a function of a DataFrame, an ONNX model or an MLflow pyfunc.
-            For text embeddings: a `SentenceTransformer`, its Hugging Face name or directory, or an
+        model: A fitted estimator or pipeline, a function or PyTorch module, an ONNX model or an MLflow
+            pyfunc. For text embeddings: a `SentenceTransformer`, its Hugging Face name or directory, or an
             `OnnxEncoder`. Their input is `text`, and their output is a vector.
         name: The registered model's name. It is created if it does not exist.
         alias: An alias to point to the new version, such as the one that a deployment serves.
@@ -91,30 +101,68 @@ def log_model(
         inputs: Input names in model order. Defaults to the names used in training.
         masked_inputs: The inputs that were masked in the training data, from `TrainingSet.masked`.
             The version always receives null for them.
-        example: Example inputs, such as the training set. They provide the input types and the drift
-            reference, and up to 2,000 of them are stored with the version.
+        example: Example inputs in the form that the model takes: a DataFrame, an array, a tensor or a
+            dictionary of them. They provide the input types and the drift reference, and up to 2,000 of
+            them are stored with the version.
         method: The method to serve. Defaults to `predict_proba`, or else `predict`.
         classes: The class names of a model that has no `classes_`.
         vector: Whether the outputs are one vector, `embedding`. This requires the Python runtime.
         runtime: `auto` uses the Python runtime only if no native conversion passes verification.
         tolerance: The allowed relative difference from the original's outputs.
-        requirements: For the Python runtime: pip requirements besides the detected ones. A native
-            version ignores them, with a warning.
-        memory: For the Python runtime: the worker's memory limit. Defaults to `2GiB`. A native version
-            ignores it, with a warning.
+        requirements: For the Python runtime: pip requirements besides the detected ones, paths of
+            wheels to store with the version, and index options such as `--extra-index-url URL`. A native
+            version ignores this and the other runtime options, with a warning.
+        memory: For the Python runtime: each worker's memory limit. Defaults to `2GiB`.
+        score: The output that `prediction` is, as a name or `NAME[INDEX]`. Defaults to the probability of
+            the second of two classes, or else to the first output that can be a score.
+        score_meaning: Whether the score is a `probability` or another `value`, if Covey cannot tell.
+        typed_outputs: Whether outputs keep their types even if floats could hold them all.
+        missing_strings: Whether the model was trained with `none` or `nan` for missing strings, if neither
+            its example nor its fitted encoders show that.
+        deterministic: False for a model that is random or reads the clock. Its values are not verified.
+        workers: For the Python runtime: the number of worker processes on each node. Defaults to 1.
+        timeout: For the Python runtime: how long a call may take before its worker is replaced. Defaults to
+            `2m`.
     """
     if runtime not in ("auto", "native", "python"):
         raise InvalidError(f"runtime: `{runtime}` is unknown", "use `auto`, `native` or `python`")
     names, labels = arguments.names("inputs", inputs), arguments.listed("classes", classes)
-    worker = WorkerOptions(arguments.names("requirements", requirements), memory)
+    worker = WorkerOptions(arguments.names("requirements", requirements), memory, workers, timeout)
     types = (yield from _feature_types(service)) if service else {}
-    options = original.Options(example, names, method, labels, tolerance, types, vector)
+    is_typed = yield from conversion.is_supported(is_required=True)
+    options = Options(
+        example,
+        names,
+        method,
+        labels,
+        tolerance,
+        types,
+        vector,
+        score,
+        score_meaning,
+        typed_outputs,
+        deterministic,
+        missing_strings,
+        is_typed,
+    )
+    if mlflow_models.is_pyfunc(model):
+        options, settings = (
+            mlflow_models.with_defaults(model, options),
+            mlflow_models.settings(model.metadata),
+        )
+        worker = replace(
+            worker, **{it: settings[it] for it in SETTINGS if it in settings and it not in worker.given()}
+        )
     recorded = original.record(model, options)
+    for note in recorded.warnings:
+        warn(note)
     request = _request(name, (service, service_revision), recorded.names, alias)
     request.masked_inputs.extend(arguments.names("masked_inputs", masked_inputs))
+    if is_typed:
+        request.typed_signature.CopyFrom(recorded.typed_signature())
     yield from _upload_expected(recorded, request)
-    if (reference := recorded.example or recorded.texts) is not None:
-        data = to_parquet(to_arrow(reference, recorded.names))
+    if recorded.reference is not None:
+        data = to_parquet(to_arrow(recorded.reference, recorded.names))
         request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", data)))
     result = yield from _import_best(recorded, request, runtime, worker)
     if result.runtime == "native" and worker.given():
@@ -167,24 +215,24 @@ def _feature_types(service: str) -> Plan[dict[str, pa.DataType]]:
     return {name: kind for name, kind in types.items() if kind in (pa.string(), pa.int64(), pa.bool_())}
 
 
-def _upload_expected(recorded: original.Original, request: registry.ImportModelRequest) -> Plan[None]:
-    rows = yield from artifacts.upload(original.EXPECTED_FILE, recorded.expected_file())
+def _upload_expected(recorded: Original, request: registry.ImportModelRequest) -> Plan[None]:
+    rows = yield from artifacts.upload(EXPECTED_FILE, recorded.expected_file())
     request.expected.rows.CopyFrom(rows)
-    request.expected.relative_tolerance = recorded.relative_tolerance
-    request.expected.absolute_tolerance = recorded.absolute_tolerance
+    request.expected.relative_tolerance = recorded.options.tolerance
+    request.expected.absolute_tolerance = recorded.options.tolerance * recorded.scale
 
 
 def _import_best(
-    recorded: original.Original, request: registry.ImportModelRequest, runtime: str, worker: WorkerOptions
+    recorded: Original, request: registry.ImportModelRequest, runtime: str, worker: WorkerOptions
 ) -> Plan[Logged]:
     """Tries the native conversions, then the Python runtime, and last a conversion that breaks ties."""
     reasons: list[str] = []
     last_resort = None
     try:
-        for conversion in () if runtime == "python" else recorded.conversions():
-            if conversion.breaks_ties:
-                last_resort = conversion
-            elif logged := (yield from _import_native(conversion, request, reasons)):
+        for converted in () if runtime == "python" else recorded.conversions():
+            if converted.breaks_ties:
+                last_resort = converted
+            elif logged := (yield from _import_native(converted, request, reasons)):
                 return logged
     except native.UnsupportedError as error:
         reasons.append(str(error))
@@ -209,10 +257,10 @@ def _import_best(
 
 
 def _import_native(
-    conversion: native.Conversion, request: registry.ImportModelRequest, reasons: list[str]
+    converted: native.Conversion, request: registry.ImportModelRequest, reasons: list[str]
 ) -> Plan[Logged | None]:
     """Registers a conversion, or adds to `reasons` why the server has rejected it."""
-    file = yield from artifacts.upload(conversion.file, conversion.data)
+    file = yield from artifacts.upload(converted.file, converted.data)
     del request.files[:]
     try:
         return (yield from _import(request, file))
@@ -224,17 +272,18 @@ def _import_native(
 
 
 def _import_python(
-    recorded: original.Original, request: registry.ImportModelRequest, worker: WorkerOptions
+    recorded: Original, request: registry.ImportModelRequest, worker: WorkerOptions
 ) -> Plan[Logged]:
-    predictor = recorded.predictor
-    files = stored.describe(predictor.signature, worker.memory)
-    files |= stored.serialize(predictor, worker.requirements)
+    files = stored.describe(recorded.predictor.signature, worker, is_typed=recorded.options.is_typed)
+    files |= stored.serialize(recorded, worker)
     description = yield from artifacts.upload(stored.DESCRIPTION, files.pop(stored.DESCRIPTION))
     for name, data in files.items():
         request.files.append((yield from artifacts.upload(name, data)))
     try:
         return (yield from _import(request, description))
     except (InvalidError, PermissionDeniedError, StateError) as error:
+        if isinstance(error, StateError) and error.reason.startswith("alias "):
+            raise
         # Callers expect `InvalidError` for a model that cannot be served.
         kind = PermissionDeniedError if isinstance(error, PermissionDeniedError) else InvalidError
         raise kind(recorded.with_row(error.reason), error.next_step, error.code) from None
@@ -248,6 +297,8 @@ def _import(request: registry.ImportModelRequest, file: registry.Artifact) -> Pl
             "the version receives the real values of PII that you may not read; if it was trained on masked "
             f"values, register it again with log_model(..., masked_inputs={list(version.personal)})"
         )
+    for note in version.spec.typed_signature.warnings[len(request.typed_signature.warnings) :]:
+        warn(note)
     spec, inputs = version.spec, [each.name for each in version.spec.signature]
     is_python = spec.algorithm == "python"
     return Logged(

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import date
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import api, columns, conversion, effects, freshness, mixed, recording
+from . import api, columns, conversion, effects, freshness, mixed, recording, tensors
 from .casts import cast_table
 from .declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
 from .effects import Plan
-from .errors import InvalidError
+from .errors import InvalidError, warn
 from .frame import Frame, concat
 from .freshness import Consistency, by_group, staleness
 from .importing.signature import EMBEDDING, is_vector
 from .moments import AsOf, Timestamps, resolve_as_of
-from .tables import Rows, Types, array, pages, to_original_table
+from .tables import Rows, Types, array, pages
 from .wire import common_pb2 as common
 from .wire import serving_pb2 as serving
 
@@ -28,13 +30,16 @@ _ROWS_MAX, _ROWS_EXPLAINED = 10_000, 100
 _PREDICTION, _REASON, _ANSWERED_BY = "prediction", "reason", "answered_by"
 # The column for the most probable class, and its alternative name if a class has the same name.
 _LABEL, _OTHER_LABEL = "label", "predicted_label"
+# The version of the outputs if the deployment has none, but its model has typed columns.
+NO_OUTPUTS = "none"
 
 
 class Predictions(Frame):
     """One prediction per row, in the column `prediction`.
 
     A multi-output model adds a column per output, and a classifier adds the most probable class as `label`.
-    A model with a vector output adds the column `embedding`.
+    A model with a vector output adds the column `embedding`. Outputs that keep their type are columns too,
+    with tensors as nested lists; a model's only such output is `prediction`.
     With `row_by_row`, `reason` explains each row that could not be scored. If different models scored
     different rows, `answered_by` names each row's model. Each of the deployment's outputs is a column too.
     """
@@ -49,8 +54,9 @@ class Predictions(Frame):
         # Whether the deployment's fallback served the last page.
         self.fallback = last.fallback
         # The version of the deployment's outputs, and those that are null because they derive from PII.
-        self.outputs_version = last.output_values.version or None
-        names = columns.decode(last.output_values.table).column_names if self.outputs_version else []
+        version = last.output_values.version
+        self.outputs_version = None if version in ("", NO_OUTPUTS) else version
+        names = columns.decode(last.output_values.table).column_names if version else []
         described = zip(names, last.output_values.columns, strict=True)
         self.masked_outputs = [name for name, column in described if column.masked]
         # With `record`: the prediction IDs, and whether an earlier attempt decided the result.
@@ -79,6 +85,8 @@ class _Options:
     row_by_row: bool
     consistency: common.Consistency
     omitted: list[str]
+    parameters: dict[str, str] = field(default_factory=dict)
+    shapes: tensors.Shapes = field(default_factory=dict)
 
     def request(self, times: Timestamps, start: int, page: pa.Table) -> serving.PredictRequest:
         """The request for these rows, which begin at `start`."""
@@ -95,6 +103,8 @@ class _Options:
             row_by_row=self.row_by_row,
             explain=self.explain,
             omitted_columns=self.omitted,
+            parameters=self.parameters,
+            shapes=[common.TensorShape(name=name, shape=shape) for name, shape in self.shapes.items()],
         )
 
 
@@ -111,12 +121,14 @@ def predict(
     consistency: Consistency = None,
     record: str | None = None,
     request_id: str | None = None,
+    params: Mapping[str, object] | None = None,
 ) -> Plan[Predictions]:
     """Scores rows that contain a model's join keys and request features. Other columns are ignored.
 
     Args:
         deployment: The deployment name.
         rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns, a list of rows or one row.
+            For a model that takes tensors: an array, or a mapping of arrays.
         as_of: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
             the `event_time` column if present, otherwise to now.
         ids: One ID per row, or an ID column's name, for recording labels later.
@@ -130,10 +142,12 @@ def predict(
             `consistency` defaults to linearizable. At most 1,000 rows.
         request_id: With `record`, the idempotency key, such as a payment's ID. For a day, a call with the
             same key records nothing again, and returns the first result.
+        params: Inference parameters of an MLflow model. Warns about those that the model does not declare.
     """
     read_consistency = yield from freshness.consistency(consistency)
     inputs = yield from deployment_inputs(deployment)
-    table = to_original_table(rows, inputs.array_columns())
+    parameters = {str(name): _parameter(name, value) for name, value in (params or {}).items()}
+    table, shapes = tensors.to_flat_table(rows, inputs.array_columns())
 
     def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw
@@ -145,7 +159,16 @@ def predict(
         selected = schema.select(table)
         omitted = sorted(set(table.column_names) - set(selected.column_names))
         options = _Options(
-            deployment, _ids(ids, table), is_raw, explain, features, row_by_row, read_consistency, omitted
+            deployment,
+            _ids(ids, table),
+            is_raw,
+            explain,
+            features,
+            row_by_row,
+            read_consistency,
+            omitted,
+            parameters,
+            shapes,
         )
         types: Types = schema.types
         if is_raw:
@@ -156,13 +179,14 @@ def predict(
     if record is not None and table.num_rows:
         given_ids = _ids(ids, table)
         options = _Options(
-            deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, []
+            deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, [], parameters
         )
         events = yield from recording.event_table(record, table, inputs)
         request = options.request((yield from resolve_as_of(as_of, table)), 0, events)
         if consistency is None:
             request.ClearField("consistency")
         reply = yield from recording.send(request, record, request_id)
+        _warn_about_ignored([reply])
         scores = prediction_table(reply, columns.decode(reply.features))
         return Predictions(scores, [reply], _explanation_table(reply.explanations))
     if record is None and request_id is not None:
@@ -179,6 +203,24 @@ def predict(
         if refreshed == inputs:
             raise
     return (yield from execute(refreshed))
+
+
+def _parameter(name: str, value: object) -> str:
+    def plain(item: object) -> object:
+        if isinstance(item, (np.generic, np.ndarray)):
+            return item.tolist()
+        if isinstance(item, date):
+            return item.isoformat()
+        raise InvalidError(
+            f"params: `{name}` is a {type(item).__name__}", "pass numbers, strings, times or lists"
+        )
+
+    return json.dumps(value, default=plain)
+
+
+def _warn_about_ignored(replies: Sequence[serving.PredictReply]) -> None:
+    if ignored := sorted({name for reply in replies for name in reply.ignored_parameters}):
+        warn(f"params: the model does not declare `{'`, `'.join(ignored)}`, which had no effect")
 
 
 def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray | None:
@@ -222,6 +264,7 @@ def _predictions(options: _Options, input_table: pa.Table, times: Timestamps) ->
 
     if input_table.num_rows:
         yield from effects.call_each(api.PREDICT, requests(), on_response)
+        _warn_about_ignored(replies)
         scores, explained = concat(tables), concat(explanations)
     else:
         scores, explained = pa.table({_PREDICTION: pa.array([], pa.float64())}), pa.table({})
@@ -262,7 +305,13 @@ def prediction_table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
         models = [f"{each.model}/{each.version}" for each in reply.answered_by]
         arrays[_ANSWERED_BY] = pa.array([models[index] for index in reply.answered])
     computed = columns.decode(reply.output_values.table)
-    for name, column in zip(computed.column_names, computed.columns, strict=True):
+    described = reply.output_values.columns
+    for name, column, about in zip(computed.column_names, computed.columns, described, strict=True):
+        if about.from_model:
+            arrays[f"output_{name}" if name in (_REASON, _ANSWERED_BY) else name] = tensors.nested(
+                column, about.shape
+            )
+            continue
         if name in arrays:
             # A class or target has the name of an output.
             arrays[f"{'probability' if reply.classes else _PREDICTION}_{name}"] = arrays.pop(name)

@@ -60,11 +60,12 @@ def _aliases(model: str) -> Plan[dict[str, int] | None]:
 def _describe(version: registry.ModelVersion, aliases: dict[str, int] | None) -> Record:
     fields, lineage = to_record(version), version.spec.lineage
     number = fields.pop("number")
+    is_verified = version.spec.verification.rows > 0
     summary = {
         "model": version.model,
         "version": number,
         "aliases": None if aliases is None else sorted(name for name in aliases if aliases[name] == number),
-        "status": "verified" if fields["verification"] else "trained" if lineage.job else "unverified",
+        "status": "verified" if is_verified else "trained" if lineage.job else "unverified",
         "dataset": f"{lineage.dataset}@{lineage.dataset_version}" if lineage.dataset else None,
     }
     return Record(summary | (label_metrics(fields) if lineage.job else fields))

@@ -7,6 +7,7 @@ import re
 import shutil
 import string
 import tempfile
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote, unquote
@@ -15,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 
 from ..errors import InvalidError
+from .options import METADATA, METADATA_PREFIX, Options
 
 _DIRECTORY = "covey-mlflow-model"
 _UNESCAPED = "".join(sorted(set(string.punctuation) - set("%+/\\")))
@@ -28,7 +30,7 @@ _TYPES = {
     "float": pa.float32(),
     "double": pa.float64(),
     "string": pa.string(),
-    "datetime": pa.timestamp("us"),
+    "datetime": pa.timestamp("ns"),
 }
 
 
@@ -65,36 +67,80 @@ def pack(model: Any) -> dict[str, bytes]:
 
 
 def requirements(directory: Path) -> list[str]:
-    """The model's pip requirements, without pip options. Loading it needs only the MLflow client."""
+    """The lines of the model's pip requirements. Loading it needs only the MLflow client."""
     file = directory / "requirements.txt"
-    lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
+    lines = file.read_text(encoding="utf-8").replace("\\\n", " ").splitlines() if file.exists() else []
     lines = [line.split(" #")[0].strip() for line in lines]
-    lines = [_MLFLOW.sub("mlflow-skinny", line) for line in lines if line and line[0] not in "#-"]
+    lines = [_MLFLOW.sub("mlflow-skinny", line) for line in lines if line and line[0] != "#"]
     # MLflow records `xgboost` even for the CPU build, which provides the same module.
     if any(importlib.metadata.distributions(name="xgboost-cpu")):
         lines = [re.sub(r"^xgboost(?===|$)", "xgboost-cpu", line) for line in lines]
     return lines if any(line.startswith("mlflow-skinny") for line in lines) else ["mlflow-skinny", *lines]
 
 
-def load(directory: Path) -> tuple[object, pa.Table | None]:
-    """Loads the library's own object, or else the pyfunc, with example rows. This runs the model's code.
-
-    Without an input example, the table has the signature's columns and no rows. Unnamed columns are
-    called `f0`, `f1` and so on.
-    """
-    metadata = importlib.import_module("mlflow.models").Model.load(str(directory))
-    model = importlib.import_module(f"mlflow.{_flavor(metadata.flavors)}").load_model(str(directory))
-    example = _example(metadata.load_input_example(str(directory)))
-    return model, _empty_table(metadata.get_input_schema()) if example is None else example
+def is_pyfunc(model: object) -> bool:
+    """Whether a model is one that `mlflow.pyfunc.load_model` has returned."""
+    return any(kind.__name__ == "PyFuncModel" for kind in type(model).__mro__)
 
 
-def method(directory: Path) -> str | None:
-    """The method named by the metadata `covey.method`, or by a `pyfunc_predict_fn` other than the default."""
-    model = importlib.import_module("mlflow.models").Model.load(str(directory))
-    if requested := (model.metadata or {}).get("covey.method"):
-        return str(requested)
-    name = model.flavors.get("python_function", {}).get("predict_fn")
-    return None if name == "predict" or _flavor(model.flavors) == "pyfunc" else name
+def load(directory: Path, *, as_pyfunc: bool = False) -> Any:
+    """Loads the library's own object, or else the pyfunc. This runs the model's code."""
+    flavor = "pyfunc" if as_pyfunc else _flavor(_metadata(directory).flavors)
+    return importlib.import_module(f"mlflow.{flavor}").load_model(str(directory))
+
+
+def read(directory: Path, *, is_typed: bool) -> tuple[Any, Options, dict[str, Any]]:
+    """Loads the object to serve. Also returns its options, and all of Covey's keys in its metadata."""
+    metadata = _metadata(directory)
+    # Only the pyfunc takes parameters.
+    model = load(directory, as_pyfunc=is_typed and bool(metadata.get_params_schema()))
+    pyfunc = model if is_pyfunc(model) else None
+    if pyfunc is None and "python_function" in metadata.flavors:
+        pyfunc = load(directory, as_pyfunc=True)
+    example = _example(metadata, metadata.load_input_example(str(directory)))
+    if model is not pyfunc and isinstance(example, dict):
+        is_table = all(np.ndim(values) <= 1 for values in example.values())
+        example = (
+            importlib.import_module("pandas").DataFrame({it: np.atleast_1d(example[it]) for it in example})
+            if is_table
+            else None
+        )
+    method = metadata.flavors.get("python_function", {}).get("predict_fn")
+    method = None if method == "predict" or model is pyfunc else method
+    options = Options(example, method=method, is_typed=is_typed, pyfunc=pyfunc, is_from_mlflow=True)
+    own = settings(metadata)
+    return model, replace(options, **{name: own[name] for name in METADATA if name in own}), own
+
+
+def with_defaults(pyfunc: Any, options: Options) -> Options:
+    """Completes the arguments of `log_model` with a loaded model's example and metadata."""
+    own, defaults = settings(pyfunc.metadata), Options()
+    unset = {
+        name: own[name]
+        for name in METADATA
+        if name in own and getattr(options, name) in (getattr(defaults, name), [])
+    }
+    if options.example is None and not options.inputs:
+        unset |= {
+            "example": _example(pyfunc.metadata, getattr(pyfunc, "input_example", None)),
+            "is_from_mlflow": True,
+        }
+    unset.pop("method", None)
+    return replace(options, pyfunc=pyfunc, **unset)
+
+
+def settings(metadata: Any) -> dict[str, Any]:
+    """Covey's keys in a model's metadata, without their prefix."""
+    pairs = (metadata.metadata or {}).items()
+    return {
+        key.removeprefix(METADATA_PREFIX): value
+        for key, value in pairs
+        if str(key).startswith(METADATA_PREFIX)
+    }
+
+
+def _metadata(directory: Path) -> Any:
+    return importlib.import_module("mlflow.models").Model.load(str(directory))
 
 
 def _restore(model: Any, directory: Path) -> Path:
@@ -126,38 +172,28 @@ def _flavor(flavors: dict[str, dict[str, Any]]) -> str:
     return next((it for it in _LIBRARIES if it in flavors and loader in (None, f"mlflow.{it}")), "pyfunc")
 
 
-def _example(example: Any) -> pa.Table | None:
-    if hasattr(example, "columns"):
-        names = [name if isinstance(name, str) else f"f{name}" for name in example.columns]
-        return pa.Table.from_pandas(example.set_axis(names, axis=1), preserve_index=False)
-    if hasattr(example, "toarray"):
-        example = example.toarray()
-    if isinstance(example, list) and example and isinstance(example[0], dict):
-        return pa.Table.from_pylist(example)
-    if isinstance(example, list):
-        example = np.array(example, dtype=object)
-    if isinstance(example, np.ndarray) and example.ndim in (1, 2) and example.size:
-        columns = example.reshape(len(example), -1).T
-        return pa.table(
-            {f"f{index}": pa.array(column, from_pandas=True) for index, column in enumerate(columns)}
-        )
-    return None
-
-
-def _empty_table(schema: Any) -> pa.Table | None:
-    if schema is None:
+def _example(metadata: Any, example: Any) -> Any:
+    """The input example, or else the signature's columns or tensors without rows."""
+    if isinstance(example, str):
+        return [example]
+    if example is not None or (schema := metadata.get_input_schema()) is None:
+        return example
+    if not schema.is_tensor_spec():
+        return pa.schema([_column(index, column) for index, column in enumerate(schema.inputs)]).empty_table()
+    if any(size < 1 for tensor in schema.inputs for size in tensor.shape[1:]):
+        # The model may know its inputs.
         return None
-    if schema.is_tensor_spec():
-        tensor, *others = schema.inputs
-        width = tensor.shape[1] if len(tensor.shape) == 2 else 1
-        if others or len(tensor.shape) > 2 or width < 1:
-            return None
-        kind = pa.string() if tensor.type.kind in "OUS" else pa.from_numpy_dtype(tensor.type)
-        return pa.schema([(f"f{index}", kind) for index in range(width)]).empty_table()
-    fields = []
-    for index, column in enumerate(schema.inputs):
-        name = column.name if isinstance(column.name, str) else f"f{index}"
-        if getattr(column.type, "name", None) not in _TYPES:
-            raise ValueError(f"input {name!r} has type {column.type}; use numbers, strings or timestamps")
-        fields.append((name, _TYPES[column.type.name]))
-    return pa.schema(fields).empty_table()
+    arrays = {
+        it.name: np.empty((0, *it.shape[1:]), "U" if it.type.kind in "OUS" else it.type)
+        for it in schema.inputs
+    }
+    return arrays.get(None, arrays)
+
+
+def _column(index: int, column: Any) -> tuple[str, pa.DataType]:
+    name = column.name if isinstance(column.name, str) else f"f{index}"
+    if getattr(column.type, "name", None) not in _TYPES:
+        raise ValueError(
+            f"input {name!r} has type {column.type}; use numbers, strings or timestamps, or log an example"
+        )
+    return name, _TYPES[column.type.name]

@@ -1,28 +1,33 @@
-"""Records what a model object predicts, so that the server can verify each way of serving it."""
+"""Records what a model object predicts, so that the server can verify each way of serving it.
+
+The expected outputs of the example come from the caller's object, called on the caller's own rows.
+Probes vary those rows.
+"""
 
 from __future__ import annotations
 
-import re
 import threading
 import time
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
-import pyarrow as pa
 
-from ..errors import Error, InvalidError, warn
-from ..tables import to_parquet
-from . import inputs, native, outputs, probes, text, ties, trained_inputs
+from ..errors import Error, InvalidError
+from . import examples, inputs, mlflow_response, native, outputs, probes, results, settling, text, ties
+from .arguments import Columns, is_missing, take
+from .inputs import Matched
+from .observation import Observation, observe
 from .onnx_graph import OnnxGraph
-from .predictor import Columns, Matrix, Predictor, take
-from .signature import Input, Signature, is_vector, vector_outputs
-
-TOLERANCE = 1e-5
-EXPECTED_FILE = "covey-verification.parquet"
+from .options import Options
+from .outputs import Score
+from .predictor import Predictor
+from .recorded import Original, magnitude
+from .results import Outputs
+from .signature import Input, Signature, vector_outputs
 
 # The limits for example rows and for probes, each.
 _ROWS_MAX, _CELLS_MAX = 2_000, 500_000
@@ -36,63 +41,20 @@ _FILTERS_LOCK = threading.RLock()
 
 
 @dataclass(frozen=True)
-class Options:
-    """The arguments of `log_model` that describe a model."""
-
-    example: Any = None
-    inputs: Sequence[str] = ()
-    method: str | None = None
-    classes: Sequence[object] = ()
-    tolerance: float = TOLERANCE
-    # The types of the feature service's features.
-    declared: Mapping[str, pa.DataType] = field(default_factory=dict)
-    # Whether the outputs are the components of one vector.
-    vector: bool = False
-
-
-@dataclass(frozen=True)
-class Original:
-    """A model object with its recorded outputs."""
+class _Call:
+    """A way to call a model, with the rows to record."""
 
     predictor: Predictor
-    # The input names in the registry.
-    names: list[str]
-    example: Columns | None
     rows: Columns
-    expected: Matrix
-    relative_tolerance: float
-    absolute_tolerance: float
-    # For a text encoder, the texts whose embeddings are the drift reference.
-    texts: Columns | None = None
+    # The caller's own form of these rows, if the model accepts it.
+    own: Any
+    observed: Observation
 
-    def conversions(self) -> Iterator[native.Conversion]:
-        """Yields model files for the native kernels. `native.UnsupportedError` says why there are no more."""
-        model = self.predictor.model
-        if is_vector(self.predictor.signature.outputs):
-            raise native.UnsupportedError("its output is a vector, which only the Python runtime returns")
-        if isinstance(model, OnnxGraph):
-            return iter([native.Conversion("model.onnx", model.data)])
-        return native.conversions(model, self.predictor.signature)
-
-    def expected_file(self) -> bytes:
-        """The rows and outputs in the format of `covey.v1.ExpectedOutputs`."""
-        signature = self.predictor.signature
-        prefix = "class" if signature.answer == "classes" else "output"
-        names = [f"input:{name}" for name in self.names] + [f"{prefix}:{name}" for name in signature.outputs]
-        return to_parquet(inputs.to_arrow([*self.rows, *self.expected.T], names))
-
-    def with_row(self, reason: str) -> str:
-        """Appends the inputs of the row that a verification error names."""
-        found = re.search(r"\brow (\d+):", reason)
-        if not found:
-            return reason
-        row = inputs.to_arrow(take(self.rows, [int(found[1])]), self.names).to_pylist()[0]
-        return f"{reason}, for {row}"
-
-    def differs(self, actual: Matrix, expected: Matrix) -> bool:
-        """Whether outputs differ by more than the tolerance."""
-        tolerances = (self.relative_tolerance, self.absolute_tolerance)
-        return not np.allclose(actual, expected, *tolerances, equal_nan=True)
+    def argument(self, indexes: Any) -> Any:
+        """The model's argument for some of the rows."""
+        if self.own is None:
+            return self.predictor.arguments(take(self.rows, indexes))
+        return examples.take(self.own, indexes)
 
 
 def unwrap(model: Any) -> Any:
@@ -104,12 +66,14 @@ def unwrap(model: Any) -> Any:
 
 def record(model: Any, options: Options) -> Original:
     """Calls a model on its example and on probes."""
-    if not isinstance(options.tolerance, (int, float)) or not 0 <= options.tolerance < 1:
-        raise InvalidError(f"tolerance: {options.tolerance!r} is out of range", "use 0 <= tolerance < 1")
     try:
-        with _silenced():
-            original = _record(unwrap(model), options)
-            disagreements = 0 if options.method else _label_disagreements(original)
+        with silenced():
+            model = unwrap(model)
+            return (
+                _record_encoder(model, options)
+                if isinstance(model, text.Encoder)
+                else _record(model, options)
+            )
     except Error:
         raise
     except Exception as error:
@@ -117,12 +81,6 @@ def record(model: Any, options: Options) -> Original:
         raise InvalidError(
             reason, "check that it is fitted, and pass rows that it accepts as `example`"
         ) from error
-    if disagreements:
-        warn(
-            f"the model's predict() is not the most probable class in {disagreements} of "
-            f'{len(original.expected)} rows; pass method="predict" to serve it instead of probabilities'
-        )
-    return original
 
 
 def with_ties(original: Original) -> Original:
@@ -132,21 +90,23 @@ def with_ties(original: Original) -> Original:
     another batch, which would fail the verification of the Python runtime.
     """
     predictor, rows, expected = original.predictor, [original.rows], [original.expected]
-    with _silenced():
-        budget = _row_budget(predictor, take(original.rows, slice(_ROWS_MIN)))
-        base = original.example or original.rows
+    with silenced():
+        budget = _row_budget(
+            predictor, take(original.rows, slice(_ROWS_MIN)), len(predictor.signature.outputs)
+        )
+        base = original.reference or original.rows
         for batch in ties.batches(predictor.model, predictor.signature.inputs, base, budget):
             accepted = probes.accepted(predictor.predict, batch)
             if len(accepted[0]):
                 rows.append(accepted)
                 expected.append(predictor.predict(accepted))
-    columns, results = [np.concatenate(parts) for parts in zip(*rows, strict=True)], np.vstack(expected)
-    finite = np.isfinite(results).all(axis=1)
-    return replace(original, rows=take(columns, finite), expected=results[finite])
+    found = Outputs.concat(expected)
+    finite = np.isfinite(found.numbers).all(axis=1)
+    return replace(original, rows=take(_concat(rows), finite), expected=found.take(finite))
 
 
 @contextmanager
-def _silenced() -> Iterator[None]:
+def silenced() -> Iterator[None]:
     """Hides the warnings of model libraries, because probes are unusual on purpose."""
     with _FILTERS_LOCK, warnings.catch_warnings(), np.errstate(all="ignore"):
         warnings.filterwarnings("ignore", module=_LIBRARIES)
@@ -154,129 +114,215 @@ def _silenced() -> Iterator[None]:
 
 
 def _record(model: Any, options: Options) -> Original:
-    if options.classes and (options.vector or isinstance(model, text.Encoder)):
-        raise InvalidError("classes: a vector has no classes", "omit `classes`")
-    if isinstance(model, text.Encoder):
-        return _record_encoder(model, options)
     method = outputs.choose_method(model, options.method)
     if type(model).__module__.startswith("sklearn.") and hasattr(model, "fit"):
         from sklearn.utils.validation import check_is_fitted
 
         check_is_fitted(model)
-    matched = inputs.match(model, options.example, options.inputs, options.declared)
-    predictor = Predictor(model, replace(matched.signature, method=method))
-    notable = native.probe_values(model, predictor.signature)
-    base = matched.example or _synthetic_rows(predictor, notable)
-    first = take(base, slice(_ROWS_MIN))
-    predictor = _simplest_types(predictor, first)
-    if options.vector:
-        predictor = Predictor(model, outputs.describe_vector(predictor, predictor.arguments(first)))
-    else:
-        predictor = Predictor(model, outputs.describe(predictor, predictor.arguments(first), options.classes))
-    budget = _row_budget(predictor, first)
-    sample = np.unique(np.linspace(0, len(base[0]) - 1, budget).astype(int))
-    base = take(base, sample)
-    usual = predictor.predict(base)
-    if not np.isfinite(usual).all(axis=1).any():
-        raise ValueError("it returns NaN or infinity for every row")
-    varied = probes.variations(predictor.signature.inputs, base, notable, budget)
-    batches = [base, *(probes.accepted(predictor.predict, batch) for batch in varied)]
-    rows = [np.concatenate(parts) for parts in zip(*batches, strict=True)]
-    expected = predictor.predict(rows)
-    finite = np.isfinite(expected).all(axis=1)
-    # Sums cancel, so the error near zero depends on the usual magnitude.
-    is_number = predictor.signature.answer == "number"
-    scale = float(np.quantile(np.abs(usual[np.isfinite(usual)]), 0.9)) if is_number else 1.0
-    tolerances = (options.tolerance, options.tolerance * scale)
-    original = Original(
-        predictor, matched.names, matched.example, take(rows, finite), expected[finite], *tolerances
+    matched = inputs.match(model, options)
+    signature = replace(matched.signature, method=method)
+    if model is options.pyfunc and options.is_typed:
+        declared = model.metadata.get_params_schema() or ()
+        signature = replace(signature, is_pyfunc=True, parameters=tuple(each.name for each in declared))
+    call = _first_call(model, signature, matched, options)
+    call, native_signature, notes = _settled(call, matched, options)
+    sample, budget = _sample(call, options)
+    count = len(sample)
+    result, observed = observe(model, lambda: call.predictor.call(call.argument(sample)))
+    signature, score = outputs.describe(
+        call.predictor, call.argument(sample), results.split(result, count), observed, options
     )
-    _check_independent(original, usual, expected[: len(usual)])
-    if matched.frame is not None and matched.example is not None:
-        _check_lossless(original, matched.frame.iloc[sample], usual)
-    return original
+    predictor = Predictor(model, signature)
+    base = take(call.rows, sample)
+    served = predictor.predict(base)
+    usual = served if call.own is None else results.convert(signature, result, count)
+    is_kept = _is_finite(signature, usual)
+    if not is_kept.any():
+        raise ValueError("it returns NaN or infinity for every row")
+    varied = probes.variations(signature.inputs, base, native.probe_values(model, native_signature), budget)
+    rows = _concat([base, *(probes.accepted(predictor.predict, batch) for batch in varied)])
+    together = predictor.predict(rows)
+    expected = Outputs.concat([usual, together.take(slice(count, None))])
+    finite = _is_finite(signature, expected)
+    original = Original(
+        predictor,
+        options,
+        matched.names,
+        None if matched.table is None else call.rows,
+        take(rows, finite),
+        expected.take(finite),
+        _scale(signature, usual, is_table=hasattr(result, "keys") or isinstance(result, list)),
+        outputs.with_range(score, usual.numbers[:, 0], options),
+        None if matched.table is None else matched.table.take(sample[is_kept]),
+        replace(native_signature, answer=signature.answer, outputs=signature.outputs),
+        matched.tensors,
+    )
+    if options.deterministic or not original.differs(served, predictor.predict(base)):
+        _check_independent(original, served, together.take(slice(count)), together.take(finite))
+        _check_lossless(original, served, usual)
+    return _with_notes(original, notes, (call.argument(sample), usual), observed)
+
+
+def _first_call(model: Any, signature: Signature, matched: Matched, options: Options) -> _Call:
+    """The best way to call the model that works. Otherwise, raises the error of the best one."""
+    errors = []
+    for candidate in settling.candidates(signature, options):
+        predictor = Predictor(model, candidate)
+        rows = (
+            _synthetic_rows(predictor)
+            if matched.table is None
+            else inputs.to_columns(matched.table, candidate.inputs)
+        )
+        first = np.arange(min(_ROWS_MIN, len(rows[0])))
+        is_same_form = candidate is signature or (candidate.layout == "frame" and not options.is_typed)
+        try:
+            result, observed = observe(model, lambda: predictor.call(predictor.arguments(take(rows, first))))  # noqa: B023 (called at once)
+            results.split(result, len(first))
+        except Exception as error:
+            errors.append(error)
+            continue
+        own = None
+        with suppress(Exception):
+            if matched.own is not None and is_same_form:
+                results.split(predictor.call(examples.take(matched.own, first)), len(first))
+                own = matched.own
+        return _Call(predictor, rows, own, observed)
+    raise errors[0]
+
+
+def _settled(call: _Call, matched: Matched, options: Options) -> tuple[_Call, Signature, list[str]]:
+    """Settles categories and missing strings. Also returns the native signature, and warnings."""
+    first, notes = take(call.rows, slice(_ROWS_MIN)), []
+    predictor = settling.with_categories(call.predictor, first, call.observed)
+    predictor, ambiguous = settling.with_missing_strings(predictor, matched, first, call.observed, options)
+    if ambiguous:
+        notes.append(
+            f"the model tells None from NaN in {', '.join(f'`{name}`' for name in ambiguous)}, and its "
+            f"example does not show which one it was trained on; set {options.name('missing_strings')} to "
+            "`none` or `nan`"
+        )
+    own = settling.restyled(call.own, call.predictor.signature.inputs, predictor.signature.inputs)
+    native_signature = settling.for_native(predictor, first)
+    if not options.is_typed:
+        predictor = replace(predictor, signature=native_signature)
+    return replace(call, predictor=predictor, own=own), native_signature, notes
+
+
+def _sample(call: _Call, options: Options) -> tuple[Any, int]:
+    """The indexes of the rows to record, and the number of probes."""
+    first = take(call.rows, slice(_ROWS_MIN))
+    _, fields = results.split(call.predictor.call(call.predictor.arguments(first)), len(first[0]))
+    budget = _row_budget(call.predictor, first, sum(each.width for each in fields))
+    usable = np.arange(len(call.rows[0]))
+    if options.is_typed:
+        # A request cannot have an infinite number.
+        infinite = [np.isinf(column) for column in call.rows if column.dtype != object]
+        usable = usable[~np.any(infinite, axis=0)] if infinite else usable
+    if not len(usable):
+        raise ValueError("every row of the example has an infinite number")
+    return usable[np.unique(np.linspace(0, len(usable) - 1, budget).astype(int))], budget
+
+
+def _with_notes(
+    original: Original, notes: list[str], example: tuple[Any, Outputs], observed: Observation
+) -> Original:
+    """Adds the warnings, and the layout of MLflow's response. `example` has some rows and their outputs."""
+    options, signature = original.options, original.predictor.signature
+    disagreements = _label_disagreements(original)
+    if disagreements and not options.method:
+        notes.append(
+            f"the model's predict() is not the most probable class in {disagreements} of "
+            f'{len(original.rows[0])} rows; pass method="predict" to serve it instead of probabilities'
+        )
+    notes += filter(None, [outputs.ambiguity(original.score, options)])
+    layout = ""
+    if options.pyfunc is not None:
+        # A support vector machine calibrates its probabilities separately.
+        is_calibrated = any(getattr(each, "probability", None) is True for each in observed.estimators)
+        has_own_labels = signature.method == "predict_proba" and (disagreements > 0 or is_calibrated)
+        try:
+            result = options.pyfunc.predict(example[0])
+            layout = mlflow_response.layout(signature, result, example[1], has_own_labels=has_own_labels)
+        except Exception as error:
+            # The message may quote the example.
+            layout = mlflow_response.unavailable(
+                f"MLflow's own predict fails on its example with {type(error).__name__}"
+            )
+    return replace(original, warnings=tuple(notes), mlflow_response=layout)
 
 
 def _record_encoder(model: text.Encoder, options: Options) -> Original:
     """Embeds probes and a few example texts. The example's embeddings are the drift reference."""
-    if options.method:
-        raise InvalidError(f"method: `{options.method}` does not apply to a text encoder", "omit `method`")
+    for name in ("method", "classes", "score", "score_meaning", "typed_outputs"):
+        if value := getattr(options, name):
+            raise InvalidError(f"{name}: `{value}` does not apply to a text encoder", f"omit `{name}`")
     names, texts = list(options.inputs or [text.INPUT]), [*text.PROBES, ""]
     if len(names) != 1:
         raise InvalidError(f"inputs: {len(names)} names for a text encoder", "name its one string input")
     found: list[str] = []
     if options.example is not None:
-        matched = inputs.match(model, options.example, names, {})
+        matched = inputs.match(model, replace(options, inputs=names, declared={}))
         if not matched.signature.inputs[0].is_text:
             raise InvalidError(f"example: `{names[0]}` is not a string column", "pass sample texts")
-        found = [each for column in matched.example or () for each in column if each is not None]
+        columns = () if matched.table is None else inputs.to_columns(matched.table, matched.signature.inputs)
+        found = [each for column in columns for each in column if each is not None]
         texts += found[:: max(1, len(found) // _ROWS_MIN)][:_ROWS_MIN]
     column = Input(names[0], "string")
     predictor = Predictor(model, Signature((column,), "column", outputs=vector_outputs(model.dimension)))
     rows = [np.array(texts, dtype=object)]
     # Each text is embedded alone, so that verification shows that batching and padding do not change it.
-    expected = np.vstack([predictor.predict(take(rows, [row])) for row in range(len(texts))])
-    scale = max(1.0, float(np.abs(expected).max()))
+    expected = Outputs.concat([predictor.predict(take(rows, [row])) for row in range(len(texts))])
+    scale = max(1.0, float(np.abs(expected.numbers).max()))
     sample = found[:: max(1, -(-len(found) // text.REFERENCE_ROWS_MAX))]
     reference = [np.array(sample, dtype=object)] if sample else None
-    tolerances = (options.tolerance, options.tolerance * scale)
-    return Original(predictor, names, None, rows, expected, *tolerances, texts=reference)
+    return Original(predictor, options, names, reference, rows, expected, scale, Score("unspecified"))
 
 
-def _synthetic_rows(predictor: Predictor, notable: probes.Notable) -> Columns:
+def _synthetic_rows(predictor: Predictor) -> Columns:
     def call(rows: Columns) -> object:
         return predictor.call(predictor.arguments(rows))
 
-    generated = probes.synthetic(predictor.signature.inputs, notable)
+    generated = probes.synthetic(
+        predictor.signature.inputs, native.probe_values(predictor.model, predictor.signature)
+    )
     rows = probes.accepted(call, generated)
     # If all are rejected, the next call reports why.
     return rows if len(rows[0]) else generated
 
 
-def _simplest_types(predictor: Predictor, rows: Columns) -> Predictor:
-    """Avoids categoricals that the model does not need, because an example may lack categories."""
-    signature = predictor.signature
-    plain = tuple(replace(each, categories=None, ordered=False) for each in signature.inputs)
-    numeric = tuple(
-        replace(each, dtype="int64") if each.dtype == "timestamp" else each for each in signature.inputs
-    )
-
-    def result(candidate: Predictor) -> Any:
-        try:
-            return np.asarray(candidate.call(candidate.arguments(rows)))
-        except Exception:
-            return None
-
-    # A model that rejects timestamps was trained on the microseconds that the server provides.
-    if numeric != signature.inputs and result(predictor) is None:
-        return _simplest_types(replace(predictor, signature=replace(signature, inputs=numeric)), rows)
-    if plain == signature.inputs or trained_inputs.needs_categories(predictor.model):
-        return predictor
-    simpler = replace(predictor, signature=replace(signature, inputs=plain))
-    actual = result(simpler)
-    return simpler if actual is not None and np.array_equal(actual, result(predictor)) else predictor
+def _concat(batches: list[Columns]) -> Columns:
+    return [np.concatenate(parts) for parts in zip(*batches, strict=True)]
 
 
-def _row_budget(predictor: Predictor, rows: Columns) -> int:
-    width = len(rows) + len(predictor.signature.outputs)
-    budget, count = max(_ROWS_MIN, min(_ROWS_MAX, _CELLS_MAX // width)), _ROWS_MIN
+def _is_finite(signature: Signature, found: Outputs) -> Any:
+    """The rows that can be compared. A row with typed columns needs no score."""
+    return (~np.isinf(found.numbers) if signature.is_typed else np.isfinite(found.numbers)).all(axis=1)
+
+
+def _scale(signature: Signature, usual: Outputs, *, is_table: bool) -> float:
+    """Sums cancel, so the error near zero depends on the usual magnitude, which differs within a table."""
+    if signature.answer != "number":
+        return 1.0
+    parts = usual.numbers.T if is_table else [usual.numbers]
+    return min((size for part in parts if (size := magnitude(part)) > 0), default=0.0)
+
+
+def _row_budget(predictor: Predictor, rows: Columns, outputs_per_row: int) -> int:
+    budget, count = max(_ROWS_MIN, min(_ROWS_MAX, _CELLS_MAX // (len(rows) + outputs_per_row))), _ROWS_MIN
     while count < budget:
         started = time.monotonic()
-        predictor.predict(take(rows, np.arange(count) % len(rows[0])))
+        predictor.call(predictor.arguments(take(rows, np.arange(count) % len(rows[0]))))
         if 4 * (time.monotonic() - started) > _SECONDS_MAX:
             return count
         count *= 4
     return budget
 
 
-def _check_independent(original: Original, alone: Matrix, together: Matrix) -> None:
+def _check_independent(original: Original, alone: Outputs, among_others: Outputs, expected: Outputs) -> None:
     """Rejects a model whose outputs are random or depend on other rows, because requests are batched."""
-    rows = np.arange(len(original.expected))
+    rows = np.arange(len(original.rows[0]))
     # Imputing with statistics of the call is the usual cause.
-    missing = [
-        rows[np.equal(each, np.array(None)) if each.dtype == object else np.isnan(each)][:1]
-        for each in original.rows
-    ]
+    missing = [rows[is_missing(each)][:1] for each in original.rows]
     parts = [
         rows[:1],
         rows[-1:],
@@ -291,25 +337,30 @@ def _check_independent(original: Original, alone: Matrix, together: Matrix) -> N
         except Exception:
             # pandas infers another type for a column of only missing values. An error is not a wrong output.
             return False
-        return original.differs(actual, original.expected[part])
+        return original.differs(actual, expected.take(part))
 
-    if original.differs(alone, together) or any(differs(part) for part in parts if len(part)):
+    if original.differs(alone, among_others) or any(differs(part) for part in parts if len(part)):
+        option = original.options.name("deterministic")
         reason = "the model's output for a row is random or depends on the other rows in the call"
-        raise InvalidError(reason, "make it a function of one row, or raise `tolerance` if this is rounding")
+        raise InvalidError(
+            reason,
+            f"make it a function of one row, raise `tolerance` if this is rounding, or set {option} to "
+            "False if it is random or reads the clock",
+        )
 
 
-def _check_lossless(original: Original, frame: Any, converted: Matrix) -> None:
-    """Rejects a model that depends on details of the example's types that the server does not keep."""
-    predictor = original.predictor
-    try:
-        direct = predictor.to_matrix(predictor.call(frame), len(frame))
-    except Exception:
-        # The example need not have the types that the model was trained with.
-        return
-    if original.differs(converted, direct):
-        types = ", ".join(f"{name}: {dtype}" for name, dtype in frame.dtypes.items())
+def _check_lossless(original: Original, served: Outputs, own: Outputs) -> None:
+    """Rejects a model that depends on details of its example that requests do not keep."""
+    if original.differs(served, own):
+        types = ", ".join(
+            f"{it.name}: {it.exact or it.dtype}" for it in original.predictor.signature.inputs[:20]
+        )
         reason = f"the model's outputs change when the example ({types}) is converted to Covey's types"
-        raise InvalidError(reason, "train on float64, strings, or int64 with a magnitude below 2^53")
+        next_step = (
+            "use one style of missing values in each column, times in whole microseconds, and no index; "
+            "pass 64-bit integers that come from a feature service as strings"
+        )
+        raise InvalidError(reason, next_step)
 
 
 def _label_disagreements(original: Original) -> int:
@@ -320,5 +371,6 @@ def _label_disagreements(original: Original) -> int:
         return 0
     own = tuple(str(name) for name in predictor.model.classes_)
     labeler = replace(predictor, signature=replace(signature, method="predict", outputs=own))
-    chosen = (labeler.predict(original.rows) * original.expected).sum(axis=1)
-    return int((chosen < original.expected.max(axis=1) - original.absolute_tolerance).sum())
+    expected = original.expected.numbers
+    chosen = (labeler.predict(original.rows).numbers * expected).sum(axis=1)
+    return int((chosen < expected.max(axis=1) - original.options.tolerance).sum())

@@ -8,8 +8,8 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
-from .predictor import Columns, take
-from .signature import Input
+from .arguments import Columns, integer_range, take
+from .signature import EXACT_MAX, Input
 
 # Split thresholds, sentinels and categories, by input position.
 Notable: TypeAlias = Mapping[int, Sequence[float | str]]
@@ -41,7 +41,7 @@ def variations(inputs: Sequence[Input], base: Columns, notable: Notable, budget:
     """Yields batches of about `budget` rows in total. Each row is a base row with one value replaced."""
     random = np.random.default_rng(0)
     missing = [[None if spec.is_text else np.nan] for spec in inputs]
-    unusual = [[_UNSEEN, ""] if spec.is_text else representable(spec, _SENTINELS) for spec in inputs]
+    unusual = [_unusual(spec) for spec in inputs]
     edges = [_edges(spec, notable.get(position, ())) for position, spec in enumerate(inputs)]
     kinds: list[tuple[Any, int]] = [(missing, budget // 4), (unusual, budget // 4), (edges, budget // 2)]
     for values, rows in kinds:
@@ -73,8 +73,16 @@ def accepted(call: Callable[[Columns], object], rows: Columns) -> Columns:
     return take(rows, kept)
 
 
+def _unusual(spec: Input) -> Any:
+    if spec.is_wide:
+        return ["0"]
+    return [_UNSEEN, ""] if spec.is_text else representable(spec, _SENTINELS)
+
+
 def _known(spec: Input, notable: Sequence[float | str]) -> list[Any]:
-    values: list[Any] = [each for each in spec.categories or notable if isinstance(each, str) == spec.is_text]
+    # The model may know categories that the example lacks.
+    found = [*(spec.categories or ()), *notable] if spec.unknown == "kept" else spec.categories or notable
+    values: list[Any] = [each for each in dict.fromkeys(found) if isinstance(each, str) == spec.is_text]
     return values if spec.is_text else [each for each in values if abs(each) < np.finfo(np.float32).max]
 
 
@@ -97,4 +105,7 @@ def representable(spec: Input, values: Any) -> Any:
     """Rounds numbers to values that an input's type can hold."""
     if spec.dtype.startswith("float"):
         return np.asarray(values).astype(spec.dtype).astype(float)
-    return np.clip(np.rint(values), *((0, 1) if spec.dtype == "bool" else (1 - 2**53, 2**53 - 1))) + 0.0
+    if spec.dtype == "timestamp":
+        return np.rint(np.divide(values, 1e6)) * 1e6 + 0.0
+    low, high = (0, 1) if spec.dtype == "bool" else integer_range(spec)
+    return np.clip(np.rint(values), max(low, 1 - EXACT_MAX), min(high, EXACT_MAX - 1)) + 0.0

@@ -14,7 +14,8 @@ from typing import Any, Literal
 import numpy as np
 
 from ..errors import InvalidError
-from .predictor import Matrix, is_from
+from .predictor import is_from
+from .results import Matrix
 
 INPUT = "text"
 # The limit of a stored string, so that every text that is served can also be in a training set.

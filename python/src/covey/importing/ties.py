@@ -12,7 +12,8 @@ from typing import Any
 import numpy as np
 
 from . import probes
-from .predictor import Columns, Matrix, take
+from .arguments import Columns, take
+from .results import Matrix
 from .signature import Input
 
 # Removes the rounding error of an inverse transformation.

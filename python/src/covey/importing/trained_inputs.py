@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -51,8 +52,50 @@ def with_types(model: Any, inputs: Sequence[Input], typed: set[int]) -> list[Inp
             if result[position].dtype.startswith("float"):
                 result[position] = replace(result[position], dtype="int64")
     for position, categories in _categories(first, inputs).items():
-        result[position] = replace(result[position], dtype=_dtype(categories), categories=tuple(categories))
+        result[position] = replace(
+            result[position], dtype=_dtype(categories), categories=tuple(categories), unknown="missing"
+        )
     return result
+
+
+def observed_categories(estimators: Sequence[Any], inputs: Sequence[Input]) -> dict[str, list[Category]]:
+    """The categories that the boosted trees within a model were trained on, by feature name."""
+    by_name = {each.name: each for each in inputs}
+    found: dict[str, list[Category]] = {}
+    for estimator in (it for it in estimators if is_from(it, "xgboost") or is_from(it, "lightgbm")):
+        # An unfitted template has no names, and LightGBM may not show which columns are categorical.
+        with suppress(Exception):
+            features = [by_name.get(name, Input(name)) for name in names(estimator)[0]]
+            found |= {features[at].name: values for at, values in _categories(estimator, features).items()}
+    return found
+
+
+def missing_styles(estimators: Sequence[Any]) -> tuple[dict[str, str], str | None]:
+    """How strings were missing in training (`none`, `nan` or `na`), by column name and overall."""
+    by_name: dict[str, str] = {}
+    learned, imputed = set(), set()
+    for estimator in (it for it in estimators if is_from(it, "sklearn") and not hasattr(it, "steps")):
+        columns = vars(estimator).get("feature_names_in_", ())
+        for position, values in enumerate(vars(estimator).get("categories_", ())):
+            styles = (
+                {style for value in values[-2:] if (style := _missing_style(value))}
+                if values.dtype == object
+                else set()
+            )
+            if len(styles) == 1 and len(columns):
+                by_name[str(columns[position])] = min(styles)
+            learned |= styles
+        if getattr(vars(estimator).get("statistics_"), "dtype", None) == np.dtype(object):
+            imputed.add(_missing_style(estimator.missing_values))
+    # An imputer that looks for NaN lets None through, to the encoder that has learned it.
+    overall = learned or imputed
+    return by_name, next(iter(overall)) if len(overall) == 1 else None
+
+
+def _missing_style(value: object) -> str | None:
+    if isinstance(value, float):
+        return "nan" if np.isnan(value) else None
+    return {"NoneType": "none", "NAType": "na"}.get(type(value).__name__)
 
 
 def needs_categories(model: Any) -> bool:

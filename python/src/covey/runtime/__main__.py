@@ -1,6 +1,6 @@
 """The entry point that a node starts in the directory with a model's files.
 
-Usage: python -m covey.runtime ENVIRONMENTS (serve SOCKET | convert DIRECTORY)
+Usage: python -m covey.runtime ENVIRONMENTS (serve SOCKET | convert DIRECTORY | convert-untyped DIRECTORY)
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ def main(environments: str, command: str, argument: str) -> None:
     installer = {name.removeprefix(_INSTALLER): os.environ.pop(name) for name in names}
     if environments != _ENTERED:
         variables = {**os.environ, **installer}
-        if python := environment.interpreter(stored.requirements(directory), Path(environments), variables):
+        if python := environment.interpreter(*stored.requirements(directory), Path(environments), variables):
             os.execv(python, [str(python), "-m", "covey.runtime", _ENTERED, command, argument])  # noqa: S606 (own module)
     os.environ["MLFLOW_DISABLE_TELEMETRY"] = "true"
     if command == "serve":
         worker.serve(stored.load(directory), argument)
     else:
-        conversion.convert(directory, directory / argument)
+        conversion.convert(directory, directory / argument, is_typed=command == "convert")
 
 
 if __name__ == "__main__":

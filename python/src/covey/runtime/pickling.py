@@ -7,13 +7,15 @@ import functools
 import importlib.metadata
 import io
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 import cloudpickle
+
+from .user_files import UserFiles, is_site
 
 
 @dataclass(frozen=True)
@@ -25,6 +27,8 @@ class Pickled:
     packages: set[str]
     # Whether it contains bytecode, which only the same minor version of Python can run.
     has_code: bool
+    # The files of the user's own modules, if it refers to any.
+    files: UserFiles | None = None
 
 
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
@@ -46,8 +50,17 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         return super().reducer_override(obj)
 
 
-def dump(model: object) -> Pickled:
-    """Pickles an object. Code from modules that no installer provides is included."""
+class _RelocatingPickler(_Pickler):
+    def __init__(self, file: io.BytesIO, files: UserFiles) -> None:
+        super().__init__(file)
+        self.persistent_id = files.reference
+
+
+def dump(model: object, find_files: Callable[[set[str]], UserFiles | None] = lambda _: None) -> Pickled:
+    """Pickles an object. Code from modules that no installer provides is included.
+
+    `find_files` returns the files to store for those modules. Paths to them then refer to the stored copies.
+    """
     registered: list[ModuleType] = []
     try:
         while True:
@@ -57,23 +70,27 @@ def dump(model: object) -> Pickled:
             local = {name for name in pickler.modules if _is_local(name)}
             pending = local - cloudpickle.list_registry_pickle_by_value()
             if not pending:
-                packages = {name.partition(".")[0] for name in pickler.modules - local}
-                return Pickled(file.getvalue(), packages, pickler.has_code)
+                break
             for name in pending:
                 cloudpickle.register_pickle_by_value(sys.modules[name])
                 registered.append(sys.modules[name])
+        files = find_files(local) if local or pickler.has_code else None
+        if files:
+            file = io.BytesIO()
+            _RelocatingPickler(file, files).dump(model)
+        packages = {name.partition(".")[0] for name in pickler.modules - local}
+        return Pickled(file.getvalue(), packages, pickler.has_code, files)
     finally:
         for module in registered:
             cloudpickle.unregister_pickle_by_value(module)
 
 
-def pins(packages: Iterable[str]) -> list[str]:
-    """Requirements for the installed versions of these top-level packages."""
+def distributions(packages: Iterable[str]) -> list[importlib.metadata.Distribution]:
+    """The installed distributions that provide these top-level packages."""
     wanted = frozenset(packages) - {"covey"}
-    providers = _distributions(tuple(Path(path).stat().st_mtime for path in sys.path if _is_site(path)))
+    providers = _distributions(tuple(Path(path).stat().st_mtime for path in sys.path if is_site(path)))
     names = {name for package in wanted for name in providers.get(package, ())}
-    # Package indexes do not serve local versions such as 2.5.0+cpu.
-    return [f"{name}=={importlib.metadata.version(name).partition('+')[0]}" for name in sorted(names)]
+    return [importlib.metadata.distribution(name) for name in sorted(names)]
 
 
 @functools.lru_cache(maxsize=1)
@@ -82,11 +99,7 @@ def _distributions(_modified: tuple[float, ...]) -> Mapping[str, list[str]]:
     return importlib.metadata.packages_distributions()
 
 
-def _is_site(path: str) -> bool:
-    return bool({"site-packages", "dist-packages"} & set(Path(path).parts)) and Path(path).exists()
-
-
 def _is_local(name: str) -> bool:
     file = getattr(sys.modules.get(name), "__file__", None) or ""
     is_provided = name.partition(".")[0] in {*sys.stdlib_module_names, "covey", "__main__"}
-    return file.endswith(".py") and not is_provided and not _is_site(file)
+    return file.endswith(".py") and not is_provided and not is_site(file)

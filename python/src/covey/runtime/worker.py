@@ -1,21 +1,64 @@
-"""Serves one model to its node, over the Open Inference Protocol on a Unix socket."""
+"""Serves one model to its node, as Arrow streams in gRPC messages on a Unix socket.
+
+`node/registry/src/external/worker_messages.rs` describes the streams.
+"""
 
 from __future__ import annotations
 
 import gc
+import json
+import mmap
+import resource
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
+from pathlib import Path
 from typing import Any
 
 import grpc
 import numpy as np
+import pyarrow as pa
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.message_factory import GetMessages
 
-from ..importing.predictor import Columns, Predictor
+from ..importing.arguments import check_exact, take
+from ..importing.predictor import Predictor, ungrouped
+from ..importing.results import Outputs
 
 _MESSAGE_CHARS_MAX = 1_000
 _OPTIONS = [("grpc.max_receive_message_length", -1)]
+_EXCEEDED = "the model has exceeded its `memory`"
+# Memory that is set aside to report that there is none left.
+_RESERVE_BYTES = 8 << 20
+# The shares of its free memory at the start that a worker must have lost, to be replaced after a MemoryError
+# and after any other error. Libraries report a failed allocation with exceptions of their own.
+_LOST_MIN, _LOST_FULL = 0.1, 0.9
+
+
+class _Memory:
+    """Tells a worker that earlier calls have filled from a call that is too large."""
+
+    def __init__(self) -> None:
+        self._reserve = mmap.mmap(-1, _RESERVE_BYTES, mmap.MAP_PRIVATE)
+        self._limit, self._initial = resource.getrlimit(resource.RLIMIT_DATA)[0], self._used()
+
+    def is_filled(self, *, has_run_out: bool) -> bool:
+        """Whether the worker has to be replaced after a failed call."""
+        self._reserve.close()
+        if has_run_out:
+            gc.collect()
+        share = _LOST_MIN if has_run_out else _LOST_FULL
+        if self._limit > 0 and self._used() + _RESERVE_BYTES - self._initial > share * (
+            self._limit - self._initial
+        ):
+            return True
+        self._reserve = mmap.mmap(-1, _RESERVE_BYTES, mmap.MAP_PRIVATE)
+        return False
+
+    @staticmethod
+    def _used() -> int:
+        """The size that the limit applies to. Only Linux has one."""
+        sizes = Path("/proc/self/statm")
+        return int(sizes.read_bytes().split()[5]) * mmap.PAGESIZE if sizes.exists() else 0
 
 
 def serve(predictor: Predictor, socket: str) -> None:
@@ -26,19 +69,20 @@ def serve(predictor: Predictor, socket: str) -> None:
     ready = messages["inference.ModelReadyResponse"](ready=True).SerializeToString()
 
     def infer(data: bytes, context: grpc.ServicerContext) -> Any:
-        request = messages["inference.ModelInferRequest"].FromString(data)
-        columns = [_column(*pair) for pair in zip(request.inputs, request.raw_input_contents, strict=True)]
         try:
-            _check_integers(predictor, columns)
-            outputs = predictor.predict(columns)
+            (stream,) = messages["inference.ModelInferRequest"].FromString(data).raw_input_contents
+            response = _encode(_predict(predictor, pa.ipc.open_stream(stream).read_next_batch()))
+            return messages["inference.ModelInferResponse"](
+                raw_output_contents=[response]
+            ).SerializeToString()
         except MemoryError:
-            context.abort(grpc.StatusCode.INTERNAL, "the model has exceeded its `memory`")
+            code, reason = grpc.StatusCode.INTERNAL, _EXCEEDED
         except (Exception, SystemExit) as error:
-            reason = f"{type(error).__name__}: {error}"
-            context.abort(grpc.StatusCode.INVALID_ARGUMENT, reason[:_MESSAGE_CHARS_MAX])
-        response = messages["inference.ModelInferResponse"](raw_output_contents=[outputs.tobytes()])
-        response.outputs.add(name="outputs", datatype="FP64", shape=outputs.shape)
-        return response.SerializeToString()
+            code, reason = grpc.StatusCode.INVALID_ARGUMENT, f"{type(error).__name__}: {error}"
+        # The traceback held the memory of the call until here.
+        if memory.is_filled(has_run_out=reason is _EXCEEDED):
+            code, reason = grpc.StatusCode.RESOURCE_EXHAUSTED, _EXCEEDED
+        return context.abort(code, reason[:_MESSAGE_CHARS_MAX])
 
     handlers: dict[str, Any] = {
         "ModelInfer": grpc.unary_unary_rpc_method_handler(infer),
@@ -46,27 +90,38 @@ def serve(predictor: Predictor, socket: str) -> None:
     }
     service = grpc.method_handlers_generic_handler("inference.GRPCInferenceService", handlers)
     # With one thread, models need not be thread-safe, and a hung model fails the node's liveness probe.
-    server = grpc.server(ThreadPoolExecutor(1), [service], options=_OPTIONS)
+    thread = ThreadPoolExecutor(1)
+    server = grpc.server(thread, [service], options=_OPTIONS)
     server.add_insecure_port(f"unix:{socket}")
     gc.freeze()
+    memory = thread.submit(_Memory).result()
     server.start()
     server.wait_for_termination()
 
 
-def _check_integers(predictor: Predictor, columns: Columns) -> None:
-    """Rejects integers that may have been rounded, because the server holds numbers as float64."""
-    for spec, column in zip(predictor.signature.inputs, columns, strict=True):
-        if spec.dtype == "int64" and (np.abs(column) >= 2**53).any():
-            raise ValueError(f"`{spec.name}` has a magnitude of 2^53 or more; use a string input for it")
+def _predict(predictor: Predictor, batch: pa.RecordBatch) -> Outputs:
+    inputs = predictor.signature.inputs
+    columns = [column.to_numpy(zero_copy_only=False) for column in batch.columns]
+    columns, parameters = columns[: len(inputs)], columns[len(inputs) :]
+    check_exact(inputs, columns)
+    if not parameters:
+        return predictor.predict(columns)
+    texts, groups = np.unique(parameters[0], return_inverse=True)
+    parts = [
+        predictor.predict(take(columns, groups == at), json.loads(text)) for at, text in enumerate(texts)
+    ]
+    return ungrouped(parts, groups)
 
 
-def _column(tensor: Any, data: bytes) -> Any:
-    if tensor.datatype == "FP64":
-        return np.frombuffer(data, "<f8")
-    strings, end = np.empty(tensor.shape[0], dtype=object), 0
-    for row in range(len(strings)):
-        start = end + 4
-        end = start + int.from_bytes(data[end:start], "little")
-        strings[row] = data[start:end].decode()
-    strings[[int(row) for row in tensor.parameters["missing"].string_param.split()]] = None
-    return strings
+def _encode(outputs: Outputs) -> bytes:
+    # Unlike `pa.array`, this does not import pandas.
+    flat = np.ascontiguousarray(outputs.numbers)
+    values = pa.Array.from_buffers(pa.float64(), flat.size, [None, pa.py_buffer(flat)])
+    columns = [pa.FixedSizeListArray.from_arrays(values, flat.shape[1]), *outputs.columns]
+    batch, stream = (
+        pa.RecordBatch.from_arrays(columns, [str(at) for at in range(len(columns))]),
+        pa.BufferOutputStream(),
+    )
+    with pa.ipc.new_stream(stream, batch.schema) as writer:
+        writer.write_batch(batch)
+    return bytes(stream.getvalue())

@@ -24,8 +24,9 @@ def conversions(model: Any, signature: Signature) -> Iterator[Conversion]:
         UnsupportedError: After the last conversion, with the reasons why there are no others.
     """
     for each in signature.inputs:
-        if each.dtype == "timestamp":
-            raise UnsupportedError(f"input `{each.name}` is a timestamp, which native models do not read")
+        if each.dtype in ("timestamp", "date") or each.is_wide:
+            kind = "64-bit integer" if each.is_wide else each.dtype
+            raise UnsupportedError(f"input `{each.name}` is a {kind}, which native models do not read")
     reasons = []
     for convert in (boosters.library_file, _pipeline_file, onnx_export.convert):
         try:
