@@ -297,7 +297,7 @@ TEXT_WANTED = python/tests/text-requirements.txt
 TEXT_PIP = $(TEXT)/bin/python -m pip --quiet --disable-pip-version-check
 
 .PHONY: text-test
-text-test: build python-environment ## compare served text embeddings with the sentence-transformers library
+text-test: build python-environment ## compare served text embeddings and a PyTorch network with their libraries
 	@cmp -s $(TEXT_WANTED) $(TEXT)/installed.txt || { rm -rf $(TEXT) && \
 		if command -v micromamba >/dev/null; then \
 			micromamba create --quiet --yes --prefix $(TEXT) --override-channels --channel conda-forge python=3.11 pytorch-cpu pip </dev/null; \
@@ -306,7 +306,7 @@ text-test: build python-environment ## compare served text embeddings with the s
 	@$(MAKE) --no-print-directory python-install
 	@$(TEXT_PIP) install --force-reinstall --no-deps $(PYTHON)/wheel/*.whl
 	@$(TEXT_PIP) install $(PYTHON)/wheel/*.whl
-	@cd python && $(TEXT)/bin/python -m pytest tests/sentence_transformers_parity.py
+	@cd python && $(TEXT)/bin/python -m pytest tests/sentence_transformers_parity.py tests/torch_models.py
 
 LAKE_SEQUENCES ?= 10
 

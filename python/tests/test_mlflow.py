@@ -167,11 +167,10 @@ def test_a_loaded_model_round_trips_through_flat_files(mlflow: Any, tmp_path: Pa
         for name, data in mlflow_models.pack(mlflow.pyfunc.load_model(uri)).items():
             (flat / name).write_bytes(data)
         assert mlflow_models.unpack(flat) == mlflow_models.unpack(flat)
-        model, example = mlflow_models.load(mlflow_models.unpack(flat))
+        model, options, _ = mlflow_models.read(mlflow_models.unpack(flat), is_typed=True)
         assert isinstance(model, mlflow.pyfunc.PyFuncModel)
         assert list(model.predict(ROWS)) == list(ROWS.amount + 1)
-        assert example is not None
-        assert example.column_names == ["amount", "size"]
+        assert list(options.example.columns) == ["amount", "size"]
 
 
 def test_a_file_name_cannot_leave_the_model_directory(tmp_path: Path) -> None:

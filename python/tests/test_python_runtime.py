@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib
 import os
 import time
-import zipfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
+from test_packaging import write_wheel
 from test_security import enable_auth
 
 import covey
@@ -86,7 +86,8 @@ def test_a_version_whose_outputs_have_changed_does_not_take_over(
     factor.write_text("2")
     deploy(client, "replayed", lambda rows: rows["count"])
     assert client.predict("replayed", ROWS).version == 1
-    client.log_model(lambda rows: rows["count"] * int(factor.read_text()), name="replayed", example=ROWS)
+    with pytest.warns(UserWarning, match="not stored with the version"):
+        client.log_model(lambda rows: rows["count"] * int(factor.read_text()), name="replayed", example=ROWS)
     factor.write_text("3")
     with pytest.warns(UserWarning, match="output 0 is 3, but the original returns 2"):
         client.set_alias("replayed", "live", 2)
@@ -94,20 +95,10 @@ def test_a_version_whose_outputs_have_changed_does_not_take_over(
     client.set_alias("replayed", "live", 1)
 
 
-def write_wheel(directory: Path) -> Path:
-    path = directory / "tariff-1.0-py3-none-any.whl"
-    with zipfile.ZipFile(path, "w") as wheel:
-        wheel.writestr("tariff.py", "RATE = 7\n")
-        wheel.writestr("tariff-1.0.dist-info/METADATA", "Metadata-Version: 2.1\nName: tariff\nVersion: 1.0\n")
-        wheel.writestr("tariff-1.0.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
-        wheel.writestr("tariff-1.0.dist-info/RECORD", "")
-    return path
-
-
 def test_requirements_are_installed_once(
     client: covey.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wheel = write_wheel(tmp_path)
+    wheel = write_wheel(tmp_path, "tariff", 7)
     monkeypatch.syspath_prepend(wheel)
 
     def price(rows: Any) -> Any:

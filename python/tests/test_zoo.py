@@ -10,6 +10,7 @@ import pytest
 from zoo.cases import CASES, FAMILIES
 from zoo.comparison import DifferenceError, Expected, compare
 from zoo.runner import serve
+from zoo.signatures.runner import Combination, run
 
 import covey
 
@@ -33,6 +34,11 @@ def test_a_served_model_matches_the_original(
     client: covey.Client, route: str, name: str, runtime: str
 ) -> None:
     assert serve(client, route, name).runtime == runtime
+
+
+@pytest.mark.parametrize("seed", [0, 6, 14, 15, 19])
+def test_a_served_signature_matches_the_original(client: covey.Client, seed: int) -> None:
+    assert run(client, Combination.draw(seed)) == "equal"
 
 
 def test_the_zoo_has_at_least_100_distinct_cases() -> None:

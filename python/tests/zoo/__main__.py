@@ -6,9 +6,8 @@ import argparse
 import sys
 import tempfile
 import warnings
+from collections import Counter
 from pathlib import Path
-
-from manual import free_address
 
 import covey
 
@@ -16,8 +15,10 @@ from .cases import CASES, FAMILIES
 from .comparison import DifferenceError
 from .routes import ROUTES
 from .runner import Served, serve
+from .signatures.runner import WRAPPERS, Combination, run
 
-NATIVE_MIN = 70
+NATIVE_MIN, COMBINATIONS = 70, 120
+_OUTCOMES = ("equal", "rejected", "unusable", "failed")
 Results = dict[str, Served | Exception]
 
 
@@ -52,25 +53,51 @@ def _table(route: str, results: Results) -> str:
     return "\n".join([*lines, "", f"Python runtime: {', '.join(_names(results, 'python'))}", "", ""])
 
 
+def _combinations(client: covey.Client, seeds: range) -> list[str]:
+    """Prints the outcomes by route, and returns the combinations that have failed."""
+    counts: Counter[tuple[str, str]] = Counter()
+    failures = []
+    for combination in map(Combination.draw, seeds):
+        try:
+            outcome = run(client, combination)
+        except Exception as error:
+            outcome = f"failed: {error!r}"
+            failures.append(f"seed {combination.seed}")
+        counts[combination.route, outcome.partition(":")[0]] += 1
+        sys.stderr.write(f"{combination}: {outcome}\n")
+    sys.stdout.write(
+        "| Route | Equal | Rejected | MLflow cannot run it | Different or failed |\n|---|--:|--:|--:|--:|\n"
+    )
+    for route in WRAPPERS:
+        sys.stdout.write(f"| `{route}` | {' | '.join(str(counts[route, each]) for each in _OUTCOMES)} |\n")
+    return failures
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", help="cases to run (default: all)")
     parser.add_argument("--route", choices=ROUTES, help="how to register the models (default: both)")
+    parser.add_argument(
+        "--seeds", type=int, nargs=2, metavar=("FIRST", "COUNT"), help="run only combinations"
+    )
     options = parser.parse_args()
     if unknown := set(options.names) - set(CASES):
         parser.error(f"unknown cases: {', '.join(sorted(unknown))}")
     warnings.filterwarnings("ignore", module="sklearn|xgboost|lightgbm|mlflow")
-    port, failures = int(free_address().rpartition(":")[2]), []
+    failures = []
     with (
         tempfile.TemporaryDirectory() as directory,
-        covey.start(Path(directory) / "node", port=port, python_runtime=True, timeout=60) as client,
+        covey.start(Path(directory) / "node", python_runtime=True, timeout=60) as client,
     ):
-        for route in [options.route] if options.route else ROUTES:
+        for route in () if options.seeds else [options.route] if options.route else ROUTES:
             results = {name: _attempt(client, route, name) for name in options.names or CASES}
             sys.stdout.write(_table(route, results))
             failures += [f"{route} {name}" for name, each in results.items() if isinstance(each, Exception)]
             if not options.names and len(_names(results, "native")) < NATIVE_MIN:
                 failures.append(f"{route} has fewer than {NATIVE_MIN} native models")
+        if options.seeds or not (options.names or options.route):
+            first, count = options.seeds or (0, COMBINATIONS)
+            failures += _combinations(client, range(first, first + count))
     if failures:
         sys.exit(f"failed: {', '.join(failures)}")
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import importlib
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, cast
 from unittest import mock
 
@@ -21,28 +23,43 @@ def log_model(client: covey.Client, name: str, case: Case, model: Any) -> None:
 
 
 def log_with_mlflow(client: covey.Client, name: str, case: Case, model: Any) -> None:
+    with tracking(client) as mlflow:
+        flavor, options = _flavor(case, model)
+        metadata = {"covey.method": "predict"} if case.method == "predict" else None
+        log_flavor(
+            flavor,
+            name,
+            registered_model_name=name,
+            input_example=case.example(),
+            metadata=metadata,
+            **options,
+        )
+        if message := mlflow.MlflowClient().get_model_version(name, "1").status_message:
+            raise RuntimeError(message)
+
+
+@contextmanager
+def tracking(client: covey.Client) -> Iterator[Any]:
+    """Yields the `mlflow` module, pointed at the client's node."""
     assert client.node
-    uri = f"http://{client.node.endpoint.removeprefix('http://')}"
     settings = {"MLFLOW_DISABLE_TELEMETRY": "true", "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true"}
     with mock.patch.dict(os.environ, settings):
         import mlflow
 
-        mlflow.set_tracking_uri(uri)
+        mlflow.set_tracking_uri(f"http://{client.node.endpoint.removeprefix('http://')}")
         try:
-            flavor, options = _flavor(case, model)
-            with mlflow.start_run(experiment_id=mlflow.create_experiment(name)):
-                importlib.import_module(f"mlflow.{flavor}").log_model(
-                    name="model",
-                    registered_model_name=name,
-                    input_example=case.example(),
-                    pip_requirements=[],
-                    metadata={"covey.method": "predict"} if case.method == "predict" else None,
-                    **options,
-                )
-            if message := mlflow.MlflowClient().get_model_version(name, "1").status_message:
-                raise RuntimeError(message)
+            yield mlflow
         finally:
             mlflow.set_tracking_uri(cast("str", None))  # An empty string would override the environment.
+
+
+def log_flavor(flavor: str, experiment: str, **options: Any) -> str:
+    """Logs a model in a run of a new experiment, and returns its URI."""
+    import mlflow
+
+    with mlflow.start_run(experiment_id=mlflow.create_experiment(experiment)):
+        log = importlib.import_module(f"mlflow.{flavor}").log_model
+        return str(log(name="model", **{"pip_requirements": [], **options}).model_uri)
 
 
 def _flavor(case: Case, model: Any) -> tuple[str, dict[str, Any]]:

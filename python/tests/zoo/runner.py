@@ -6,9 +6,8 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-import pandas as pd
-
 import covey
+from covey.serving import Predictions
 
 from .cases import CASES
 from .comparison import compare, expect
@@ -33,18 +32,19 @@ def serve(client: covey.Client, route: str, name: str) -> Served:
     version = client.get("model", registered)
     client.apply(covey.Deployment(name=registered, model=registered, version=1))
     try:
-        difference = compare(expected, _predict(client, registered, rows))
+        difference = compare(expected, predict(client, registered, rows).to_pandas())
     finally:
         client.delete("deployment", registered)
     assert version["status"] == "verified", f"the version is {version['status']}"
     return Served("python" if version["algorithm"] == "python" else "native", difference)
 
 
-def _predict(client: covey.Client, deployment: str, rows: Any) -> pd.DataFrame:
+def predict(client: covey.Client, deployment: str, rows: Any) -> Predictions:
+    """Waits until the deployment has loaded."""
     deadline = time.monotonic() + _LOAD_SECONDS
     while True:
         try:
-            return client.predict(deployment, rows.to_frame() if rows.ndim == 1 else rows).to_pandas()
+            return client.predict(deployment, rows.to_frame() if rows.ndim == 1 else rows)
         except covey.UnavailableError:  # noqa: PERF203 (the client backs off)
             if time.monotonic() > deadline:
                 raise

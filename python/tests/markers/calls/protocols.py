@@ -93,6 +93,10 @@ def _instances(key: str, method: str) -> Callable[[Target], Fields]:
     return lambda t: {"call": f"{t[key]}:{method}", "instances": [_row(t, key)]}
 
 
+def _records(key: str) -> Callable[[Target], Fields]:
+    return lambda t: {"model": t[key], "dataframe_records": [_row(t, key)]}
+
+
 def _graded(field: str) -> Callable[[Target], Fields]:
     return lambda t: {field: t["graded"]}
 
@@ -182,6 +186,9 @@ READS = [
     Request("GET v1/models/{call}", _graded("call")),
     Request("POST v1/models/{call}", _instances("live", "predict"), shows=[PII]),
     Request("POST v1/models/{call}", _instances("live", "explain")),
+    Request("GET deployments/{model}/ping", _graded("model")),
+    Request("POST deployments/{model}/invocations", _records("live"), shows=[PII]),
+    Request("POST deployments/{model}/invocations", _records("graded"), shows=[LABEL], predicts=True),
     Request("GET v1/{*path}", {"path": "unknown"}, fails="there is no such path"),
     Request("GET v2/{*path}", {"path": "unknown"}, fails="there is no such path"),
 ]

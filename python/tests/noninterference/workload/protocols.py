@@ -67,6 +67,7 @@ def use_inference(a: Actor) -> None:
     a.call("POST v2/models/{model}/infer", APPLICATIONS, model=name, inputs=tensors)
     for method in ("predict", "explain"):
         a.call("POST v1/models/{call}", APPLICATIONS, call=f"{name}:{method}", instances=requests())
+    a.call("POST deployments/{model}/invocations", APPLICATIONS, model=name, dataframe_records=requests())
     for method in ("ModelReady", "ModelMetadata", "ModelConfig", "ModelStatistics"):
         a.call(f"{INFERENCE}/{method}", VIEWERS, name=name)
     for method in ("ServerLive", "ServerReady", "ServerMetadata", "TraceSetting", "LogSettings"):

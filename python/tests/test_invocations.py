@@ -1,0 +1,207 @@
+"""A deployment's `/invocations` responds as `mlflow models serve` does for the same model."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+from manual import free_address
+from sklearn.compose import make_column_transformer
+from sklearn.datasets import load_wine
+from sklearn.linear_model import LinearRegression, LogisticRegression
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import OneHotEncoder, StandardScaler
+from test_changes import wait_until
+from zoo.routes import log_flavor, tracking
+from zoo.runner import predict
+
+import covey
+
+_POLL_SECONDS = 0.1
+WINE = load_wine(as_frame=True)
+ROWS = WINE.data[["alcohol", "hue"]].assign(
+    magnesium=WINE.data.magnesium.astype("int64"),
+    color=np.where(WINE.data.color_intensity > 5, "dark", "pale"),
+)
+TRAINING, HELD_OUT = ROWS[::2], ROWS[1::30]
+IMAGES = np.arange(48, dtype="float32").reshape(8, 2, 3) / 4
+
+
+@dataclass(frozen=True)
+class Case:
+    # Returns the flavor and the arguments of its `log_model`.
+    model: Callable[[Any], tuple[str, dict[str, Any]]]
+    # JSON objects, or CSV text.
+    requests: list[Any]
+
+
+def table_requests(rows: pd.DataFrame, **more: object) -> list[Any]:
+    records = rows.to_dict("records")
+    bodies: list[dict[str, Any]] = [
+        {"dataframe_split": rows.to_dict("split")},
+        {"dataframe_split": rows[rows.columns[::-1]].assign(extra=1).to_dict("split", index=False)},
+        {"dataframe_records": records},
+        {"instances": records},
+        {"inputs": rows.to_dict("list")},
+        {"dataframe_records": [dict(list(records[0].items())[1:])]},
+        {"rows": records},
+    ]
+    return [*({**body, **more} for body in bodies), rows.to_csv(index=False)]
+
+
+def classifier(labels: Any, **options: Any) -> tuple[str, dict[str, Any]]:
+    columns = make_column_transformer((OneHotEncoder(), ["color"]), remainder=StandardScaler())
+    model = make_pipeline(columns, LogisticRegression()).fit(TRAINING, labels[::2])
+    return "sklearn", {
+        "sk_model": model,
+        "serialization_format": "cloudpickle",
+        "input_example": TRAINING,
+        **options,
+    }
+
+
+def regressor(_mlflow: Any) -> tuple[str, dict[str, Any]]:
+    rows = TRAINING[["alcohol", "hue"]].to_numpy()
+    return "sklearn", {"sk_model": LinearRegression().fit(rows, TRAINING.magnesium), "input_example": rows}
+
+
+def with_parameters(mlflow: Any) -> tuple[str, dict[str, Any]]:
+    def decide(self: object, context: Any, model_input: Any, params: Any = None) -> Any:  # noqa: ARG001 (MLflow API)
+        is_strong = model_input["alcohol"] > params["threshold"]
+        columns = {
+            "verdict": np.where(is_strong, *params["words"]),
+            "item": model_input["magnesium"] + 2**62,
+            "share": (model_input["hue"] / 2).where(is_strong),
+            "is_strong": is_strong,
+        }
+        return pd.DataFrame(columns)
+
+    decide.__annotations__ = {}
+    model = type("Decider", (mlflow.pyfunc.PythonModel,), {"predict": decide})()
+    example = (TRAINING, {"threshold": 13.0, "words": ["strong", "01067"]})
+    return "pyfunc", {"python_model": model, "input_example": example}
+
+
+def with_tensors(_mlflow: Any) -> tuple[str, dict[str, Any]]:
+    def pool(model_input: Any) -> Any:
+        return {"grid": model_input.transpose(0, 2, 1), "peak": model_input.reshape(-1, 6).argmax(axis=1)}
+
+    pool.__annotations__ = {}
+    return "pyfunc", {"python_model": pool, "input_example": IMAGES[:3]}
+
+
+CASES = {
+    "labels": Case(lambda _: classifier(WINE.target_names[WINE.target]), table_requests(HELD_OUT)),
+    "binary": Case(lambda _: classifier((WINE.target == 1).astype(int)), table_requests(HELD_OUT)),
+    "probabilities": Case(
+        lambda _: classifier(WINE.target == 1, pyfunc_predict_fn="predict_proba"), table_requests(HELD_OUT)
+    ),
+    "matrix": Case(
+        regressor, [{"inputs": [[13.1, 1.0], [12.0, 0.5]]}, {"instances": [[13.1, 1]]}, {"inputs": [[1.0]]}]
+    ),
+    "parameters": Case(
+        with_parameters,
+        [
+            *table_requests(HELD_OUT, params={"threshold": 12.5}),
+            {"inputs": HELD_OUT.to_dict("list"), "params": {"words": ["yes", "no"], "unknown": 1}},
+            {"inputs": HELD_OUT.to_dict("list"), "params": {"threshold": "high"}},
+        ],
+    ),
+    "tensors": Case(
+        with_tensors,
+        [{"inputs": IMAGES.tolist()}, {"instances": IMAGES[5:6].tolist()}, {"inputs": [[[1.0]]]}],
+    ),
+}
+
+
+def post(url: str, body: Any) -> tuple[int, Any, str | None]:
+    """Returns the status, the response with NaN as a string, and the ignored fields."""
+    kind, text = ("text/csv", body) if isinstance(body, str) else ("application/json", json.dumps(body))
+    request = urllib.request.Request(url, text.encode(), {"Content-Type": kind})  # noqa: S310 (loopback)
+    try:
+        with urllib.request.urlopen(request) as reply:  # noqa: S310 (loopback)
+            return reply.status, json.load(reply, parse_constant=str), reply.headers["covey-ignored"]
+    except urllib.error.HTTPError as error:
+        return error.code, set(json.load(error)) >= {"error_code", "message"}, None
+
+
+def is_ready(url: str) -> bool:
+    try:
+        with urllib.request.urlopen(f"{url}/ping"):  # noqa: S310 (loopback)
+            return True
+    except OSError:
+        time.sleep(_POLL_SECONDS)
+        return False
+
+
+def with_types(value: Any) -> Any:
+    """A JSON value that equals only one with the same types. Floats have a tolerance."""
+    if isinstance(value, dict):
+        return [(name, with_types(each)) for name, each in value.items()]
+    if isinstance(value, list):
+        return [with_types(each) for each in value]
+    return type(value), pytest.approx(value, rel=1e-6) if isinstance(value, float) else value
+
+
+def deploy(client: covey.Client, case: str, name: str) -> tuple[str, str]:
+    """Returns the model's URI, and the URL of its deployment."""
+    assert client.node
+    with tracking(client) as mlflow:
+        flavor, options = CASES[case].model(mlflow)
+        uri = log_flavor(flavor, name, **options)
+        assert not mlflow.register_model(uri, name).status_message
+    client.apply(covey.Deployment(name=name, model=name, version=1))
+    return uri, f"http://{client.node.endpoint}/deployments/{name}"
+
+
+@contextmanager
+def mlflow_server(client: covey.Client, uri: str) -> Iterator[str]:
+    """Yields the URL of `mlflow models serve`, which starts a process of its own."""
+    assert client.node
+    host, _, port = free_address().partition(":")
+    command = ["mlflow", "models", "serve", "-m", uri, "--env-manager", "local", "-h", host, "-p", port]
+    settings = {"MLFLOW_TRACKING_URI": f"http://{client.node.endpoint}", "MLFLOW_DISABLE_TELEMETRY": "true"}
+    settings["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    with subprocess.Popen(command, env=os.environ | settings, start_new_session=True) as server:
+        try:
+            yield f"http://{host}:{port}"
+        finally:
+            os.killpg(server.pid, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_both_servers_give_the_same_responses(client: covey.Client, case: str) -> None:
+    uri, url = deploy(client, case, f"invoked-{case}")
+    with mlflow_server(client, uri) as reference:
+        wait_until(lambda: is_ready(url))
+        wait_until(lambda: is_ready(reference))
+        expected = [post(f"{reference}/invocations", body)[:2] for body in CASES[case].requests]
+    assert {status for status, _ in expected} == {200, 400}
+    for body, response in zip(CASES[case].requests, expected, strict=True):
+        assert with_types(list(post(f"{url}/invocations", body)[:2])) == with_types(list(response)), body
+    client.delete("deployment", f"invoked-{case}")
+
+
+def test_parameters_apply_on_every_route_and_unused_fields_are_reported(client: covey.Client) -> None:
+    _, url = deploy(client, "parameters", "tuned")
+    row = pd.DataFrame([{"alcohol": 12.8, "hue": 1.0, "magnesium": 90, "color": "pale"}])
+    assert predict(client, "tuned", row)["verdict"].to_pylist() == ["01067"]
+    with pytest.warns(UserWarning, match="does not declare `top`"):
+        served = client.predict("tuned", row, params={"threshold": 12.5, "top": 3})
+    assert served["verdict"].to_pylist() == ["strong"]
+    body = {"dataframe_records": row.assign(extra=1).to_dict("records"), "params": {"top": 3}, "trace": True}
+    assert post(f"{url}/invocations", body)[2] == "trace, extra, params.top"

@@ -1,0 +1,237 @@
+"""Typed inputs and outputs, and the meaning of a model's score."""
+
+from __future__ import annotations
+
+import json
+import urllib.error
+import urllib.request
+import warnings
+from datetime import date
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+from sklearn.linear_model import LogisticRegression
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import OneHotEncoder
+from test_changes import cli, wait_until
+
+import covey
+
+ROWS = pd.DataFrame({"amount": [1.0, 2.0, 30.0, 40.0]})
+CLASSIFIER = LogisticRegression().fit(ROWS, ["clean", "clean", "fraud", "fraud"])
+FIRST_ITEM = 2**62 + 1
+
+
+def deploy(client: covey.Client, name: str, model: Any, example: Any = ROWS, **options: Any) -> None:
+    client.log_model(model, name=name, alias="live", example=example, **options)
+    client.apply(covey.Deployment(name=name, model=name, alias="live", log_predictions=True))
+
+
+def post(client: covey.Client, path: str, body: object) -> Any:
+    assert client.node
+    data, headers = json.dumps(body).encode(), {"Content-Type": "application/json"}
+    with urllib.request.urlopen(
+        urllib.request.Request(f"http://{client.node.endpoint}{path}", data, headers)
+    ) as reply:
+        return json.load(reply)
+
+
+@pytest.fixture(scope="module")
+def offers(client: covey.Client) -> str:
+    """A deployment whose model returns a table."""
+
+    def offer(rows: Any) -> Any:
+        whole = rows["amount"].fillna(0).astype("int64")
+        codes = [{1: "01067", 2: "", 30: None}.get(each, "NA") for each in whole]
+        return pd.DataFrame({"postcode": codes, "item": whole + (2**62 + 1), "risk": whole / 100})
+
+    deploy(client, "offers", offer)
+    return "offers"
+
+
+OFFERS = {
+    "postcode": ["01067", "", None, "NA"],
+    "item": [FIRST_ITEM + each for each in (1, 2, 30, 40)],
+    "risk": [0.01, 0.02, 0.3, 0.4],
+}
+
+
+def test_a_table_keeps_its_types_online_in_batches_and_in_the_log(client: covey.Client, offers: str) -> None:
+    served = client.predict(offers, ROWS, ids=list("abcd")).arrow
+    assert served.to_pydict() == {"prediction": OFFERS["risk"], **OFFERS}
+    assert client.predict_all(offers, ROWS).arrow.select(list(OFFERS)).to_pydict() == OFFERS
+    logged = client.prediction_log(offers, flush=True).arrow.sort_by("amount")
+    assert {name: logged[f"prediction_{name}"].to_pylist()[:4] for name in OFFERS} == OFFERS
+
+
+def test_a_table_keeps_its_types_in_the_cli_and_over_kserve(client: covey.Client, offers: str) -> None:
+    (row,) = cli(client, "predict", offers, "--raw", "--row", "amount=1")
+    assert (row["postcode"], row["item"]) == ("01067", FIRST_ITEM + 1)
+    tensor = {"name": "amount", "datatype": "FP64", "shape": [1], "data": [1.0]}
+    reply = post(client, f"/v2/models/{offers}/infer", {"inputs": [tensor], "parameters": {"top": 3}})
+    outputs = {each["name"]: (each["datatype"], each["data"]) for each in reply["outputs"]}
+    assert (outputs["postcode"], outputs["item"]) == (("BYTES", ["01067"]), ("INT64", [FIRST_ITEM + 1]))
+    assert reply["parameters"]["ignored_parameters"] == "top"
+
+
+def test_a_deployments_outputs_read_typed_columns(client: covey.Client, offers: str) -> None:
+    outputs = [covey.Output("local", "prediction_postcode = '01067'")]
+    client.apply(covey.Deployment(name="local-offers", model=offers, alias="live", outputs=outputs))
+    assert client.predict("local-offers", ROWS)["local"].to_pylist() == [True, False, None, False]
+
+
+def test_a_model_without_a_score_is_logged_and_monitored(client: covey.Client) -> None:
+    deploy(client, "sizes", lambda rows: np.where(rows["amount"] > 10, "large", "007"))
+    client.apply(covey.Monitor(name="sizes", deployment="sizes", window="1d"))
+    expected = ["007", "007", "large", "large"]
+    assert client.predict("sizes", ROWS, ids=list("abcd"))["prediction"].to_pylist() == expected
+    assert client.predict_all("sizes", ROWS)["prediction"].to_pylist() == expected
+    assert "amount" in client.drift("sizes", flush=True)["feature"].to_pylist()
+    logged = client.prediction_log("sizes")
+    assert (sorted(logged["prediction_value"].to_pylist()), logged["prediction"].null_count) == (expected, 4)
+    assert client.label("sizes", ["a"], [1.0]).joined == 1
+
+
+def test_tensors_keep_their_names_and_shapes(client: covey.Client) -> None:
+    def pool(tensors: Any) -> Any:
+        assert (tensors["image"].dtype, tensors["scale"].dtype) == ("float32", "int16")
+        return {"grid": tensors["image"].transpose(0, 2, 1) * tensors["scale"][:, None, None]}
+
+    def tensors(rows: int) -> dict[str, Any]:
+        image = np.arange(rows * 6, dtype="float32").reshape(rows, 2, 3)
+        return {"image": image, "scale": np.arange(rows, dtype="int16")}
+
+    deploy(client, "pooled", pool, tensors(3), typed_outputs=True)
+    expected = pool(tensors(5))["grid"].tolist()
+    assert client.predict("pooled", tensors(5))["grid"].to_pylist() == expected
+    assert client.predict_all("pooled", tensors(5))["grid"].to_pylist() == expected
+    lists = {name: values.tolist() for name, values in tensors(5).items()}
+    assert client.predict("pooled", lists)["grid"].to_pylist() == expected
+    for score in (client.predict, client.predict_all):
+        with pytest.raises(covey.InvalidError, match=r"image.*3, ?2\]"):
+            score("pooled", {**tensors(1), "image": np.zeros((1, 3, 2))})
+    image = {"name": "image", "datatype": "FP32", "shape": [1, 2, 3], "data": [0, 1, 2, 3, 4, 5]}
+    scale = {"name": "scale", "datatype": "INT16", "shape": [1], "data": [2]}
+    reply = post(client, "/v2/models/pooled/infer", {"inputs": [image, scale]})
+    (grid,) = (each for each in reply["outputs"] if each["name"] == "grid")
+    assert (grid["shape"], grid["data"]) == ([1, 3, 2], [0, 6, 2, 8, 4, 10])
+    with pytest.raises(urllib.error.HTTPError, match="400"):
+        post(client, "/v2/models/pooled/infer", {"inputs": [image | {"shape": [1, 3, 2]}, scale]})
+
+
+def test_inputs_arrive_with_the_examples_dtypes(client: covey.Client) -> None:
+    def frame(number: int, kind: str) -> pd.DataFrame:
+        columns = {
+            "small": np.array([number], "int8"),
+            "large": [2**60 + number],
+            "day": [date(1969, 12, number)],
+            "at": pd.to_datetime([f"2024-03-31 0{number}:00Z"]).tz_convert("Europe/Berlin").as_unit("s"),
+            "kind": pd.Categorical([kind]),
+        }
+        return pd.DataFrame(columns)
+
+    def describe(rows: Any) -> Any:
+        dtypes = " ".join(map(str, rows.dtypes))
+        return [f"{dtypes}: {' '.join(map(str, row))}" for row in rows.itertuples(index=False)]
+
+    deploy(client, "described", describe, frame(1, "web"))
+    assert client.predict("described", frame(3, "shop"))["prediction"].to_pylist() == [
+        "int8 int64 object datetime64[s, Europe/Berlin] category: "
+        "3 1152921504606846979 1969-12-03 2024-03-31 05:00:00+02:00 shop"
+    ]
+
+
+def test_a_model_that_reads_codes_rejects_a_category_that_it_cannot_number(client: covey.Client) -> None:
+    deploy(
+        client,
+        "coded",
+        lambda rows: rows["kind"].cat.codes,
+        pd.DataFrame({"kind": pd.Categorical(["b", "a"])}),
+    )
+    assert client.predict("coded", {"kind": ["b", "a", None]})["prediction"].to_pylist() == [1, 0, -1]
+    with pytest.raises(covey.InvalidError, match="`kind` has a category that the example lacks"):
+        client.predict("coded", {"kind": "c"})
+
+
+@pytest.mark.parametrize("runtime", ["auto", "python"])
+@pytest.mark.parametrize("missing", [None, np.nan])
+def test_missing_strings_have_the_style_of_the_fitted_encoder(
+    client: covey.Client, missing: Any, runtime: Any
+) -> None:
+    rows = pd.DataFrame({"device": pd.Series(["web", "app", missing] * 20, dtype=object)})
+    model = make_pipeline(OneHotEncoder(handle_unknown="ignore"), LogisticRegression()).fit(
+        rows, [0, 0, 1] * 20
+    )
+    name = f"devices-{missing}-{runtime}".lower()
+    deploy(client, name, model, rows[:2], runtime=runtime)
+    served = client.predict(name, {"device": ["web", None]})["prediction"].to_pylist()
+    assert served == pytest.approx(model.predict_proba(rows.iloc[[0, 2]])[:, 1])
+
+
+def test_an_unknown_style_of_missing_strings_is_reported(client: covey.Client) -> None:
+    def is_none(rows: Any) -> Any:
+        return [float(value is None) for value in rows["note"]]
+
+    example = pd.DataFrame({"note": pd.Series(["a"], dtype=object)})
+    with pytest.warns(UserWarning, match="`note`.* set `missing_strings`"):
+        client.log_model(is_none, name="unsettled", example=example)
+    deploy(client, "settled", is_none, example, missing_strings="none")
+    assert client.predict("settled", {"note": ["a", None]})["prediction"].to_pylist() == [0, 1]
+
+
+def test_a_wrapper_of_predict_proba_serves_the_positive_class(client: covey.Client) -> None:
+    model = CLASSIFIER
+    client.log_model(model, name="wrapped", alias="live", example=ROWS)
+    client.apply(covey.Deployment(name="wrapped", model="wrapped", alias="live"))
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        client.log_model(lambda rows: model.predict_proba(rows), name="wrapped", alias="live", example=ROWS)
+    wait_until(lambda: client.predict("wrapped", ROWS).version == 2)
+    served = client.predict("wrapped", ROWS)
+    assert served["prediction"].to_pylist() == pytest.approx(model.predict_proba(ROWS)[:, 1])
+    assert served["label"].to_pylist() == ["clean", "clean", "fraud", "fraud"]
+
+
+def test_an_ambiguous_score_warns_and_another_meaning_needs_force(client: covey.Client) -> None:
+    def bounds(rows: Any) -> Any:
+        return pd.DataFrame({"low": rows["amount"] - 0.5, "high": rows["amount"] + 0.5})
+
+    with pytest.warns(UserWarning, match="`low`, `high`.* choose the score with `score`"):
+        deploy(client, "bounds", bounds)
+    assert client.predict("bounds", {"amount": 2.0})["prediction"].to_pylist() == [1.5]
+    with pytest.raises(covey.StateError, match="instead of the first of several outputs"):
+        client.log_model(bounds, name="bounds", alias="live", example=ROWS, score="high")
+    with pytest.warns(UserWarning, match="compared with version 1"):
+        assert client.log_model(bounds, name="bounds", example=ROWS, score="high").version == 2
+    with pytest.raises(covey.StateError, match="deployment `bounds` at version 1"):
+        client.set_alias("bounds", "live", 2)
+    client.set_alias("bounds", "live", 2, force=True)
+    assert client.predict("bounds", {"amount": 2.0})["prediction"].to_pylist() == [2.5]
+
+
+def test_numbers_keep_their_released_response_type_unless_asked(client: covey.Client) -> None:
+    def count(rows: Any) -> Any:
+        return rows["amount"].fillna(0).astype("int64")
+
+    deploy(client, "counted", count)
+    deploy(client, "counted-typed", count, typed_outputs=True)
+    types = [str(client.predict(name, ROWS)["prediction"].type) for name in ("counted", "counted-typed")]
+    assert types == ["double", "int64"]
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"score": "margin"}, "score: `margin` is not a numeric output"),
+        ({"score_meaning": "odds"}, "score_meaning: 'odds' is unknown"),
+        ({"score_meaning": "probability"}, "outside of 0 to 1"),
+        ({"missing_strings": "NA"}, "missing_strings: 'NA' is unknown"),
+        ({"workers": 0}, "workers: `0` is out of range"),
+        ({"timeout": "2h"}, "timeout: `2h` is out of range"),
+    ],
+)
+def test_invalid_options_are_rejected(client: covey.Client, options: dict[str, Any], reason: str) -> None:
+    with pytest.raises(covey.InvalidError, match=reason):
+        client.log_model(lambda rows: rows["amount"], name="misdeclared", example=ROWS, **options)

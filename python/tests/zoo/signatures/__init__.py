@@ -1,0 +1,1 @@
+"""Seeded combinations of a wrapper, input types, a null style, an example size, a route and an output."""
