@@ -237,24 +237,7 @@ impl Predict {
                 reply.ignored_parameters.join("`, `")
             ));
         }
-        let mut predictions: Vec<Json> = reply
-            .predictions
-            .iter()
-            .copied()
-            .map(covey_cli_core::output::number)
-            .collect();
-        if let Some(computed) = reply.output_values {
-            for (name, values) in cell::columns_of(computed.table.unwrap_or_default())? {
-                match name == PREDICTION {
-                    true => predictions = values.iter().map(covey_files::to_json).collect(),
-                    false => columns.push((name, values)),
-                }
-            }
-            if computed.version != NO_EXPRESSIONS {
-                let versions = vec![Value::String(computed.version); reply.predictions.len()];
-                columns.push((VERSION_COLUMN.to_owned(), versions));
-            }
-        }
+        let predictions = add_output_values(&reply.predictions, reply.output_values, &mut columns)?;
         columns.extend(cell::columns_of(reply.features.unwrap_or_default())?);
         let mut columns = results::cells_of(columns);
         if let Some(explanations) = &reply.explanations {
@@ -334,6 +317,30 @@ impl Predict {
         })?;
         Ok(values.iter().map(id_text).collect())
     }
+}
+
+/// Adds the typed columns and outputs. Returns the predictions: the scores, unless a typed column takes their place.
+fn add_output_values(
+    scores: &[f64],
+    computed: Option<v1::OutputValues>,
+    columns: &mut Vec<(String, Vec<Value>)>,
+) -> Result<Vec<Json>, CliError> {
+    let numbers = scores.iter().copied().map(covey_cli_core::output::number);
+    let mut predictions: Vec<Json> = numbers.collect();
+    let Some(computed) = computed else {
+        return Ok(predictions);
+    };
+    for (name, values) in cell::columns_of(computed.table.unwrap_or_default())? {
+        match name == PREDICTION {
+            true => predictions = values.iter().map(covey_files::to_json).collect(),
+            false => columns.push((name, values)),
+        }
+    }
+    if computed.version != NO_EXPRESSIONS {
+        let versions = vec![Value::String(computed.version); scores.len()];
+        columns.push((VERSION_COLUMN.to_owned(), versions));
+    }
+    Ok(predictions)
 }
 
 /// Parses `NAME=JSON`.

@@ -318,7 +318,8 @@ impl FollowerState {
     }
 
     /// Checks a version before it replaces the serving one. If a moved alias or a rollout names one that cannot serve the current
-    /// requests, or whose outputs have a `mismatch`, the deployment is rolled back, so that all nodes keep the same version. Stale state never decides a rollback.
+    /// requests, or whose outputs have a `mismatch`, the deployment is rolled back, so that all nodes keep the same version. Stale
+    /// state never decides a rollback.
     async fn may_take_over(
         &self,
         caller: &Caller,
@@ -377,15 +378,11 @@ impl FollowerState {
         if caller.has_fallen_back() {
             return Err(Failure::unavailable("the model registry"));
         }
-        tracing::warn!(
-            deployment = name,
-            version = next.number,
-            reason,
-            "version does not take over"
-        );
+        let version = next.number;
+        tracing::warn!(deployment = name, version, reason, "version does not take over");
         let change = RolloutChange::Revert {
             model: next.model.clone(),
-            from: next.number,
+            from: version,
             to: serving.id.number,
             reason,
         };

@@ -78,9 +78,12 @@ def record(model: Any, options: Options) -> Original:
         raise
     except Exception as error:
         reason = f"the {type(model).__name__} cannot predict: {type(error).__name__}: {error}"
-        raise InvalidError(
-            reason, "check that it is fitted, and pass rows that it accepts as `example`"
-        ) from error
+        next_step = "check that it is fitted, and pass rows that it accepts as `example`"
+        if options.is_from_mlflow:
+            next_step = (
+                "log it with an `input_example`, and a `signature`, without which MLflow loses its dtypes"
+            )
+        raise InvalidError(reason, next_step) from error
 
 
 def with_ties(original: Original) -> Original:
