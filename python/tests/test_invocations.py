@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 import os
 import signal
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from types import GenericAlias
 from typing import Any
 
 import numpy as np
@@ -104,7 +106,53 @@ def with_tensors(_mlflow: Any) -> tuple[str, dict[str, Any]]:
     return "pyfunc", {"python_model": pool, "input_example": IMAGES[:3]}
 
 
+def with_defaults(mlflow: Any) -> tuple[str, dict[str, Any]]:
+    fields: dict[str, Any] = {
+        "price": (float, ...),
+        "count": (int, 2),
+        "discount": (float | None, None),
+        "code": (str, "none"),
+    }
+    order = importlib.import_module("pydantic").create_model("Order", **fields)
+
+    def total(self: object, model_input: Any) -> Any:  # noqa: ARG001 (MLflow API)
+        return [f"{it.price * it.count * (1 - (it.discount or 0))} {it.code}" for it in model_input]
+
+    total.__annotations__ = {"model_input": GenericAlias(list, order), "return": list[str]}
+    model = type("Till", (mlflow.pyfunc.PythonModel,), {"predict": total})()
+    return "pyfunc", {"python_model": model, "input_example": [{"price": 1.5, "count": 1}, {"price": 2.0}]}
+
+
+def with_optional_column(mlflow: Any) -> tuple[str, dict[str, Any]]:
+    def weigh(model_input: Any) -> Any:
+        return (model_input["price"] * model_input.get("weight", 1)).to_numpy()
+
+    weigh.__annotations__, types = {}, mlflow.types
+    columns = [types.ColSpec("double", "price"), types.ColSpec("double", "weight", required=False)]
+    signature = mlflow.models.ModelSignature(types.Schema(columns))
+    return "pyfunc", {
+        "python_model": weigh,
+        "signature": signature,
+        "input_example": pd.DataFrame({"price": [1.5]}),
+    }
+
+
 CASES = {
+    "defaults": Case(
+        with_defaults,
+        [
+            {"inputs": [{"price": 10.0}]},
+            {"inputs": [{"price": 10.0, "discount": 0.5}, {"price": 3.0, "count": 5, "code": "007"}]},
+            {"inputs": [{"count": 5}]},
+        ],
+    ),
+    "optional": Case(
+        with_optional_column,
+        [
+            {"dataframe_records": [row]}
+            for row in ({"price": 10.0}, {"price": 10.0, "weight": 5.0}, {"weight": 5.0})
+        ],
+    ),
     "labels": Case(lambda _: classifier(WINE.target_names[WINE.target]), table_requests(HELD_OUT)),
     "binary": Case(lambda _: classifier((WINE.target == 1).astype(int)), table_requests(HELD_OUT)),
     "probabilities": Case(

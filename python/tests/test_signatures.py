@@ -209,6 +209,24 @@ def test_an_ambiguous_score_warns_and_another_meaning_needs_force(client: covey.
         client.set_alias("bounds", "live", 2)
     client.set_alias("bounds", "live", 2, force=True)
     assert client.predict("bounds", {"amount": 2.0})["prediction"].to_pylist() == [2.5]
+    client.rollback("bounds")
+    client.set_alias("bounds", "live", 1)
+    assert client.predict("bounds", {"amount": 2.0})["prediction"].to_pylist() == [1.5]
+
+
+def test_pandas_keeps_large_integers_beside_a_null(client: covey.Client) -> None:
+    def item(rows: Any) -> Any:
+        return pd.array([2**62 + 1 if amount > 1 else None for amount in rows["amount"]], dtype="Int64")
+
+    deploy(client, "items", item)
+    for result in (client.predict("items", [1.0, 2.0]), client.load_model("items", 1).predict([1.0, 2.0])):
+        assert result.to_pandas()["prediction"].tolist() == [pd.NA, FIRST_ITEM]
+
+
+def test_an_error_names_the_column_that_was_passed_as_floats(client: covey.Client) -> None:
+    deploy(client, "negated", lambda rows: ~rows["flag"], pd.DataFrame({"flag": [True, False]}))
+    with pytest.raises(covey.InvalidError, match="`flag` was passed as floats"):
+        client.predict("negated", {"flag": [True, None]})
 
 
 def test_numbers_keep_their_released_response_type_unless_asked(client: covey.Client) -> None:

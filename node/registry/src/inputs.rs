@@ -21,12 +21,14 @@ enum Source<'a> {
     Column(&'a [Value]),
     /// The component at this index of a column of vectors.
     Component(&'a [Value], usize),
+    /// An optional input that this many rows omit.
+    Omitted(usize),
 }
 
 /// The inputs of a model in the order of its signature. The error for a missing column or a wrong type names the column and what
 /// is expected.
 pub fn frame(spec: &VersionSpec, rows: &TableRows) -> Result<Frame, Failure> {
-    build_frame(spec, |index, field| source((index, field), rows))
+    build_frame(spec, |index, field| source(spec, (index, field), rows))
 }
 
 /// Builds the input frame from columns that are in signature order, ignoring their names.
@@ -51,6 +53,13 @@ fn build_frame<'a>(
                 name,
                 convert_all(values, |row, value| to_category(input, row, value))?,
             ),
+            (Source::Omitted(rows), FeatureKind::Numeric) => Column::float(name, vec![f64::NAN; rows]),
+            (Source::Omitted(rows), FeatureKind::Categorical) => Column::text(
+                name,
+                convert_all(&vec![Value::Null; rows], |row, value| {
+                    to_category(input, row, value)
+                })?,
+            ),
             (Source::Component(values, position), _) => {
                 let vector = field.feature();
                 let components = match vectors.entry(vector) {
@@ -67,10 +76,17 @@ fn build_frame<'a>(
 }
 
 /// Finds an input, which is usually at the same index among the columns.
-fn source<'a>((index, field): (usize, &SignatureField), rows: &'a TableRows) -> Result<Source<'a>, Failure> {
+fn source<'a>(
+    spec: &VersionSpec,
+    (index, field): (usize, &SignatureField),
+    rows: &'a TableRows,
+) -> Result<Source<'a>, Failure> {
     let SignatureField { name, kind } = field;
     if let Some(values) = rows.column_with_hint(name, index) {
         return Ok(Source::Column(values));
+    }
+    if spec.typed.iter().any(|it| it.optional_inputs.contains(name)) {
+        return Ok(Source::Omitted(rows.len()));
     }
     let component = component::split(name).filter(|_| *kind == FeatureKind::Numeric);
     let found =
@@ -94,7 +110,8 @@ pub fn row_errors(spec: &VersionSpec, rows: &TableRows) -> Result<Vec<Option<Fai
     let mut vectors: Vec<&str> = Vec::new();
     for (index, field) in spec.signature.iter().enumerate() {
         let (input, vector) = ((field.name.as_str(), spec.input_type(field)), field.feature());
-        let (values, components) = match source((index, field), rows)? {
+        let (values, components) = match source(spec, (index, field), rows)? {
+            Source::Omitted(_) => continue,
             Source::Column(values) => (values, None),
             Source::Component(..) if vectors.contains(&vector) => continue,
             Source::Component(values, _) => {

@@ -11,6 +11,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
+use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{Artifact, VersionSpec, component};
 use serde::Deserialize;
 
@@ -93,6 +94,20 @@ struct Converted {
     typed_signature: Option<PathBuf>,
 }
 
+/// Replaces the model's own input names with the given ones.
+fn rename_inputs(typed: &mut TypedSignature, own: &[String], given: Vec<String>) {
+    let (types, optional) = (
+        std::mem::take(&mut typed.inputs),
+        std::mem::take(&mut typed.optional_inputs),
+    );
+    for (own, given) in own.iter().zip(given) {
+        typed.inputs.extend(types.get(own).map(|it| (given.clone(), *it)));
+        typed
+            .optional_inputs
+            .extend(optional.contains(own).then_some(given));
+    }
+}
+
 /// Converts the MLflow model in `import.files` as `log_model` would, in a worker. The verified version includes those files.
 ///
 /// This runs the model's code, so the caller must be authorized for that.
@@ -103,13 +118,13 @@ pub async fn prepare_mlflow(
 ) -> Result<VersionSpec, Failure> {
     let mut logged = std::mem::take(&mut import.files);
     let is_typed = context.control.current().version() >= ClusterVersion::V4;
-    let invocation = worker(
-        context,
-        &[
-            if is_typed { "convert" } else { "convert-untyped" },
-            CONVERTED_DIR,
-        ],
-    )?;
+    let is_bound = import.service.is_some() || import.reference.is_some() || !import.inputs.is_empty();
+    let command = match (is_typed, is_bound) {
+        (false, _) => "convert-untyped",
+        (true, false) => "convert",
+        (true, true) => "convert-bound",
+    };
+    let invocation = worker(context, &[command, CONVERTED_DIR])?;
     let workdir = workdir(context, &import.model, &logged.iter().collect::<Vec<_>>()).await?;
     let what = format!("converting model `{}`", import.model);
     let ended = tokio::time::timeout_at(caller.deadline, run_to_end(&what, &invocation, &workdir)).await;
@@ -127,9 +142,7 @@ pub async fn prepare_mlflow(
     }
     if let Some(file) = &converted.typed_signature {
         let mut typed = decode_typed_signature(&read(&directory, file).await?)?;
-        let names = converted.inputs.iter().zip(component::expand(&import.inputs));
-        let renamed = names.filter_map(|(own, given)| Some((given, *typed.inputs.get(own)?)));
-        typed.inputs = renamed.collect();
+        rename_inputs(&mut typed, &converted.inputs, component::expand(&import.inputs));
         import.typed = Some(typed);
     }
     import.expected = Some(ExpectedOutputs {

@@ -54,6 +54,7 @@ impl TryFrom<v1::TypedSignature> for TypedSignature {
             is_nondeterministic: wire.nondeterministic,
             mlflow_response: wire.mlflow_response,
             warnings: wire.warnings,
+            optional_inputs: wire.optional_inputs,
         })
     }
 }
@@ -85,6 +86,7 @@ impl From<TypedSignature> for v1::TypedSignature {
             nondeterministic: typed.is_nondeterministic,
             mlflow_response: typed.mlflow_response,
             warnings: typed.warnings,
+            optional_inputs: typed.optional_inputs,
         }
     }
 }

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from .display import cell_text, printable, table_html
 
@@ -29,8 +30,21 @@ class Frame:
         return list(self.arrow.column_names)
 
     def to_pandas(self) -> pandas.DataFrame:
-        """Converts the table to a pandas DataFrame."""
+        """Converts the table to a pandas DataFrame.
+
+        A column of integers with a null becomes `float64`, or `Int64` if floats would round a value.
+        """
         frame: pandas.DataFrame = self.arrow.to_pandas()
+        for position, column in enumerate(self.arrow.columns):
+            if (
+                column.type == pa.int64()
+                and column.null_count
+                and _is_wide(column)
+                and frame.shape[1] == self.arrow.num_columns
+            ):
+                import pandas
+
+                frame.isetitem(position, pandas.array(column.to_pylist(), dtype="Int64"))
         return frame
 
     def to_polars(self) -> polars.DataFrame:
@@ -84,6 +98,10 @@ class Frame:
             "  ".join(cell.rjust(width) for cell, width in zip(row, widths, strict=True)) for row in preview
         ]
         return [*lines, "..."] if len(self) > _PREVIEW_ROWS else lines
+
+
+def _is_wide(integers: pa.ChunkedArray) -> bool:
+    return any(abs(limit or 0) > 1 << 53 for limit in pc.min_max(integers).as_py().values())
 
 
 def concat(parts: list[pa.Table]) -> pa.Table:

@@ -70,6 +70,8 @@ class LocalModel:
             model=self.model, version=self.version, outputs=self.outputs, classes=bool(self.classes)
         )
         if table.num_rows:
+            for name in sorted(scorer.optional - set(table.column_names)):
+                table = table.append_column(name, pa.nulls(table.num_rows))
             require_columns(table, self.inputs)
             table = scorer.adapt(cast_table(table.select(self.inputs)))
         typed = []
@@ -210,6 +212,7 @@ class _NativeScorer:
         self.original = None
         self.columns: tuple[Column, ...] = ()
         self.tensors: tuple[Tensor, ...] = ()
+        self.optional: set[str] = set()
 
     def adapt(self, table: pa.Table) -> pa.Table:
         """A native model reads only numbers and strings."""
@@ -260,6 +263,7 @@ class _PythonScorer:
         self.has_classes = signature.answer == "classes"
         self.original = self._predictor.model
         self.columns, self.tensors = signature.columns, signature.tensors
+        self.optional = {each.name for each in signature.inputs if each.is_optional}
 
     def adapt(self, table: pa.Table) -> pa.Table:
         """Converts dates to days, and 64-bit integers to their digits, as a node does."""

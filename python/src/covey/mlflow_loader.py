@@ -18,7 +18,8 @@ class PyfuncModel:
         """Returns an array, or for several outputs a DataFrame with the columns of `Client.predict`."""
         frame = self._model.predict(data).to_pandas()
         if list(frame.columns) == ["prediction"]:
-            return frame["prediction"].to_numpy()
+            # NumPy has no integers with nulls, and floats would round them.
+            return frame["prediction"].to_numpy(object if frame["prediction"].dtype == "Int64" else None)
         return frame.set_axis(data.index) if isinstance(data, type(frame)) else frame
 
     def get_raw_model(self) -> local.LocalModel:

@@ -146,6 +146,7 @@ def log_model(
         is_typed,
     )
     if mlflow_models.is_pyfunc(model):
+        options = replace(options, is_bound=bool(service or names))
         options, settings = (
             mlflow_models.with_defaults(model, options),
             mlflow_models.settings(model.metadata),

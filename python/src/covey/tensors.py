@@ -40,6 +40,13 @@ def to_flat_table(rows: Rows | None, inputs: Sequence[str]) -> tuple[pa.Table, S
         return values[:, None] if is_column else values
 
     flat: Any = flatten("", rows)
+    if (
+        len(inputs) == 1
+        and isinstance(rows, list)
+        and rows
+        and all(isinstance(it, (str, int, float)) or it is None for it in rows)
+    ):
+        flat = {inputs[0]: rows}
     if isinstance(rows, Mapping):
         flat = {name: flatten(name, values) if is_input(name) else values for name, values in rows.items()}
     table = to_original_table(flat, inputs)

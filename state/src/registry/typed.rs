@@ -36,6 +36,9 @@ pub struct TypedSignature {
     /// What was ambiguous at registration.
     #[n(7)]
     pub warnings: Vec<String>,
+    /// The inputs that a request may omit, which is the same as null.
+    #[n(8)]
+    pub optional_inputs: Vec<String>,
 }
 
 /// The shape of one row of a tensor.

@@ -43,7 +43,7 @@ const REGISTRATION_TIME: Duration = Duration::from_secs(15);
 /// The maximum length of a conversion error in a status message, in characters.
 const REASON_CHARS_MAX: usize = 1_000;
 /// The alternative to the Python runtime.
-const ADVICE: &str = "Without the Python runtime, use Covey's `log_model`, or log the model with mlflow.xgboost, mlflow.lightgbm (its \
+const ADVICE: &str = "Alternatively, use Covey's `log_model`, or log the model with mlflow.xgboost, mlflow.lightgbm (its \
      `booster_`), mlflow.catboost or mlflow.onnx";
 
 /// A version to register.

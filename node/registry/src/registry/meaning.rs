@@ -4,6 +4,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
+use covey_state::deployment::{DeploymentRecord, Target};
 use covey_state::registry::{ModelVersion, VersionSpec};
 
 use super::{AliasChange, alias, load, model, version};
@@ -32,24 +33,27 @@ pub(crate) async fn check_takeover(
     (model, name): (&str, &str),
     next: &VersionSpec,
 ) -> Result<(), Failure> {
-    let followers = followers(context, model, name);
-    if followers.is_empty() || next.typed.is_none() {
+    if next.typed.is_none() {
         return Ok(());
     }
-    let Some(number) = alias(context, caller, model, name).await? else {
-        return Ok(());
-    };
-    let current = version(context, caller, model, number).await?;
-    let Some(change) = change(context, &current, next).await? else {
-        return Ok(());
-    };
-    Err(Failure::Rejected(Rejection::WrongState {
-        kind: "alias".to_owned(),
-        name: format!("{model}@{name}"),
-        state: format!("served by deployment {} at version {number}, and in the new version {change}", followers.join(", ")),
-        hint: "set `score` or `classes` when you register it, or move the alias with `force` once its callers expect the change"
-            .to_owned(),
-    }))
+    for (deployment, stable) in followers(context, model, name) {
+        let number = match stable {
+            None => alias(context, caller, model, name).await?,
+            stable => stable,
+        };
+        let Some(number) = number else { continue };
+        let current = version(context, caller, model, number).await?;
+        if let Some(change) = change(context, &current, next).await? {
+            return Err(Failure::Rejected(Rejection::WrongState {
+                kind: "alias".to_owned(),
+                name: format!("{model}@{name}"),
+                state: format!("served by deployment `{deployment}` at version {number}, and in the new version {change}"),
+                hint: "set `score` or `classes` when you register it, or move the alias with `force` once its callers expect the change"
+                    .to_owned(),
+            }));
+        }
+    }
+    Ok(())
 }
 
 /// Adds a warning to a new version if its `prediction` means something else than that of the model's newest version.
@@ -86,10 +90,20 @@ async fn change(
     }
 }
 
-/// The deployments that follow an alias, quoted.
-fn followers(context: &Context, model: &str, alias: &str) -> Vec<String> {
+/// The deployments that follow an alias, each with the version that a rollout or rollback has it serve instead.
+fn followers(context: &Context, model: &str, alias: &str) -> Vec<(String, Option<u64>)> {
     let catalog = context.control.current();
-    let specs = catalog.deployments.values().map(|record| &record.spec);
-    let following = specs.filter(|spec| spec.follows(model, alias));
-    following.map(|spec| format!("`{}`", spec.name)).collect()
+    let following = catalog
+        .deployments
+        .values()
+        .filter(|it| it.spec.follows(model, alias));
+    let stable = |record: &DeploymentRecord| match record.effective_spec().target {
+        Target::Version(number)
+            if record.spec.model == model && record.spec.target != Target::Version(number) =>
+        {
+            Some(number)
+        }
+        _ => None,
+    };
+    following.map(|it| (it.spec.name.clone(), stable(it))).collect()
 }

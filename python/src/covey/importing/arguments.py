@@ -45,6 +45,12 @@ def build(signature: Signature, columns: Columns) -> Any:
 
         named = _named(signature, typed)
         rows = pd.DataFrame({name: list(it) if is_tensor else it for name, it, is_tensor in named})
+        pairs = zip(signature.inputs, columns, strict=True)
+        rows = (
+            rows.drop(columns=omitted)
+            if (omitted := [it.name for it, values in pairs if it.is_optional and is_missing(values).all()])
+            else rows
+        )
     return _contained(signature, rows)
 
 
@@ -64,6 +70,12 @@ def misfits(spec: Input, values: npt.NDArray[Any]) -> Any:
     low, high = (0, 1) if spec.dtype == "bool" else integer_range(spec)
     wrong = (values != np.rint(values)) | (values < low) | (values >= float(high + 1))
     return wrong & ~np.isnan(values) if _is_nullable(spec) else wrong
+
+
+def separated(spec: Input, values: npt.NDArray[Any]) -> list[Any]:
+    """The masks of the rows that need a call of their own, because they would change a column for all."""
+    masks = (misfits(spec, values), is_missing(values) if spec.is_optional else np.False_)
+    return [mask for mask in masks if mask.any()]
 
 
 def check_exact(inputs: Sequence[Input], columns: Columns) -> None:
@@ -101,10 +113,18 @@ def _contained(signature: Signature, rows: Any) -> Any:
         "sparse": lambda: importlib.import_module("scipy.sparse").csr_matrix(rows),
         "series": lambda: importlib.import_module("pandas").Series(rows, dtype=rows.dtype),
         "list": lambda: rows.tolist(),
-        "records": lambda: rows.astype(object).where(rows.notna(), None).to_dict("records"),
+        "records": lambda: _records(signature, rows),
         "numbered": lambda: rows.set_axis(range(rows.shape[1]), axis=1),
     }
     return converters[container]()
+
+
+def _records(signature: Signature, rows: Any) -> list[dict[str, Any]]:
+    optional = {each.name for each in signature.inputs if each.is_optional}
+    records = rows.astype(object).where(rows.notna(), None).to_dict("records")
+    return [
+        {name: it for name, it in row.items() if it is not None or name not in optional} for row in records
+    ]
 
 
 def _is_nullable(spec: Input) -> bool:

@@ -191,7 +191,14 @@ def _in_own_form(
         return replace(signature, layout="frame", container="numbered"), example
     signature = replace(signature, tensors=tensors)
     if is_list:
-        return replace(signature, container="records"), example
+        # A record keeps its integers and booleans if another has none.
+        inputs = tuple(
+            replace(it, exact="object", missing_as_none=True)
+            if it.dtype in ("int64", "bool") or it.is_wide
+            else it
+            for it in signature.inputs
+        )
+        return replace(signature, inputs=inputs, container="records"), example
     if is_from(example, "polars") and set(sources) <= set(example.columns):
         return replace(signature, container="polars"), example.select(sources)
     is_whole = tensors and is_from(example, "pandas")

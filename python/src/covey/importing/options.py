@@ -52,6 +52,8 @@ class Options:
     pyfunc: Any = None
     # Whether MLflow has stored the example and the options. It does not keep the style of missing values.
     is_from_mlflow: bool = False
+    # Whether a feature service, a list of names or a drift reference fixes the inputs.
+    is_bound: bool = False
 
     def __post_init__(self) -> None:
         if not isinstance(self.tolerance, (int, float)) or not 0 <= self.tolerance < 1:

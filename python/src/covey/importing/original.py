@@ -17,7 +17,19 @@ from typing import Any
 import numpy as np
 
 from ..errors import Error, InvalidError
-from . import examples, inputs, mlflow_response, native, outputs, probes, results, settling, text, ties
+from . import (
+    examples,
+    inputs,
+    mlflow_response,
+    native,
+    optional_inputs,
+    outputs,
+    probes,
+    results,
+    settling,
+    text,
+    ties,
+)
 from .arguments import Columns, is_missing, take
 from .inputs import Matched
 from .observation import Observation, observe
@@ -122,13 +134,14 @@ def _record(model: Any, options: Options) -> Original:
         from sklearn.utils.validation import check_is_fitted
 
         check_is_fitted(model)
-    matched = inputs.match(model, options)
+    matched, ignored = optional_inputs.complete(inputs.match(model, options), model, options)
     signature = replace(matched.signature, method=method)
     if model is options.pyfunc and options.is_typed:
         declared = model.metadata.get_params_schema() or ()
         signature = replace(signature, is_pyfunc=True, parameters=tuple(each.name for each in declared))
     call = _first_call(model, signature, matched, options)
     call, native_signature, notes = _settled(call, matched, options)
+    notes += ignored
     sample, budget = _sample(call, options)
     count = len(sample)
     result, observed = observe(model, lambda: call.predictor.call(call.argument(sample)))

@@ -111,8 +111,8 @@ def ambiguity(score: Score, options: Options) -> str | None:
         return None
     return (
         f"the model has the outputs {_listed(score.choices)}, and `{PREDICTION}` is the first of them; "
-        f"choose the score with {options.name('score')}, or name the classes of probabilities with "
-        f"{options.name('classes')}"
+        f"choose the score with {options.name('score')}, name the classes of probabilities with "
+        f"{options.name('classes')}, or keep lists whole with {options.name('typed_outputs')}"
     )
 
 

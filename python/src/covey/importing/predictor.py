@@ -38,10 +38,21 @@ class Predictor:
         values = {name: _parameter(name, text) for name, text in (parameters or {}).items()}
 
         def convert(part: Columns) -> Outputs:
-            return results.convert(self.signature, self.call(self.arguments(part), values), len(part[0]))
+            try:
+                result = self.call(self.arguments(part), values)
+            except (TypeError, ValueError) as error:
+                given = zip(self.signature.inputs, part, strict=True)
+                floats = [
+                    it.name for it, own in given if not it.is_optional and arguments.misfits(it, own).any()
+                ]
+                if not floats:
+                    raise
+                reason = f"`{floats[0]}` was passed as floats, because a value does not fit its dtype"
+                raise ValueError(f"{reason}: {type(error).__name__}: {error}") from error
+            return results.convert(self.signature, result, len(part[0]))
 
         pairs = zip(self.signature.inputs, columns, strict=True)
-        misfits = [mask for each, column in pairs if (mask := arguments.misfits(each, column)).any()]
+        misfits = [mask for each, column in pairs for mask in arguments.separated(each, column)]
         if not misfits:
             return convert(columns)
         # A missing integer turns its column into floats, which must not affect other rows.

@@ -96,6 +96,9 @@ class Original:
             nondeterministic=not self.options.deterministic,
             mlflow_response=self.mlflow_response,
             warnings=self.warnings,
+            optional_inputs=[
+                name for name, it in zip(self.names, signature.inputs, strict=True) if it.is_optional
+            ],
         )
 
     def with_row(self, reason: str) -> str:

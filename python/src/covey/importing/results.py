@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -221,7 +222,8 @@ def _exact(column: Column, values: pa.Array, target: pa.DataType) -> pa.Array:
     try:
         return _cast(values, target)
     except pa.ArrowInvalid:
-        raise ValueError(f"output `{column.name}` has a value that {column.data_type} cannot hold") from None
+        reason = f"output `{column.name}` has a value that does not fit its type, {column.data_type}"
+        raise ValueError(f"{reason}; have the model always return floats or strings") from None
 
 
 def _cast(values: pa.Array, target: pa.DataType) -> pa.Array:
@@ -283,8 +285,11 @@ def _unwrapped(values: Any) -> Any:
         return values.toarray()
     if hasattr(values, "to_arrow"):
         return values.to_arrow()
-    if isinstance(values, (pa.Array, pa.ChunkedArray)) or hasattr(values, "categories"):
+    if isinstance(values, (pa.Array, pa.ChunkedArray)):
         return values
+    if hasattr(values, "isna") and not hasattr(values, "iloc"):
+        # NumPy would convert a pandas array of integers with a null to floats.
+        return importlib.import_module("pandas").Series(values)
     if hasattr(values, "iloc"):
         is_tensor = (
             values.ndim == 1 and values.dtype == object and len(values) and np.ndim(values.iloc[0]) > 1

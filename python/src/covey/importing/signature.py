@@ -53,6 +53,8 @@ class Input:
     unknown: Literal["missing", "kept", "rejected"] = "missing"
     # Whether it is an integer that float64 would round. The server provides its digits.
     is_wide: bool = False
+    # Whether the model does not receive it in a row where it is null.
+    is_optional: bool = False
 
     @property
     def is_text(self) -> bool:

@@ -1,6 +1,6 @@
 """The entry point that a node starts in the directory with a model's files.
 
-Usage: python -m covey.runtime ENVIRONMENTS (serve SOCKET | convert DIRECTORY | convert-untyped DIRECTORY)
+Usage: python -m covey.runtime ENVIRONMENTS (serve SOCKET | convert[-bound|-untyped] DIRECTORY)
 """
 
 from __future__ import annotations
@@ -32,7 +32,12 @@ def main(environments: str, command: str, argument: str) -> None:
     if command == "serve":
         worker.serve(stored.load(directory), argument)
     else:
-        conversion.convert(directory, directory / argument, is_typed=command == "convert")
+        conversion.convert(
+            directory,
+            directory / argument,
+            is_typed=command != "convert-untyped",
+            is_bound=command == "convert-bound",
+        )
 
 
 if __name__ == "__main__":

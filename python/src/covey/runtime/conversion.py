@@ -16,14 +16,15 @@ from .options import SETTINGS, WorkerOptions
 _TYPED_SIGNATURE = "covey-signature.pb"
 
 
-def convert(source: Path, target: Path, *, is_typed: bool) -> None:
+def convert(source: Path, target: Path, *, is_typed: bool, is_bound: bool) -> None:
     """Writes the expected outputs and the files for both runtimes. `result.json` lists them.
 
-    `is_typed` says whether the cluster can store a typed signature.
+    `is_typed` says whether the cluster can store a typed signature, and `is_bound` whether tags describe
+    the inputs.
     """
     model, options, settings = mlflow_models.read(mlflow_models.unpack(source), is_typed=is_typed)
     worker = WorkerOptions((), **{name: settings[name] for name in SETTINGS if name in settings})
-    recorded = original.record(model, options)
+    recorded = original.record(model, replace(options, is_bound=is_bound))
     if unknown := sorted(settings.keys() - {*METADATA, *SETTINGS}):
         note = f"the metadata `{METADATA_PREFIX}{unknown[0]}` is unknown, and has no effect"
         recorded = replace(recorded, warnings=(*recorded.warnings, note))
