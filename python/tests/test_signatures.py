@@ -7,10 +7,12 @@ import urllib.error
 import urllib.request
 import warnings
 from datetime import date
+from decimal import Decimal
 from typing import Any
 
 import numpy as np
 import pandas as pd
+import polars as pl
 import pytest
 from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
@@ -141,6 +143,34 @@ def test_inputs_arrive_with_the_examples_dtypes(client: covey.Client) -> None:
         "int8 int64 object datetime64[s, Europe/Berlin] category: "
         "3 1152921504606846979 1969-12-03 2024-03-31 05:00:00+02:00 shop"
     ]
+
+
+def test_a_polars_frame_keeps_its_types_beside_nulls(client: covey.Client) -> None:
+    schema: dict[str, Any] = {
+        "price": pl.Decimal(10, 2),
+        "name": pl.String,
+        "day": pl.Date,
+        "flag": pl.Boolean,
+        "count": pl.Int16,
+        "kind": pl.Enum(["b", "a"]),
+    }
+
+    def describe(rows: Any) -> Any:
+        return [f"{rows.schema} {row}" for row in rows.rows()]
+
+    example = pl.DataFrame([(Decimal("1.50"), "a", date(2024, 1, 1), True, 1, "a")], schema, orient="row")
+    deploy(client, "polars", describe, example)
+    for row in ((Decimal("19.99"), "007", date(1969, 12, 31), False, -3, "b"), (None,) * 6):
+        rows = pl.DataFrame([row], schema, orient="row")
+        assert client.predict("polars", rows)["prediction"].to_pylist() == describe(rows)
+
+
+def test_a_decimal_is_not_rounded_to_the_places_of_the_example(client: covey.Client) -> None:
+    deploy(
+        client, "decimals", lambda rows: rows["price"].map(repr), pd.DataFrame({"price": [Decimal("1.50")]})
+    )
+    served = client.predict("decimals", {"price": [Decimal("1.005"), Decimal("2.5")]})
+    assert served["prediction"].to_pylist() == ["Decimal('1.005')", "Decimal('2.50')"]
 
 
 def test_a_model_that_reads_codes_rejects_a_category_that_it_cannot_number(client: covey.Client) -> None:

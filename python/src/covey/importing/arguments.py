@@ -5,11 +5,13 @@ from __future__ import annotations
 import importlib
 import math
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from decimal import Context, Decimal
 from typing import Any, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
 
 from .signature import EXACT_MAX, Input, Signature
 
@@ -109,7 +111,7 @@ def _contained(signature: Signature, rows: Any) -> Any:
         return {name: convert(it) for name, it in rows.items()} if isinstance(rows, dict) else convert(rows)
     converters: dict[str | None, Any] = {
         None: lambda: rows,
-        "polars": lambda: importlib.import_module("polars").from_pandas(rows),
+        "polars": lambda: _polars(signature, rows),
         "sparse": lambda: importlib.import_module("scipy.sparse").csr_matrix(rows),
         "series": lambda: importlib.import_module("pandas").Series(rows, dtype=rows.dtype),
         "list": lambda: rows.tolist(),
@@ -117,6 +119,19 @@ def _contained(signature: Signature, rows: Any) -> Any:
         "numbered": lambda: rows.set_axis(range(rows.shape[1]), axis=1),
     }
     return converters[container]()
+
+
+def _polars(signature: Signature, rows: Any) -> Any:
+    """A column has the example's type unless that would change a value. pandas loses it beside a null."""
+    table = pa.Table.from_pandas(rows, preserve_index=False).replace_schema_metadata(None)
+    for index, field in enumerate(pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(signature.schema)))):
+        column = table.column(index)
+        with suppress(pa.ArrowException):
+            is_null = column.null_count == len(column)
+            typed = pa.nulls(len(column), field.type) if is_null else column.cast(field.type)
+            if is_null or typed.cast(column.type).equals(column):
+                table = table.set_column(index, field.with_name(table.column_names[index]), typed)
+    return importlib.import_module("polars").from_arrow(table)
 
 
 def _records(signature: Signature, rows: Any) -> list[dict[str, Any]]:
@@ -151,7 +166,9 @@ def _typed(spec: Input, values: npt.NDArray[Any]) -> Any:
 
 def _number(spec: Input, value: Any) -> object:
     if spec.scale is not None:
-        return Decimal(repr(value)).quantize(Decimal(1).scaleb(-spec.scale), context=_DIGITS)
+        number = Decimal(repr(value))
+        padded = number.quantize(Decimal(1).scaleb(-spec.scale), context=_DIGITS)
+        return padded if padded == number else number
     kinds: dict[str, Any] = {"bool": bool, "int64": int, "string": int}
     return kinds.get(spec.dtype, float)(value)
 

@@ -200,7 +200,17 @@ def _in_own_form(
         )
         return replace(signature, inputs=inputs, container="records"), example
     if is_from(example, "polars") and set(sources) <= set(example.columns):
-        return replace(signature, container="polars"), example.select(sources)
+        rows = example.select(sources)
+        schema = rows.head(0).to_arrow().schema
+        inputs = tuple(
+            replace(it, exact="object", missing_as_none=True, scale=kind.scale)
+            if pa.types.is_decimal(kind)
+            else it
+            for it, kind in zip(signature.inputs, schema.types, strict=True)
+        )
+        return replace(
+            signature, inputs=inputs, container="polars", schema=schema.serialize().hex().decode()
+        ), rows
     is_whole = tensors and is_from(example, "pandas")
     return signature, example if is_whole else _selected(example, signature, sources)
 

@@ -40,7 +40,9 @@ class Predictor:
         def convert(part: Columns) -> Outputs:
             try:
                 result = self.call(self.arguments(part), values)
-            except (TypeError, ValueError) as error:
+            except MemoryError:
+                raise
+            except Exception as error:
                 given = zip(self.signature.inputs, part, strict=True)
                 floats = [
                     it.name for it, own in given if not it.is_optional and arguments.misfits(it, own).any()

@@ -99,6 +99,8 @@ class Signature:
     outputs: tuple[str, ...] = (PREDICTION,)
     # The kind of object that holds the rows, if it is not that of pandas or NumPy with named columns.
     container: Literal["polars", "torch", "sparse", "list", "records", "series", "numbered"] | None = None
+    # For Polars: the example's Arrow schema, serialized as hexadecimal digits.
+    schema: str = ""
     tensors: tuple[Tensor, ...] = ()
     columns: tuple[Column, ...] = ()
     # Whether the columns are the whole result, and the only number is the score.
