@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
+import pyarrow as pa
 import pytest
 import xgboost
 from sklearn.tree import DecisionTreeClassifier
@@ -170,7 +171,7 @@ def test_a_loaded_model_round_trips_through_flat_files(mlflow: Any, tmp_path: Pa
         model, options, _ = mlflow_models.read(mlflow_models.unpack(flat), is_typed=True)
         assert isinstance(model, mlflow.pyfunc.PyFuncModel)
         assert list(model.predict(ROWS)) == list(ROWS.amount + 1)
-        assert list(options.example.columns) == ["amount", "size"]
+        assert pa.table(options.example).column_names == ["amount", "size"]
 
 
 def test_a_file_name_cannot_leave_the_model_directory(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ const NAME_WORDS: &str = "name names id view views model models service services
 #[rustfmt::skip]
 const EXEMPT: &[&str] = &[
     // Parts of an object.
+    "TensorShape.name", "TypedSignature.Field.name",
     "Aggregate.name", "Artifact.name", "ChangeRunRequest.name", "Column.name", "CreateRunRequest.name", "DeploymentOutput.name",
     "DeploymentSignature.Input.name", "GetSourceReply.Part.name", "JoinKey.name", "Label.class_name", "Label.id",
     "ListAlertRulesReply.Raised.id", "ModelReport.ClassQuality.name", "PackedFeature.name", "QualityMetric.name",
