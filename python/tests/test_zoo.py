@@ -24,6 +24,7 @@ SAMPLE = [
     ("log_model", "calibrated-sigmoid", "native"),
     ("log_model", "function-rule", "python"),
     ("mlflow", "columns-xgb", "native"),
+    ("mlflow", "hist-margin", "native"),
 ]
 CLASSIFIER = Expected(np.array([[0.2, 0.8]]), classes=["1", "2"], labels=["2"])
 REGRESSOR = Expected(np.array([[100.0]]))

@@ -7,6 +7,7 @@ import re
 import shutil
 import string
 import tempfile
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -96,7 +97,9 @@ def read(directory: Path, *, is_typed: bool) -> tuple[Any, Options, dict[str, An
     model = load(directory, as_pyfunc=is_typed and bool(metadata.get_params_schema()))
     pyfunc = model if is_pyfunc(model) else None
     if pyfunc is None and "python_function" in metadata.flavors:
-        pyfunc = load(directory, as_pyfunc=True)
+        # MLflow's wrapper lacks methods that Covey serves, such as `decision_function`.
+        with suppress(importlib.import_module("mlflow.exceptions").MlflowException):
+            pyfunc = load(directory, as_pyfunc=True)
     example = _example(metadata, metadata.load_input_example(str(directory)))
     if model is not pyfunc and isinstance(example, dict):
         is_table = all(np.ndim(values) <= 1 for values in example.values())
