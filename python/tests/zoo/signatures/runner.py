@@ -27,7 +27,7 @@ WRAPPERS = {
     "pyfunc": ("function", "PythonModel"),
 }
 # A rejection names the cause if it quotes the model's error, or says what the example lacks.
-_CAUSE = re.compile(r"cannot predict: \w+: \w|are not known")
+_CAUSE = re.compile(r"cannot predict: \w+: \S|are not known")
 
 
 @dataclass(frozen=True)
