@@ -1,4 +1,4 @@
-"""One node for all tests, run by the package itself."""
+"""One node for each test file, run by the package itself."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ def _isolated_settings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Non
         yield
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
-    """A client for a shared, initially empty node."""
+    """A client for an initially empty node. Each file has its own, so that names cannot collide between files."""
     with covey.start(tmp_path_factory.mktemp("nodes") / "node", timeout=60, python_runtime=True) as client:
         yield client
 
