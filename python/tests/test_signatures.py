@@ -16,7 +16,7 @@ import polars as pl
 import pytest
 from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
-from sklearn.preprocessing import OneHotEncoder
+from sklearn.preprocessing import FunctionTransformer, OneHotEncoder, StandardScaler
 from test_changes import cli, wait_until
 
 import covey
@@ -209,6 +209,18 @@ def test_an_unknown_style_of_missing_strings_is_reported(client: covey.Client) -
         client.log_model(is_none, name="unsettled", example=example)
     deploy(client, "settled", is_none, example, missing_strings="none")
     assert client.predict("settled", {"note": ["a", None]})["prediction"].to_pylist() == [0, 1]
+
+
+def test_own_code_without_an_example_is_reported(client: covey.Client) -> None:
+    rows, labels = pd.DataFrame({"count": np.array([1, 50, 60, 2], "int8")}), [0, 1, 1, 0]
+    tripled = make_pipeline(FunctionTransformer(lambda it: it * 3), LogisticRegression()).fit(rows, labels)
+    with pytest.warns(UserWarning, match="own code receives floats"):
+        client.log_model(tripled, name="tripled", inputs=["count"])
+    scaled = make_pipeline(StandardScaler(), LogisticRegression()).fit(rows, labels)
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        client.log_model(tripled, name="tripled", example=rows)
+        client.log_model(scaled, name="scaled")
 
 
 def test_a_wrapper_of_predict_proba_serves_the_positive_class(client: covey.Client) -> None:

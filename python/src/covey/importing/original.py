@@ -6,6 +6,7 @@ Probes vary those rows.
 
 from __future__ import annotations
 
+import re
 import threading
 import time
 import warnings
@@ -142,6 +143,11 @@ def _record(model: Any, options: Options) -> Original:
     call = _first_call(model, signature, matched, options)
     call, native_signature, notes = _settled(call, matched, options)
     notes += ignored
+    if options.example is None and not options.declared and any(map(_is_own_code, call.observed.estimators)):
+        notes.append(
+            "without an example, the model's own code receives floats for the inputs whose types its fitted "
+            "steps do not show; if it was trained on other types, register it with an example"
+        )
     sample, budget = _sample(call, options)
     count = len(sample)
     result, observed = observe(model, lambda: call.predictor.call(call.argument(sample)))
@@ -177,6 +183,14 @@ def _record(model: Any, options: Options) -> Original:
         _check_independent(original, served, together.take(slice(count)), together.take(finite))
         _check_lossless(original, served, usual)
     return _with_notes(original, notes, (call.argument(sample), usual), observed)
+
+
+def _is_own_code(estimator: Any) -> bool:
+    """Whether a step runs the user's code, which may depend on dtypes."""
+    kind = type(estimator)
+    if kind.__name__ == "FunctionTransformer":
+        return estimator.func is not None
+    return hasattr(estimator, "fit") and not re.match(_LIBRARIES, kind.__module__)
 
 
 def _first_call(model: Any, signature: Signature, matched: Matched, options: Options) -> _Call:
