@@ -23,7 +23,7 @@ def _isolated_settings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Non
 
 @pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
-    """A client for an initially empty node. Each file has its own, so that names cannot collide between files."""
+    """A client for an initially empty node. Each file has its own, so their names cannot collide."""
     with covey.start(tmp_path_factory.mktemp("nodes") / "node", timeout=60, python_runtime=True) as client:
         yield client
 
