@@ -150,7 +150,7 @@ impl Access {
     }
 
     /// The value of `--project` or its environment variable, unless it is empty.
-    pub(crate) fn selected_project(&self) -> Option<&str> {
+    pub fn selected_project(&self) -> Option<&str> {
         self.project.as_deref().filter(|name| !name.is_empty())
     }
 
@@ -165,6 +165,15 @@ impl Access {
     pub fn across_projects(&self) -> Self {
         Self {
             project: Some(ALL_PROJECTS.to_owned()),
+            ..self.clone()
+        }
+    }
+
+    /// These options for a command in another project.
+    #[must_use]
+    pub fn in_project(&self, project: &str) -> Self {
+        Self {
+            project: Some(project.to_owned()),
             ..self.clone()
         }
     }

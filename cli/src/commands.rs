@@ -38,6 +38,7 @@ pub(crate) mod project;
 mod project_scope;
 mod read_only;
 pub(crate) mod rebalance;
+pub(crate) mod reclaim;
 pub(crate) mod replication;
 pub(crate) mod rollout;
 pub(crate) mod run;
@@ -92,6 +93,8 @@ pub enum ClientCommand {
     Group(group::Group),
     /// Rebalance Raft groups across nodes
     Rebalance(rebalance::Rebalance),
+    /// Free the disk space of deleted views and dropped features
+    Reclaim(reclaim::Reclaim),
     /// Change the number of replicas per Raft group
     ReplicationFactor(replication::Factor),
     /// Inspect or finalize a rolling upgrade
@@ -322,6 +325,7 @@ impl ClientCommand {
                 Self::Node(command) => command.run(access).await,
                 Self::Group(command) => command.run(access).await,
                 Self::Rebalance(command) => command.run(access).await,
+                Self::Reclaim(command) => command.run(access).await,
                 Self::ReplicationFactor(command) => command.run(access).await,
                 Self::Upgrade(command) => command.run(access).await,
                 Self::Verify(command) => command.run(access).await,

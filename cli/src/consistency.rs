@@ -36,6 +36,7 @@ fn position(text: &str) -> Result<v1::LogPosition, String> {
     let invalid = || format!("`{text}` is not a log position such as g1:120");
     let (group, index) = text.split_once(':').ok_or_else(invalid)?;
     Ok(v1::LogPosition {
+        cluster: 0,
         group: group_number(group)?,
         index: index.parse().map_err(|_| invalid())?,
     })
@@ -75,7 +76,11 @@ mod tests {
         assert_eq!(kind("linearizable"), Kind::Linearizable(Linearizable {}));
         assert_eq!(kind("local"), Kind::Local(Local {}));
         assert_eq!(kind("bounded=2s"), Kind::BoundedMs(2_000));
-        let position = |group, index| v1::LogPosition { group, index };
+        let position = |group, index| v1::LogPosition {
+            cluster: 0,
+            group,
+            index,
+        };
         let positions = vec![position(1, 120), position(3, 88)];
         assert_eq!(kind("at-least=g1:120,3:88"), Kind::AtLeast(AtLeast { positions }));
         assert_eq!(

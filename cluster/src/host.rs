@@ -9,6 +9,7 @@ mod heartbeat;
 mod idle_heartbeats;
 mod inner;
 mod proposal;
+mod recovery;
 mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,7 @@ pub use groups::Wipe;
 pub(crate) use idle_heartbeats::respond as respond_to_idle_heartbeat;
 pub(crate) use inner::Inner;
 use proposal::Proposal;
+pub use recovery::RecoverySource;
 
 /// The service that the peer port mounts.
 pub type PeerServer = PeerServiceServer<PeerEndpoint>;
@@ -270,7 +272,11 @@ impl Host {
             entry,
             request,
         };
-        call_leader(&self.inner, group, &proposal, deadline.into()).await
+        let (fence, deadline) = (&self.inner.transport.fence, deadline.into());
+        fence.check(group, deadline).await?;
+        let committed = call_leader(&self.inner, group, &proposal, deadline).await?;
+        // The process may have been paused since.
+        fence.check(group, deadline).await.map(|()| committed)
     }
 
     /// Waits until the replica on this node satisfies `consistency`. Take a view of the state afterwards, then call

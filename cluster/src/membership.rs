@@ -2,7 +2,7 @@
 //!
 //! A group's leader moves one step at a time towards the placement (`reconcile`). Each node erases replicas that are no longer
 //! needed (`release`), rebuilds corrupt ones from peers (`repair`), and creates the new groups assigned to it (`bootstrap`). Each
-//! is a pass that the node repeats.
+//! is a pass that the node repeats. Only an operator starts the recovery of a group without a quorum (`recover`).
 //!
 //! Invariant: passes are stateless. Each compares the current members with the placement, so it resumes after any crash, and
 //! every step is idempotent.
@@ -13,6 +13,7 @@ mod hand_over;
 mod limiter;
 mod peer_calls;
 mod reconcile;
+mod recover;
 mod rejoin;
 mod release;
 mod repair;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 
 pub use error::MembershipError;
 pub use peer_calls::{MemberStatus, MembershipAction, PeerCalls, PeerReport};
+pub use recover::Recovery;
 pub use repair::try_each_candidate;
 pub use split::{SplitCalls, advance_split};
 
@@ -54,6 +56,8 @@ pub struct Membership<C> {
 struct Shared {
     /// Groups that this node leads and is changing.
     changing: Mutex<BTreeSet<GroupId>>,
+    /// Groups that this node is recovering.
+    recovering: Mutex<BTreeSet<GroupId>>,
     /// Held while a replica is opened or erased here.
     replicas: tokio::sync::Mutex<()>,
     /// The last logged rebuild failure of each corrupt replica.
@@ -92,6 +96,7 @@ impl<C: PeerCalls> Membership<C> {
             calls,
             shared: Arc::new(Shared {
                 changing: Mutex::default(),
+                recovering: Mutex::default(),
                 replicas: tokio::sync::Mutex::default(),
                 unrepaired: Mutex::default(),
                 changes: RoundRobinLimiter::new(CHANGES_MAX),

@@ -2,12 +2,13 @@
 //!
 //! Invariant: none of the replica's data is discarded. Entries with unknown commit status are treated as committed.
 
+use bytes::Bytes;
 use covey_state::{GroupId, NodeId};
-use covey_storage::{LogEntry, RaftDb, StateDb};
+use covey_storage::{GroupBatch, LogEntry, RaftDb, StateDb};
 use openraft::EntryPayload;
 
 use crate::codec;
-use crate::consensus::{Request, StoredMembership};
+use crate::consensus::{LogId, Request, StoredMembership};
 use crate::error::Error;
 use crate::machine::{LogPosition, StateMachine};
 
@@ -21,6 +22,8 @@ pub struct SurvivingReplica {
     pub group: GroupId,
     /// The index of its last entry.
     pub last: u64,
+    /// The term of that entry.
+    pub term: u64,
     /// The last persisted commit index.
     pub committed: Option<u64>,
     /// The voters, as this node knew them.
@@ -38,16 +41,20 @@ pub fn inspect(
     let log = raftdb.group(group);
     let (applied, membership) = position(statedb, group)?;
     let bounds = log.bounds().map_err(Error::storage("read the log", group))?;
-    let in_log = bounds.last.map(|entry| entry.index);
-    let Some(last) = in_log.max(applied) else {
+    let in_log = bounds
+        .last
+        .map(|entry| codec::load_entry(&entry.bytes))
+        .transpose()?;
+    let Some(last) = in_log.map(|entry| entry.log_id).max(applied) else {
         return Ok(None);
     };
     let committed = log.committed().map_err(Error::storage("read the log", group))?;
     let committed = committed.map(|id| codec::load_log_id(&id)).transpose()?;
-    let committed = committed.map(|id| id.index).max(applied);
+    let committed = committed.max(applied).map(|id| id.index);
     Ok(Some(SurvivingReplica {
         group,
-        last,
+        last: last.index,
+        term: last.leader_id.term,
         committed,
         voters: membership.membership().voter_ids().map(NodeId::new).collect(),
     }))
@@ -58,9 +65,22 @@ pub fn inspect(
 /// # Errors
 /// When the stores cannot be read or written, or the log does not begin where the state ends.
 pub fn catch_up(
-    (raftdb, statedb): (&RaftDb, &StateDb),
+    stores: (&RaftDb, &StateDb),
     group: GroupId,
     machine: &impl StateMachine,
+) -> Result<(), Error> {
+    catch_up_with(stores, group, machine, &GroupBatch::commit)
+}
+
+/// Writes a batch with its applied marker.
+type Commit<'a> = &'a dyn Fn(GroupBatch, Bytes) -> Result<(), covey_storage::Error>;
+
+/// Like [`catch_up`], for a closed replica of a running host.
+pub(crate) fn catch_up_with(
+    (raftdb, statedb): (&RaftDb, &StateDb),
+    group: GroupId,
+    machine: &dyn StateMachine,
+    commit: Commit<'_>,
 ) -> Result<(), Error> {
     let log = raftdb.group(group);
     let bounds = log.bounds().map_err(Error::storage("read the log", group))?;
@@ -68,7 +88,7 @@ pub fn catch_up(
         return Ok(());
     };
     let (applied, mut membership) = position(statedb, group)?;
-    let mut next = applied.map_or(0, |applied| applied + 1);
+    let mut next = applied.map_or(0, |applied| applied.index + 1);
     if next <= last && next < bounds.first_index {
         let first = bounds.first_index;
         return Err(Error::decode(
@@ -86,7 +106,7 @@ pub fn catch_up(
                 format!("the log of {group} ends before entry {next}"),
             ));
         };
-        membership = apply(statedb, group, (entries, membership), machine)?;
+        membership = apply(statedb, group, (entries, membership), machine, commit)?;
         next = newest + 1;
     }
     Ok(())
@@ -97,7 +117,8 @@ fn apply(
     statedb: &StateDb,
     group: GroupId,
     (entries, mut membership): (Vec<LogEntry>, StoredMembership),
-    machine: &impl StateMachine,
+    machine: &dyn StateMachine,
+    commit: Commit<'_>,
 ) -> Result<StoredMembership, Error> {
     let mut batch = statedb.group(group).batch();
     let mut last = None;
@@ -122,20 +143,19 @@ fn apply(
         last = Some(id);
         // The child of a split starts with the state at the cut.
         if batch.cut().is_some() {
-            let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
+            let written = commit(batch, codec::store_applied(last.as_ref(), &membership));
             written.map_err(Error::storage("write the state", group))?;
             batch = statedb.group(group).batch();
         }
     }
-    let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
+    let written = commit(batch, codec::store_applied(last.as_ref(), &membership));
     written.map_err(Error::storage("write the state", group))?;
     Ok(membership)
 }
 
 /// The last entry that the state includes, and the membership.
-fn position(statedb: &StateDb, group: GroupId) -> Result<(Option<u64>, StoredMembership), Error> {
+fn position(statedb: &StateDb, group: GroupId) -> Result<(Option<LogId>, StoredMembership), Error> {
     let applied = statedb.group(group).applied();
     let applied = applied.map_err(Error::storage("read the position", group))?;
-    let (last, membership) = codec::load_applied(applied.as_ref())?;
-    Ok((last.map(|id| id.index), membership))
+    codec::load_applied(applied.as_ref())
 }

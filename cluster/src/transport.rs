@@ -16,7 +16,7 @@ mod pipeline;
 mod retry_cache;
 mod snapshot_sender;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use covey_proto::peer::v1::envelope::Body;
@@ -30,6 +30,7 @@ use tonic::transport::Channel;
 use crate::carrier::PeerConnection;
 use crate::config::HostConfig;
 use crate::error::Error;
+use crate::fence::Fence;
 use crate::identity::{Identity, Peer};
 use crate::metrics::HostMetrics;
 use crate::round_scheduler::RoundScheduler;
@@ -60,6 +61,7 @@ pub(crate) struct Transport {
     pub(crate) metrics: HostMetrics,
     /// The certificate name that each node must present.
     pub(crate) certificates: Certificates,
+    pub(crate) fence: Arc<Fence>,
     /// Coalesces heartbeats across groups.
     pub(crate) coalescer: HeartbeatCoalescer,
     /// Batches replication rounds across groups.
@@ -103,6 +105,7 @@ impl Transport {
             config,
             metrics,
             certificates: Certificates::default(),
+            fence: Arc::default(),
             coalescer: HeartbeatCoalescer::default(),
             rounds: Arc::default(),
             links: RwLock::default(),
@@ -117,12 +120,18 @@ impl Transport {
         if peer.node == self.identity.node || self.link(peer.node).is_ok_and(|link| link.peer == peer) {
             return Ok(());
         }
-        let link = Arc::new(self.open(peer)?);
-        self.links
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(link.peer.node, link);
+        let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
+        if !self.fence.contains(peer.node) {
+            links.insert(peer.node, Arc::new(self.open(peer)?));
+        }
         Ok(())
+    }
+
+    /// Closes the links to these nodes, and never opens them again.
+    pub(crate) fn fence(&self, nodes: &BTreeSet<NodeId>) {
+        self.fence.add(nodes);
+        let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|node, _| !nodes.contains(node));
     }
 
     /// Records the addresses of a peer unless some are known already: those from the application are newer than those in a

@@ -1,7 +1,7 @@
 //! The kinds of faults, and the schedule of a run. Pure: the same seed always gives the same schedule.
 //!
 //! Faults within a lane are sequential. The lanes run in parallel, so a node can be killed while another one is partitioned.
-//! The exceptions are the quorum loss and the turnover, which run once and alone, after all other faults.
+//! The exceptions are the quorum loss, the majority loss and the turnover, which run once and alone, after all other faults.
 
 use std::time::Duration;
 
@@ -20,7 +20,11 @@ const GAP_MS: std::ops::Range<u64> = 1_000..4_000;
 /// The number of times that the groups are doubled.
 const SPLIT_STEPS: u64 = 4;
 /// The faults that run alone at the end, in order.
-const FINAL_KINDS: [FaultKind; 2] = [FaultKind::QuorumLoss, FaultKind::Turnover];
+const FINAL_KINDS: [FaultKind; 3] = [
+    FaultKind::QuorumLoss,
+    FaultKind::MajorityLoss,
+    FaultKind::Turnover,
+];
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
@@ -64,6 +68,8 @@ pub enum FaultKind {
     Split,
     /// After the concurrent faults, all nodes but one are killed; the survivor must serve, also after a restart
     QuorumLoss,
+    /// After that, a group permanently loses two of its three voters and is recovered; then they return
+    MajorityLoss,
     /// After all other faults, every node is replaced by an empty one, back to back
     Turnover,
 }
@@ -88,7 +94,7 @@ pub enum Lane {
 
 impl FaultKind {
     /// All kinds of faults.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Kill,
         Self::Blackout,
         Self::Pause,
@@ -108,6 +114,7 @@ impl FaultKind {
         Self::Snapshot,
         Self::Split,
         Self::QuorumLoss,
+        Self::MajorityLoss,
         Self::Turnover,
     ];
 
@@ -133,6 +140,7 @@ impl FaultKind {
             Self::Snapshot => "snapshot",
             Self::Split => "split",
             Self::QuorumLoss => "quorum-loss",
+            Self::MajorityLoss => "majority-loss",
             Self::Turnover => "turnover",
         }
     }
@@ -150,7 +158,9 @@ impl FaultKind {
             Self::SlowDisk => Lane::Disks,
             Self::Partition | Self::OneWay | Self::Bridge | Self::Loss | Self::Latency => Lane::Network,
             Self::Clock | Self::NextDay => Lane::Clocks,
-            Self::Drain | Self::Replace | Self::Snapshot | Self::Turnover => Lane::Members,
+            Self::Drain | Self::Replace | Self::Snapshot | Self::MajorityLoss | Self::Turnover => {
+                Lane::Members
+            }
             Self::Split => Lane::Splits,
         }
     }

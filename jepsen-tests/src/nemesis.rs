@@ -6,6 +6,7 @@
 mod bit_flip;
 mod clock;
 mod latency;
+mod majority_loss;
 mod members;
 mod network;
 mod next_day;
@@ -200,6 +201,7 @@ impl Nemesis {
             FaultKind::Turnover => members::turnover(&self.fleet, &mut rng).await,
             FaultKind::Split => split::double(&self.fleet).await,
             FaultKind::QuorumLoss => quorum_loss::inject(&self.fleet, &mut rng).await,
+            FaultKind::MajorityLoss => majority_loss::inject(&self.fleet, &mut rng).await,
             FaultKind::Snapshot => members::snapshot(&self.fleet, &mut rng).await,
         }
     }

@@ -188,16 +188,21 @@ impl Run {
 
     /// Injects a fault that runs alone. Most clients are idle or fail during it, so its duration does not count against their rates.
     async fn under_final_fault(&mut self, clients: ClientPool, step: Step) -> Result<ClientPool> {
-        let is_turnover = step.kind == FaultKind::Turnover;
-        if is_turnover {
-            // The turnover deletes every replica, and with them any divergence that the other faults have caused.
+        if step.kind != FaultKind::QuorumLoss {
+            // The others delete replicas, and with them any divergence that the earlier faults have caused.
             self.compare_replicas().await?;
         }
         let seconds = self.verdict.seconds;
+        let is_active = |workload: &dyn Workload| match step.kind {
+            FaultKind::Turnover => workload.runs_during_turnover(),
+            // The checkers allow no loss, so this fault has its own writers.
+            FaultKind::MajorityLoss => false,
+            _ => true,
+        };
         let (active, idle): (Vec<_>, Vec<_>) = clients
             .0
             .into_iter()
-            .partition(|(workload, _)| !is_turnover || workload.runs_during_turnover());
+            .partition(|(workload, _)| is_active(workload.as_ref()));
         let steps = [Step { at_ms: 0, ..step }];
         let mut clients = self
             .under_faults(ClientPool(active), &steps, FINAL_FAULT_MIN)

@@ -9,6 +9,7 @@ mod catalog;
 pub(crate) mod clock_probe;
 pub(crate) mod date_probe;
 mod follower;
+pub(crate) mod loss_probe;
 mod monotonic;
 pub(crate) mod outage_probe;
 mod predict;

@@ -1,6 +1,7 @@
 //! The command line of the binary: the commands that run a node, in addition to those of `covey-cli`.
 
 mod completion;
+mod failure;
 mod fit;
 mod help;
 mod init;
@@ -9,7 +10,9 @@ mod kv_node;
 mod mirror;
 mod missing_feature;
 mod recover;
+mod recover_groups;
 mod restore;
+mod restore_only;
 mod run_external;
 mod score;
 mod start;
@@ -49,9 +52,9 @@ struct Cli {
 enum NodeCommand {
     /// Create a cluster by initializing its first node's data directory
     Init(init::Init),
-    /// Restore a backup into the first node of a new cluster
+    /// Restore a backup as a new cluster, or one of its views or projects
     Restore(Box<restore::Restore>),
-    /// Create a cluster from a surviving node after permanent quorum loss
+    /// Recover groups or the whole cluster after permanent quorum loss
     Recover(Box<recover::Recover>),
     /// Mirror a cluster to another region for disaster recovery
     #[command(
@@ -133,8 +136,8 @@ async fn dispatch(cli: Cli) -> Result<(), CliError> {
     let Cli { access, subcommand } = cli;
     match subcommand {
         NodeCommand::Init(subcommand) => subcommand.run(access.output),
-        NodeCommand::Restore(subcommand) => subcommand.run(access.output).await,
-        NodeCommand::Recover(subcommand) => subcommand.run(access.output).await,
+        NodeCommand::Restore(subcommand) => subcommand.run(&access).await,
+        NodeCommand::Recover(subcommand) => subcommand.run(&access).await,
         NodeCommand::Mirror(subcommand) => subcommand.run(&access).await,
         NodeCommand::Start(subcommand) => subcommand.run(access.token).await,
         NodeCommand::Client(subcommand) => subcommand.run(&access).await,

@@ -18,6 +18,8 @@ pub const STALENESS: &str = "covey-staleness-ms";
 pub const FALLBACK: &str = "covey-fallback";
 /// Set on the rejection of a peer that belongs to another cluster, or runs on an old copy of a node's data.
 pub const DISOWNED: &str = "covey-disowned";
+/// Set on the rejection of a peer that a recovery has declared lost.
+pub const FENCED: &str = "covey-fenced";
 /// A machine-readable error code, such as `not_found` or `busy`.
 pub const CODE: &str = "covey-code";
 /// Set on an `unavailable` error when no reachable node has part of an artifact: [`ARTIFACT_LOST`], or `unreachable` if a node

@@ -1,7 +1,7 @@
 //! Backfills: a pass over a view's history that seals its rows and recomputes its tiles.
 //!
-//! It runs when a view gains aggregates that its tiles lack, when its retention is shortened, and once to convert a view from
-//! before cluster version 3.
+//! It runs when a view gains aggregates that its tiles lack, when its retention is shortened, when dropped features are cleared,
+//! and once to convert a view from before cluster version 3.
 //!
 //! Invariant: reads are exact throughout. They use rows or narrower tiles in place of a missing or incomplete tile.
 

@@ -44,6 +44,24 @@ pub struct GroupClock {
     #[cbor(skip_if = "crate::request::is_false")]
     #[serde(skip)]
     pub has_suppressions: bool,
+    /// The deletions of whole views and loads, whose disk space each replica reclaims. Since cluster version 4.
+    #[n(8)]
+    #[serde(skip)]
+    pub deleted: Option<Deleted>,
+}
+
+/// The bulk deletions of a group so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Deleted {
+    /// The log index of the last one.
+    #[n(0)]
+    pub index: u64,
+    /// Its time.
+    #[n(1)]
+    pub at: Timestamp,
+    /// An estimate of the bytes that all of them have deleted, before compression.
+    #[n(2)]
+    pub bytes: u64,
 }
 
 #[allow(
@@ -69,6 +87,7 @@ impl GroupClock {
             erased: 0,
             is_fenced: false,
             has_suppressions: false,
+            deleted: None,
         }
     }
 }

@@ -381,4 +381,6 @@ pub enum Command {
     #[n(153)] Approval(#[n(0)] crate::approval::ApprovalCommand),
     /// Transfers an object to another owner.
     #[n(190)] Owner(#[n(0)] crate::access::OwnerCommand),
+    /// Control: performs a step of the recovery of lost groups.
+    #[n(191)] Recover(#[n(0)] Box<crate::recovery::RecoveryCommand>),
 }

@@ -1,7 +1,9 @@
 //! Schema evolution: maps a view's declaration, which may change freely, to a storage schema that only grows.
 //!
-//! Invariant: a stored column and a tile part keep their positions permanently. Rows are therefore never rewritten, and every
-//! schema version can read the rows and tiles of every other one.
+//! Invariant: a stored column and a tile part keep their positions permanently. Every schema version can therefore read the rows
+//! and tiles of every other one.
+
+mod dropped;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +12,8 @@ use minicbor::{Decode, Encode};
 use crate::backfill::BackfillProgress;
 use crate::catalog::{Column, FeatureView, InstalledView};
 use crate::value::{DataType, Value};
+
+pub use self::dropped::Dropped;
 
 /// Separates the last name of a dropped column from its position. Declared names cannot contain it.
 pub const DROPPED: char = '#';
@@ -31,6 +35,13 @@ pub struct StorageSchema {
     /// The running backfill, if any.
     #[n(3)]
     pub backfill: Option<BackfillProgress>,
+    /// The positions of the dropped columns whose values are deleted. Since cluster version 4.
+    #[n(4)]
+    #[cbor(skip_if = "BTreeSet::is_empty")]
+    pub cleared_columns: BTreeSet<usize>,
+    /// The last schema version that cleared a column or an aggregate. Since cluster version 4.
+    #[n(5)]
+    pub cleared_in: Option<u32>,
 }
 
 impl Column {
@@ -86,6 +97,11 @@ impl InstalledView {
         };
         view.definition.retention_micros = current.definition.retention_micros;
         view
+    }
+
+    /// See [`StorageSchema::cleared_in`].
+    pub fn cleared_in(&self) -> Option<u32> {
+        self.storage.as_ref()?.cleared_in
     }
 
     /// The running backfill, if any.

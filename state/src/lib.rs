@@ -55,6 +55,7 @@ pub mod quality;
 pub mod read;
 pub mod receipt;
 pub mod record;
+pub mod recovery;
 pub mod registry;
 pub mod rejection;
 pub mod request;

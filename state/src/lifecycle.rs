@@ -48,6 +48,10 @@ pub enum LifecycleCommand {
     /// Data: records a location that an output is about to be exported to.
     #[n(10)]
     RecordExport(#[n(0)] crate::output_files::OutputId, #[n(1)] String),
+    /// Control: starts a backfill that deletes a view's dropped columns and aggregates that no revision reads. Returns their
+    /// number. Since cluster version 4.
+    #[n(11)]
+    ClearDropped(#[n(0)] String),
 }
 
 /// Objects that are declared together, in the order in which they are applied.

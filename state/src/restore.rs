@@ -49,16 +49,7 @@ pub fn plan_restore(
         return Ok(None);
     };
     let node = NodeId::new(former.next_node);
-    let cluster = Cluster {
-        id: cluster,
-        next_node: former.next_node + 1,
-        // A promoted mirror is no longer a copy.
-        mirror_as_of: None,
-        restored_from: as_of
-            .filter(|_| former.version >= ClusterVersion::V3)
-            .map(|at| Box::new((former.id, at))),
-        ..former
-    };
+    let cluster = successor(former, cluster, as_of);
     let mut changes = remove_former_nodes(control)?;
     changes.push(Change::Put(Key::Cluster, cluster.clone().into()));
     changes.push(Change::Put(
@@ -82,6 +73,26 @@ pub fn plan_restore(
         groups,
         changes,
     }))
+}
+
+/// The record of the cluster that continues `former` under a new id.
+fn successor(mut cluster: Cluster, id: u128, as_of: Option<Timestamp>) -> Cluster {
+    match as_of.filter(|_| cluster.version >= ClusterVersion::V3) {
+        Some(as_of) => cluster.end_history(as_of),
+        None => cluster.restored_from = None,
+    }
+    if cluster.restored_from.is_none() || cluster.version < ClusterVersion::V4 {
+        cluster.recoveries.earlier.clear();
+    }
+    let origin = as_of.filter(|_| cluster.version >= ClusterVersion::V4);
+    (cluster.recoveries.history, cluster.recoveries.origin) = (None, origin.map(|at| (cluster.id, at)));
+    Cluster {
+        id,
+        next_node: cluster.next_node + 1,
+        // A promoted mirror is no longer a copy.
+        mirror_as_of: None,
+        ..cluster
+    }
 }
 
 /// The change that lifts a restored group's fence, which applied only to the former cluster.

@@ -173,6 +173,21 @@ impl ShardState {
         Some((self.pending?, self.shard.halves()?.1))
     }
 
+    /// The record of a group after one of its cuts, given the record that it had at any earlier time.
+    pub fn after(before: Option<Self>, cut: Cut) -> Self {
+        let (mut children, lineage) = before.map(|it| (it.children, it.lineage)).unwrap_or_default();
+        children.push(cut);
+        Self {
+            shard: Shard {
+                residue: cut.shard.residue % (1 << cut.shard.bits.saturating_sub(1)),
+                ..cut.shard
+            },
+            pending: None,
+            children,
+            lineage,
+        }
+    }
+
     /// The first record of the child of one of this group's cuts.
     pub fn of_child(&self, cut: Cut) -> Self {
         Self {

@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
+use crate::recovery::Recoveries;
 use crate::version::ClusterVersion;
 
 /// The cluster as a whole.
@@ -47,7 +48,7 @@ pub struct Cluster {
     #[n(10)]
     #[serde(skip)]
     pub mirror_as_of: Option<Timestamp>,
-    /// The id of the cluster that this one was restored from, and the time before which no group lacks an acknowledged write.
+    /// The id of the previous [history](crate::recovery), and the time before which no group lacks an acknowledged write.
     /// Since cluster version 3.
     #[n(11)]
     #[serde(skip)]
@@ -57,6 +58,11 @@ pub struct Cluster {
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub backup_schedules: BTreeMap<String, crate::backup::ScheduleState>,
+    /// Fenced nodes and pending repairs. Since cluster version 4.
+    #[n(16)]
+    #[cbor(skip_if = "Recoveries::is_empty")]
+    #[serde(skip)]
+    pub recoveries: Box<Recoveries>,
 }
 
 /// A node's membership state.

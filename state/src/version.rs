@@ -39,8 +39,8 @@ impl ClusterVersion {
     /// Since release 0.3: a row records its producer, and equal rows from different producers are separate events. Also
     /// service revisions, schema evolution, deletions and rollbacks.
     pub const V3: Self = Self(3);
-    /// Since release 0.4: owners of background work, column grants, revoked shares, field changes in audit records, and
-    /// partial updates.
+    /// Since release 0.4: owners of background work, column grants, revoked shares, field changes in audit records,
+    /// partial updates, the recovery of single groups, and the clearing of dropped features.
     pub const V4: Self = Self(4);
     /// The newest version that this binary supports.
     pub const CURRENT: Self = Self::V4;
@@ -157,7 +157,8 @@ fn needs_v4(command: &Command) -> bool {
             .grants
             .iter()
             .any(|grant| grant.actions.contains(&Action::Erase)),
-        Command::Owner(_) => true,
+        Command::Owner(_) | Command::Recover(_) => true,
+        Command::Lifecycle(crate::lifecycle::LifecycleCommand::ClearDropped(_)) => true,
         Command::CreateVersion { spec, .. } => spec.typed.is_some(),
         Command::PushRows { partial, .. } => *partial,
         Command::PushColumns(push) => push.partial,

@@ -251,6 +251,10 @@ pub struct Aggregate {
     #[cbor(skip_if = "is_zero")]
     #[serde(skip)]
     pub offset_micros: i64,
+    /// In a storage schema: the schema version since which its tile part keeps its position, but counts no rows.
+    #[n(9)]
+    #[serde(skip)]
+    pub cleared_in: Option<u32>,
 }
 
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
@@ -267,6 +271,7 @@ impl Aggregate {
             conditions: Vec::new(),
             quantile_permille: 0,
             step_micros: None,
+            cleared_in: None,
             title: None,
             count: 0,
             offset_micros: 0,

@@ -19,6 +19,7 @@ mod layout;
 mod options;
 mod owned_snapshot;
 mod range_checksums;
+mod reclaim;
 mod retention;
 mod rewrite;
 mod row_feed;

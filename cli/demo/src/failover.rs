@@ -51,6 +51,7 @@ mod tests {
         let later = |ms| killed + Duration::from_millis(ms);
         let groups = |groups: &[u64]| -> Vec<v1::LogPosition> {
             let position = |group: &u64| v1::LogPosition {
+                cluster: 0,
                 group: *group,
                 index: 7,
             };

@@ -152,6 +152,7 @@ impl<'y> Replay<'y> {
 
     fn at_least_acknowledged(&self) -> v1::Consistency {
         let position = |(group, index): (&u64, &u64)| v1::LogPosition {
+            cluster: 0,
             group: *group,
             index: *index,
         };

@@ -28,13 +28,14 @@ pub enum BackupCommand {
         A backup includes every write acknowledged before it started. Backups are incremental: data\n\
         already stored at the destination is reused. Without --backup-key-file, anyone with access to the\n\
         backup can read it, including any personal data.\n\n\
-        Configure S3 with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")]
+        Configure S3 with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.\n\
+        An http:// endpoint also needs AWS_ALLOW_HTTP=true.")]
     Create {
         /// Destination directory or s3://BUCKET/PREFIX, which can hold multiple backups
         folder: PathBuf,
         #[command(flatten)]
         key: KeyFile,
-        /// Exit with 0 even if the cluster has lost artifacts; the backup saves everything else either way
+        /// Exit with 0 even if the cluster has lost artifacts or groups; the backup saves everything else either way
         #[arg(long)]
         allow_missing: bool,
     },
@@ -55,7 +56,7 @@ pub enum BackupCommand {
         backup: PathBuf,
         #[command(flatten)]
         key: KeyFile,
-        /// Exit with 0 even if the backup lacks artifacts that the cluster had lost
+        /// Exit with 0 even if the backup lacks artifacts or groups that the cluster had lost
         #[arg(long)]
         allow_missing: bool,
     },
@@ -91,7 +92,9 @@ impl BackupCommand {
                 card(&backup).print(access.output);
                 report_missing(&backup, allow_missing)?;
                 let as_of = backup.manifest.cut_micros.unwrap_or(begun_at);
-                super::alert::report_backup(&client, &backup.manifest.cluster.0, as_of).await;
+                if backup.manifest.missing_groups.is_empty() {
+                    super::alert::report_backup(&client, &backup.manifest.cluster.0, as_of).await;
+                }
                 print_notice(&format!(
                     "next: covey restore {} --data-dir NEW creates a cluster from it",
                     folder.join(&backup.name).display()
@@ -117,14 +120,27 @@ impl BackupCommand {
     }
 }
 
-/// Lists the artifacts that a backup lacks, and fails if there are any unless that is `allowed`.
+/// Lists the artifacts and groups that a backup lacks, and fails if there are any unless that is `allowed`.
 fn report_missing(backup: &Backup, allowed: bool) -> Result<(), CliError> {
     let missing = &backup.manifest.missing;
     missing
         .iter()
         .for_each(|file| print_notice(&describe_missing(file)));
-    if missing.is_empty() || allowed {
+    let groups = backup.manifest.missing_group_names();
+    if !groups.is_empty() {
+        print_notice(&format!("not in the backup: {groups}, which had no quorum"));
+    }
+    if backup.manifest.is_complete() || allowed {
         return Ok(());
+    }
+    if !groups.is_empty() {
+        return Err(CliError::rejected(
+            format!(
+                "backup `{}` lacks {groups}; the other groups can be restored",
+                backup.name
+            ),
+            "start their nodes or run `covey recover groups`, and back up again; --allow-missing accepts this backup",
+        ));
     }
     Err(CliError::rejected(
         format!(
@@ -150,6 +166,7 @@ fn card(backup: &Backup) -> Card {
         .with("bytes", backup.manifest.bytes())
         .with("bytes added", backup.manifest.added)
         .with("files missing", backup.manifest.missing.len())
+        .with("groups missing", backup.manifest.missing_groups.len())
 }
 
 /// Lists all backups, then fails if a manifest failed authentication.
@@ -165,6 +182,7 @@ fn list(directory: &Path, keys: &Keys, output: Output) -> Result<(), CliError> {
         "until",
         "files missing",
         "manifest",
+        "groups missing",
     ]);
     let mut outcome = Ok(());
     let all = Backup::all(directory)?;
@@ -192,6 +210,7 @@ fn list(directory: &Path, keys: &Keys, output: Output) -> Result<(), CliError> {
             until,
             backup.manifest.missing.len().into(),
             manifest.into(),
+            backup.manifest.missing_groups.len().into(),
         ]);
     }
     listing.print(output);
@@ -222,10 +241,15 @@ fn remove(path: &Path) -> Result<(), CliError> {
             hint,
         ));
     }
-    let freed = shelf::remove(&backup)?;
+    let shelf::Removed { freed, deferred_by } = shelf::remove(&backup)?;
     print_notice(&format!(
         "backup `{}` is deleted; {freed} bytes freed",
         backup.name
     ));
+    if let Some(other) = deferred_by {
+        print_notice(&format!(
+            "backup `{other}` is being written and may reuse its data, so the next removal frees the rest"
+        ));
+    }
     Ok(())
 }

@@ -12,6 +12,7 @@ impl ClientCommand {
             | Self::Node(_)
             | Self::Group(_)
             | Self::Rebalance(_)
+            | Self::Reclaim(_)
             | Self::ReplicationFactor(_)
             | Self::Upgrade(_)
             | Self::Verify(_)

@@ -48,7 +48,17 @@ impl Status {
                 "artifact copies missing",
                 status.artifacts.map(|health| health.missing_copies),
             )
-            .with("artifacts lost", status.artifacts.map(|health| health.lost_files));
+            .with("artifacts lost", status.artifacts.map(|health| health.lost_files))
+            .with("groups recovering", status.groups_recovering.len())
+            .with(
+                "reclaimable bytes",
+                status
+                    .nodes
+                    .iter()
+                    .map(|node| node.reclaimable_bytes)
+                    .sum::<u64>(),
+            )
+            .with("dropped features", status.dropped_features);
         match access.output {
             Output::Table => {
                 card.print(access.output);
@@ -61,6 +71,7 @@ impl Status {
             }
         }
         advise(&status);
+        advise_on_data(&status);
         if status
             .artifacts
             .is_some_and(|health| health.missing_copies + health.lost_files > 0)
@@ -152,10 +163,17 @@ fn advise(status: &v1::ClusterStatus) {
         );
         print_notice(&format!("{missing}: see `covey node add`"));
     }
+}
+
+/// Prints advice about unavailable and unneeded data.
+fn advise_on_data(status: &v1::ClusterStatus) {
     if status.groups_without_leader > 0 {
         print_notice(
-            "some groups have no leader: writes to them wait until a majority of their nodes is back",
+            "some groups have no leader: writes to them wait until a majority of their nodes is back; if those are lost, see `covey recover groups`",
         );
+    }
+    if status.dropped_features > 0 {
+        print_notice("dropped features still take disk space: `covey reclaim --dry-run` lists them");
     }
 }
 

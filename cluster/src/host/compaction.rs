@@ -2,6 +2,7 @@
 //!
 //! A deleted record stays in the log until it is purged, and in state files until they are compacted. This module forces both.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_state::GroupId;
@@ -12,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Host;
 use crate::blocking::blocking;
 use crate::error::Error;
+use crate::replica::Replica;
 use crate::retention::PurgeMode;
 
 /// Poll interval while waiting for a log purge or for views to be dropped, which takes milliseconds.
@@ -55,20 +57,7 @@ impl Host {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let replica = self.inner.hosted(group)?;
-            let mut ticks = tokio::time::interval(POLL_INTERVAL);
-            while !replica.is_purged(through)? {
-                // A replica that has left the node meanwhile is never purged.
-                self.inner.hosted(group)?;
-                replica.purge(through, PurgeMode::Force);
-                if timeout_at(deadline, ticks.tick()).await.is_err() {
-                    return Err(Error::Deadline {
-                        group,
-                        operation: "purging the log",
-                        last_error: format!("entries up to {through} are still in use"),
-                    });
-                }
-            }
+            let replica = self.purge_log(group, through, deadline).await?;
             // A partially received snapshot also holds old data.
             if let Ok(mut partial) = replica.snapshots.partial.try_lock() {
                 *partial = None;
@@ -83,6 +72,67 @@ impl Host {
                 state.compact(through)
             })
             .await
+        })
+    }
+
+    /// Purges the local log up to `through`. A member that still needs those entries gets a snapshot.
+    async fn purge_log(
+        &self,
+        group: GroupId,
+        through: u64,
+        deadline: Instant,
+    ) -> Result<Arc<Replica>, Error> {
+        let replica = self.inner.hosted(group)?;
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        while !replica.is_purged(through)? {
+            // A replica that has left the node meanwhile is never purged.
+            self.inner.hosted(group)?;
+            replica.purge(through, PurgeMode::Force);
+            if timeout_at(deadline, ticks.tick()).await.is_err() {
+                return Err(Error::Deadline {
+                    group,
+                    operation: "purging the log",
+                    last_error: format!("entries up to {through} are still in use"),
+                });
+            }
+        }
+        Ok(replica)
+    }
+
+    /// An upper bound on the bytes that [`Self::reclaim_log`] would free.
+    pub fn log_bytes_through(&self, group: GroupId, through: u64) -> u64 {
+        let replica = self.inner.replica(group);
+        let unpurged = replica.filter(|replica| matches!(replica.is_purged(through), Ok(false)));
+        unpurged.map_or(0, |replica| replica.log().bytes())
+    }
+
+    /// Purges the local log up to `through`, and returns its disk space.
+    ///
+    /// # Errors
+    /// As [`Self::compact`].
+    pub fn reclaim_log(
+        &self,
+        group: GroupId,
+        through: u64,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let log = self.purge_log(group, through, deadline).await?.log();
+            run_rewrite(group, move || log.compact()).await
+        })
+    }
+
+    /// Returns the disk space of the data that a group has deleted from its state. Takes as long as rewriting the group.
+    ///
+    /// # Errors
+    /// As [`Self::compact`].
+    pub fn reclaim_state(&self, group: GroupId, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let state = self.inner.stores.statedb.group(group);
+            let reading = state.clone();
+            let deleted = run_rewrite(group, move || reading.deleted()).await?;
+            self.wait_for_older_views(group, deadline).await?;
+            run_rewrite(group, move || state.reclaim(deleted)).await
         })
     }
 

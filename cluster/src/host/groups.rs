@@ -228,8 +228,7 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
                 }
                 tracing::warn!(%group, reason = chain(&error), "failed to start the children of this group");
             }
-            erase_log(inner, group).await?;
-            erase_state(inner, group).await?;
+            erase(inner, group).await?;
             if let Some(corruption) = corruption {
                 record_corruption(inner, group, &corruption);
             }
@@ -262,6 +261,12 @@ fn lock_rebuild_history(inner: &Inner) -> MutexGuard<'_, BTreeMap<GroupId, Rebui
         .rebuild_history
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Erases the data of a group that has no replica running here.
+pub(super) async fn erase(inner: &Arc<Inner>, group: GroupId) -> Result<(), Error> {
+    erase_log(inner, group).await?;
+    erase_state(inner, group).await
 }
 
 async fn erase_log(inner: &Inner, group: GroupId) -> Result<(), Error> {

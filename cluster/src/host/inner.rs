@@ -88,7 +88,11 @@ impl Inner {
             consensus,
             stores,
             machine,
-            gate: PeerVerifier::new(identity, transport.certificates.clone()),
+            gate: PeerVerifier::new(
+                identity,
+                transport.certificates.clone(),
+                Arc::clone(&transport.fence),
+            ),
             transport: Arc::new(transport),
             metrics,
             applies: ApplyQueue::default(),

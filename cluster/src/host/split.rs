@@ -317,7 +317,7 @@ fn is_absent(inner: &Inner, group: GroupId) -> bool {
 }
 
 /// Works with a group's state on a thread that may block.
-async fn on_state<T: Send + 'static>(
+pub(super) async fn on_state<T: Send + 'static>(
     inner: &Inner,
     group: GroupId,
     work: impl FnOnce(&GroupState) -> Result<T, StorageError> + Send + 'static,
@@ -325,10 +325,10 @@ async fn on_state<T: Send + 'static>(
     let state = inner.stores.statedb.group(group);
     let result = blocking(move || work(&state)).await;
     let result = result.map_err(|panic| stopped(group, &panic))?;
-    result.map_err(Error::storage("split the state", group))
+    result.map_err(Error::storage("access the state", group))
 }
 
-fn stopped(group: GroupId, error: &impl ToString) -> Error {
+pub(super) fn stopped(group: GroupId, error: &impl ToString) -> Error {
     Error::Stopped {
         group,
         reason: error.to_string(),

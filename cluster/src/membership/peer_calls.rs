@@ -13,6 +13,7 @@ use crate::identity::Peer;
 use crate::probation::Probation;
 use crate::status::GroupStatus;
 use crate::steps::Step;
+use crate::survey::ReplicaSurvey;
 
 /// The seam between membership and the network: `node.v1` in production, the simulated network in `sim`.
 pub trait PeerCalls: Clone + Send + Sync + 'static {
@@ -30,6 +31,13 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
 
     /// The report of another node; `None` if it does not respond within `limit`.
     fn report(&self, node: NodeId, limit: Duration) -> impl Future<Output = Option<PeerReport>> + Send;
+
+    /// The replicas of another node, from [`super::Membership::survey`]; `None` if it does not respond within `limit`.
+    fn survey(
+        &self,
+        node: NodeId,
+        limit: Duration,
+    ) -> impl Future<Output = Option<BTreeMap<GroupId, ReplicaSurvey>>> + Send;
 
     /// Requests that another node open a replica; see [`super::Membership::open_replica`].
     fn open_replica(

@@ -107,6 +107,8 @@ async fn serve(handler: StreamHandler, mut incoming: Streaming<Frame>) {
             frame = incoming.message() => frame,
         };
         match frame {
+            // The stream may have been opened before the peer was fenced.
+            Ok(Some(_)) if handler.inner.transport.fence.contains(handler.from) => return,
             Ok(Some(frame)) => {
                 let mut pending = FrameResponses::default();
                 let sent_after = frame.echo.map(|echo| handler.earliest_send_time(echo));

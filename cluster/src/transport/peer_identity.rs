@@ -2,12 +2,12 @@
 //!
 //! This covers both consensus and application calls on the same channels.
 //!
-//! Invariant: a call is served only by its intended node and cluster. The caller must be in the same cluster, must not have an
-//! older incarnation than one already seen, and must not present another node's certificate.
+//! Invariant: a call is served only by its intended node and cluster. The caller must be in the same cluster, must not be
+//! fenced or have an older incarnation than one already seen, and must not present another node's certificate.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use covey_state::NodeId;
 use covey_tls::TlsConnectInfo;
@@ -17,6 +17,7 @@ use tonic::{Request, Status};
 use uuid::Uuid;
 
 use super::certificates::Certificates;
+use crate::fence::Fence;
 use crate::identity::Identity;
 
 const CLUSTER: &str = "covey-cluster";
@@ -61,15 +62,17 @@ impl Interceptor for IdentityInterceptor {
 pub(crate) struct PeerVerifier {
     identity: Identity,
     certificates: Certificates,
+    fence: Arc<Fence>,
     /// The highest incarnation seen of each peer.
     seen: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl PeerVerifier {
-    pub(crate) fn new(identity: Identity, certificates: Certificates) -> Self {
+    pub(crate) fn new(identity: Identity, certificates: Certificates, fence: Arc<Fence>) -> Self {
         Self {
             identity,
             certificates,
+            fence,
             seen: Mutex::default(),
         }
     }
@@ -111,6 +114,12 @@ impl PeerVerifier {
                 false => disowned(message),
             });
         }
+        if self.fence.contains(from) {
+            let mut status = disowned(format!("the cluster was recovered without node {from}"));
+            let flag = MetadataValue::from_static("true");
+            status.metadata_mut().insert(covey_proto::metadata::FENCED, flag);
+            return Err(status);
+        }
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = seen.entry(from).or_insert(incarnation);
         if incarnation < *newest {
@@ -144,8 +153,6 @@ fn field<T: FromStr>(metadata: &MetadataMap, name: &'static str) -> Result<T, St
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use covey_tls::{Holder, Subject};
 
     use super::*;
@@ -159,7 +166,7 @@ mod tests {
     }
 
     fn gate() -> PeerVerifier {
-        PeerVerifier::new(identity(2, 1), Certificates::default())
+        PeerVerifier::new(identity(2, 1), Certificates::default(), Arc::default())
     }
 
     fn call(from: Identity, to: u64) -> Request<()> {
@@ -205,7 +212,7 @@ mod tests {
     fn call_with_another_nodes_certificate_is_rejected() {
         let certificates = Certificates::default();
         certificates.replace([(NodeId::new(3), "covey-3".to_owned())].into());
-        let gate = PeerVerifier::new(identity(2, 1), certificates);
+        let gate = PeerVerifier::new(identity(2, 1), certificates, Arc::default());
         let subject = Subject {
             cluster: "ours".to_owned(),
             holder: Holder::Node("covey-3".to_owned()),

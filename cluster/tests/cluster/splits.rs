@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
+use covey_cluster::survey::ReplicaSurvey;
 use covey_cluster::{Consistency, Host, Membership, Peer, PeerCalls, Probation, Wipe};
 use covey_state::split::{Shard, SplitCommand};
 use covey_state::topology::Placement;
@@ -45,6 +46,10 @@ impl PeerCalls for Control {
 
     async fn report(&self, node: NodeId, _: Duration) -> Option<PeerReport> {
         Some(PeerReport::new(&self.hosts.get(&node)?.groups(), true))
+    }
+
+    async fn survey(&self, _: NodeId, _: Duration) -> Option<BTreeMap<GroupId, ReplicaSurvey>> {
+        None
     }
 
     async fn open_replica(

@@ -3,6 +3,7 @@
 //! Invariant: writes are atomic, no matter when the writer stops.
 
 use std::io::{self, Read, Write};
+use std::time::SystemTime;
 
 use bytes::{Buf as _, Bytes};
 use covey_files::FileReadError;
@@ -49,10 +50,16 @@ impl Bucket {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Lists the key and size of every object under `prefix`.
-    pub fn list_objects(&self, prefix: &str) -> io::Result<Vec<(String, u64)>> {
+    /// Lists the key, size and modification time of every object under `prefix`.
+    pub fn list_objects(&self, prefix: &str) -> io::Result<Vec<(String, u64, SystemTime)>> {
         let listed = self.objects.list(Some(&parse_key(prefix)?));
-        let listed = listed.map_ok(|object| (object.location.to_string(), object.size));
+        let listed = listed.map_ok(|object| {
+            (
+                object.location.to_string(),
+                object.size,
+                object.last_modified.into(),
+            )
+        });
         self.block_on(listed.try_collect())
     }
 

@@ -105,7 +105,7 @@ fn loss(numbers: &[usize], probability: f64) -> (String, Vec<DropRule>) {
 }
 
 /// The rules that drop packets between two sets of nodes in both directions.
-fn between(one: &[usize], other: &[usize]) -> Vec<DropRule> {
+pub(super) fn between(one: &[usize], other: &[usize]) -> Vec<DropRule> {
     let mut rules = Vec::new();
     for a in one {
         for b in other {

@@ -2,8 +2,8 @@
 
 use covey_auth::Visibility;
 use covey_http::admission::Guard;
-use covey_membership::{PeerDiscovery, activity, admin, groups, namespaces, replication, report};
-use covey_membership::{backup, splits, upgrade, verify};
+use covey_membership::{Membership, PeerDiscovery, activity, admin, groups, namespaces, replication, report};
+use covey_membership::{backup, reclaim, recovery, splits, upgrade, verify};
 use covey_ops::garbage::held;
 use covey_ops::{cost, doctor};
 use covey_proto::access::names::kind_of;
@@ -18,7 +18,7 @@ use covey_state::topology::NodeSpec;
 use covey_tls::TlsConnectInfo;
 use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument as _;
 
 /// The maximum number of progress messages buffered for the caller.
@@ -28,12 +28,13 @@ const PROGRESS_MAX: usize = 16;
 #[derive(Clone)]
 pub struct ClusterApi {
     context: Context,
+    membership: Membership,
 }
 
 impl ClusterApi {
     /// Creates the services of the node to which `context` belongs.
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, membership: Membership) -> Self {
+        Self { context, membership }
     }
 
     /// The `Cluster` service.
@@ -176,9 +177,8 @@ impl Cluster for ClusterApi {
         request: Request<v1::BackupGroupRequest>,
     ) -> Result<Response<Self::BackupGroupStream>, Status> {
         let caller = Caller::of(&request);
-        let group = covey_state::GroupId::new(request.into_inner().group);
         Ok(Response::new(
-            backup::export_group(&self.context, &caller, group).await?,
+            backup::export_group(&self.context, &caller, request.into_inner()).await?,
         ))
     }
 
@@ -248,6 +248,42 @@ impl Cluster for ClusterApi {
     ) -> Result<Response<v1::SetFenceReply>, Status> {
         backup::log::fence(&self.context, &Caller::of(&request), request.into_inner()).await?;
         Ok(Response::new(v1::SetFenceReply {}))
+    }
+
+    async fn plan_recovery(
+        &self,
+        request: Request<v1::PlanRecoveryRequest>,
+    ) -> Result<Response<v1::RecoveryPlan>, Status> {
+        let plan = recovery::plan(&self.context, &Caller::of(&request), *request.get_ref()).await?;
+        Ok(Response::new(plan))
+    }
+
+    async fn recover_groups(
+        &self,
+        request: Request<v1::RecoverGroupsRequest>,
+    ) -> Result<Response<v1::RecoveryPlan>, Status> {
+        let caller = Caller::of(&request);
+        Ok(Response::new(
+            self.membership
+                .recover_groups(&caller, request.into_inner())
+                .await?,
+        ))
+    }
+
+    async fn load_group(
+        &self,
+        request: Request<Streaming<v1::LoadGroupPart>>,
+    ) -> Result<Response<v1::LoadGroupReply>, Status> {
+        let (caller, parts) = (Caller::of(&request), Box::pin(request.into_inner()));
+        Ok(Response::new(self.membership.load_group(&caller, parts).await?))
+    }
+
+    async fn reclaim(
+        &self,
+        request: Request<v1::ReclaimRequest>,
+    ) -> Result<Response<v1::ReclaimReply>, Status> {
+        let reply = reclaim::reclaim(&self.context, &Caller::of(&request), *request.get_ref()).await?;
+        Ok(Response::new(reply))
     }
 
     async fn set_replication_factor(

@@ -159,7 +159,7 @@ impl Features for FeaturesApi {
         };
         let batch = parse_push((request, converted), &caller, caller.request_id)?;
         let outcome = push::push(&self.ctx, &caller, batch).await?;
-        Ok(Response::new(push_reply(outcome, &extensions)))
+        Ok(Response::new(push_reply(&self.ctx, outcome, &extensions)))
     }
 
     async fn push_stream(
@@ -189,7 +189,7 @@ impl Features for FeaturesApi {
             Ok(Some((push, (batches, decoders))))
         });
         let outcome = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
-        Ok(Response::new(push_reply(outcome, &extensions)))
+        Ok(Response::new(push_reply(&self.ctx, outcome, &extensions)))
     }
 
     async fn convert_rows(

@@ -250,7 +250,7 @@ impl FlightService for FlightApi {
         let scope = Caller::of(&request).scope().clone();
         let extensions = request.extensions().clone();
         let outcome = self.put(request).await?;
-        let app_metadata = totals(&scope, push_reply(outcome, &extensions));
+        let app_metadata = totals(&scope, push_reply(&self.ctx, outcome, &extensions));
         Ok(Response::new(Box::pin(stream::iter([Ok(flight::PutResult {
             app_metadata,
         })]))))

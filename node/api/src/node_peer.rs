@@ -7,7 +7,7 @@ use std::sync::Arc;
 use covey_cluster::Probation;
 use covey_cluster::membership::MemberStatus;
 use covey_membership::backup;
-use covey_membership::{Membership, activity, report};
+use covey_membership::{Membership, activity, reclaim, report};
 use covey_ops::garbage::held;
 use covey_ops::{cost, doctor, erasure};
 use covey_proto::node::v1 as node_v1;
@@ -345,9 +345,8 @@ impl NodePeer for NodePeerApi {
         request: Request<v1::BackupGroupRequest>,
     ) -> Result<Response<Self::BackupGroupStream>, Status> {
         let caller = Caller::of(&request);
-        let group = GroupId::new(request.into_inner().group);
         Ok(Response::new(
-            backup::export_local_group(&self.context, &caller, group).await?,
+            backup::export_local_group(&self.context, &caller, request.into_inner()).await?,
         ))
     }
 
@@ -355,6 +354,40 @@ impl NodePeer for NodePeerApi {
         let page =
             backup::log::read_local(&self.context, &Caller::of(&request), request.into_inner()).await?;
         Ok(Response::new(page))
+    }
+
+    async fn survey_replicas(
+        &self,
+        _: Request<node_v1::SurveyReplicasRequest>,
+    ) -> Result<Response<node_v1::SurveyReplicasReply>, Status> {
+        Ok(Response::new(self.membership.survey_replicas()))
+    }
+
+    async fn recover_group(
+        &self,
+        request: Request<node_v1::RecoverGroupRequest>,
+    ) -> Result<Response<node_v1::RecoverGroupReply>, Status> {
+        self.membership.restart_replica(request.into_inner()).await?;
+        Ok(Response::new(node_v1::RecoverGroupReply {}))
+    }
+
+    async fn load_group(
+        &self,
+        request: Request<Streaming<v1::LoadGroupPart>>,
+    ) -> Result<Response<v1::LoadGroupReply>, Status> {
+        Ok(Response::new(
+            self.membership
+                .load_group_here(Box::pin(request.into_inner()))
+                .await?,
+        ))
+    }
+
+    async fn reclaim(
+        &self,
+        _: Request<node_v1::ReclaimRequest>,
+    ) -> Result<Response<node_v1::ReclaimReply>, Status> {
+        let freed_bytes = reclaim::reclaim_local(&self.context).await?;
+        Ok(Response::new(node_v1::ReclaimReply { freed_bytes }))
     }
 
     async fn clean_erased(

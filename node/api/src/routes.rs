@@ -47,7 +47,7 @@ macro_rules! sized {
 /// The routes of the peer port: consensus, calls between nodes, and the service through which new nodes join.
 pub fn peer(context: &Context, membership: &Membership, gate: AdmissionControl) -> Routes {
     let node_peer = NodePeerApi::server(context.clone(), membership.clone());
-    let cluster = ClusterApi::new(context.clone()).cluster();
+    let cluster = ClusterApi::new(context.clone(), membership.clone()).cluster();
     let rpc_routes =
         covey_http::with_admission(Routes::new(node_peer).add_service(cluster), gate.for_peers());
     let consensus = Routes::new(context.groups.host().peer_service()).into_axum_router();
@@ -56,8 +56,12 @@ pub fn peer(context: &Context, membership: &Membership, gate: AdmissionControl) 
 }
 
 /// Adds the services of the client port to `routes`. The caller must put them behind admission control.
-pub fn add_public(routes: Routes, context: &Context, authorizer: &Authorizer) -> Routes {
-    let cluster = ClusterApi::new(context.clone());
+pub fn add_public(
+    routes: Routes,
+    (context, membership): (&Context, &Membership),
+    authorizer: &Authorizer,
+) -> Routes {
+    let cluster = ClusterApi::new(context.clone(), membership.clone());
     let access = AccessApi::new(context.clone(), authorizer.clone());
     let services = routes
         .add_service(AccessServer::new(access.clone()))

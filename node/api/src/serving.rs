@@ -104,7 +104,7 @@ impl Serving for ServingApi {
         let (_, extensions, mut request) = request.into_parts();
         let format = TableFormat::of(request.rows.as_ref());
         let (rows, bad_cells) = conversion::prediction_rows(&self.context, &caller, &mut request)?;
-        let query = PredictQuery::new(rows, request)?;
+        let query = PredictQuery::new(rows, request, self.context.groups.cluster_tag())?;
         let reply = covey_serving::predict(&self.context, replica_table, &caller, &query).await?;
         let mut reply = masking::prediction(reply, &pii_policy);
         conversion::explain(&bad_cells, &mut reply.reasons);

@@ -127,6 +127,12 @@ async fn run_steps(
     Ok(false)
 }
 
+/// Runs a group's backfill of a view to its end.
+pub async fn finish(ctx: &Context, group: GroupId, view: ViewId) -> Result<(), Failure> {
+    while !run_steps(ctx, (group, view), Instant::now() + TURN, &mut 0).await? {}
+    Ok(())
+}
+
 /// Takes a turn of a backfill for new aggregates, and reports its progress.
 async fn take_turn(
     ctx: &Context,

@@ -28,12 +28,15 @@ pub enum Freshness {
 }
 
 impl Freshness {
-    /// The consistency that a request specifies; local if it specifies none.
-    pub fn from_wire(wire: Option<v1::Consistency>) -> Self {
+    /// The consistency that a request to the cluster with this tag specifies; local if it specifies none.
+    pub fn from_wire(wire: Option<v1::Consistency>, cluster: u64) -> Self {
+        let is_foreign = |position: &v1::LogPosition| ![0, cluster].contains(&position.cluster);
         match wire.and_then(|consistency| consistency.kind) {
             None | Some(Kind::Local(_)) => Self::Local,
             Some(Kind::Linearizable(_)) => Self::Linearizable,
             Some(Kind::BoundedMs(millis)) => Self::Bounded(Duration::from_millis(millis)),
+            // The client then sees all of its writes that a restore has kept.
+            Some(Kind::AtLeast(at_least)) if at_least.positions.iter().any(is_foreign) => Self::Linearizable,
             Some(Kind::AtLeast(at_least)) => {
                 let mut positions = BTreeMap::new();
                 for position in at_least.positions {
@@ -73,9 +76,29 @@ pub struct ReadPoints {
     pub positions: BTreeMap<GroupId, u64>,
     /// The largest staleness among the groups.
     pub staleness: Duration,
+    /// The tag of the cluster; 0 without positions.
+    cluster: u64,
 }
 
 impl ReadPoints {
+    /// A read in this node's cluster that has not reached a group yet.
+    pub(crate) fn new(ctx: &Context) -> Self {
+        Self {
+            cluster: ctx.groups.cluster_tag(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the read points of another read. A group that both have read keeps the position that `choose` returns.
+    pub fn merge(&mut self, other: Self, choose: fn(u64, u64) -> u64) {
+        for (group, index) in other.positions {
+            let known = self.positions.entry(group).or_insert(index);
+            *known = choose(*known, index);
+        }
+        self.staleness = self.staleness.max(other.staleness);
+        self.cluster = self.cluster.max(other.cluster);
+    }
+
     /// Adds the read point of one group.
     pub fn add(&mut self, point: &ReadPoint) {
         self.positions.insert(point.group, point.index);
@@ -85,6 +108,7 @@ impl ReadPoints {
     /// The read point as a protocol message.
     pub fn into_wire(self) -> v1::ReadPoint {
         let position = |(group, index): (GroupId, u64)| v1::LogPosition {
+            cluster: self.cluster,
             group: group.get(),
             index,
         };
@@ -99,20 +123,34 @@ impl ReadPoints {
 mod tests {
     use super::*;
 
+    const CLUSTER: u64 = 9;
+
+    /// The consistency for these clusters' positions in group 1.
+    fn at_least(positions: &[(u64, u64)]) -> Freshness {
+        let position = |&(cluster, index): &(u64, u64)| v1::LogPosition {
+            cluster,
+            group: 1,
+            index,
+        };
+        let positions = positions.iter().map(position).collect();
+        let kind = Some(Kind::AtLeast(v1::consistency::AtLeast { positions }));
+        Freshness::from_wire(Some(v1::Consistency { kind }), CLUSTER)
+    }
+
+    #[test]
+    fn position_of_another_cluster_makes_a_read_linearizable() {
+        assert_eq!(at_least(&[(CLUSTER, 7), (8, 500)]), Freshness::Linearizable);
+    }
+
     #[test]
     fn read_your_writes_waits_only_in_the_written_groups() {
-        let position = |group, index| v1::LogPosition { group, index };
-        let positions = vec![position(1, 7), position(1, 5)];
-        let at_least = v1::consistency::AtLeast { positions };
-        let freshness = Freshness::from_wire(Some(v1::Consistency {
-            kind: Some(Kind::AtLeast(at_least)),
-        }));
+        let freshness = at_least(&[(CLUSTER, 7), (0, 5)]);
         assert_eq!(freshness.for_group(GroupId::new(1)), Consistency::AtLeast(7));
         assert_eq!(freshness.for_group(GroupId::new(2)), Consistency::Local);
     }
 
     #[test]
     fn default_consistency_is_local() {
-        assert_eq!(Freshness::from_wire(None), Freshness::Local);
+        assert_eq!(Freshness::from_wire(None, CLUSTER), Freshness::Local);
     }
 }

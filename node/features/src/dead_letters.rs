@@ -168,7 +168,9 @@ pub async fn groups_of(
     caller: &Caller,
     view: &InstalledView,
 ) -> Result<Vec<GroupId>, Failure> {
-    Ok(ctx.groups.fresh_catalog(caller).await?.slots.groups(view.span))
+    let mut groups = ctx.groups.fresh_catalog(caller).await?.slots.groups(view.span);
+    groups.retain(|group| !caller.skips(*group));
+    Ok(groups)
 }
 
 async fn query_group(

@@ -215,7 +215,11 @@ impl Target {
                 .iter()
                 .all(|(name, bytes)| fs::metadata(path.join(name)).is_ok_and(|found| found.len() == *bytes))),
             Storage::Bucket(bucket, prefix) => {
-                let found: BTreeMap<String, u64> = bucket.list_objects(prefix)?.into_iter().collect();
+                let found: BTreeMap<String, u64> = bucket
+                    .list_objects(prefix)?
+                    .into_iter()
+                    .map(|(key, bytes, _)| (key, bytes))
+                    .collect();
                 Ok(files
                     .iter()
                     .all(|(name, bytes)| found.get(&key(prefix, name)) == Some(bytes)))

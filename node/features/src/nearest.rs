@@ -133,7 +133,7 @@ async fn search_all(
     } else {
         parts.extend(Box::pin(search_groups(ctx, caller, query, remaining)).await?);
     }
-    let found = merge(&query.nearest, parts, state);
+    let found = merge(ctx, &query.nearest, parts, state);
     caller.record_staleness(found.read_point.staleness);
     Ok(found)
 }
@@ -332,8 +332,8 @@ fn for_cluster_version(version: ClusterVersion, query: &FilteredQuery) -> Result
     }))
 }
 
-fn merge(query: &Nearest, parts: Vec<Part>, mut state: Option<IndexState>) -> Found {
-    let (mut neighbours, mut read_point) = (Vec::new(), ReadPoints::default());
+fn merge(ctx: &Context, query: &Nearest, parts: Vec<Part>, mut state: Option<IndexState>) -> Found {
+    let (mut neighbours, mut read_point) = (Vec::new(), ReadPoints::new(ctx));
     let (mut compared, mut is_approximate) = (0, false);
     for (found, points) in parts {
         neighbours.extend(found.neighbours.found);

@@ -198,7 +198,7 @@ async fn read_first_stage(
         pin_later_stages(plan, consistency, slots, &mut queries);
     }
     let replies = group::run_queries(ctx, caller, queries).await?;
-    let (mut read_point, mut results) = (ReadPoints::default(), Vec::new());
+    let (mut read_point, mut results) = (ReadPoints::new(ctx), Vec::new());
     replies.iter().for_each(|(_, point)| read_point.add(point));
     for (destinations, (reply, _)) in destinations.into_iter().zip(replies) {
         let Reply::Vectors(values) = reply else {

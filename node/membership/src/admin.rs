@@ -73,6 +73,17 @@ pub fn status<'a>(
             members_wanted,
             members_in_place,
             artifacts: Some(reports.artifacts()),
+            dropped_features: catalog
+                .views
+                .values()
+                .map(|it| catalog.dropped(it).count() as u64)
+                .sum(),
+            groups_recovering: cluster
+                .recoveries
+                .repairs
+                .keys()
+                .map(|group| group.get())
+                .collect(),
             encrypted_at_rest: context.config.key.is_some(),
         })
     })
@@ -173,7 +184,7 @@ pub async fn take_snapshot(context: &Context, group: GroupId) -> Result<u64, Fai
         .unwrap_or(0))
 }
 
-fn require_cluster(catalog: &ControlState) -> Result<&Cluster, Failure> {
+pub(crate) fn require_cluster(catalog: &ControlState) -> Result<&Cluster, Failure> {
     catalog
         .cluster
         .as_ref()

@@ -4,6 +4,7 @@
 //! Invariants: all writes acknowledged before the call are included; every value is verified, so corrupt data is never exported;
 //! only one file is on disk at a time, and the next is written once the caller has read it.
 
+mod incoming;
 pub mod log;
 pub mod scheduler;
 pub mod schedules;
@@ -24,8 +25,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
+use covey_state::clock::GroupClock;
 use covey_state::erasure::files;
 use covey_state::split::ShardState;
+use covey_state::state_reader::Fault;
 use covey_state::{Digest, GroupId, Key, StateReader as _};
 use covey_storage::{GroupState, GroupView, SnapshotFile, StateDb};
 use futures::future::BoxFuture;
@@ -37,6 +40,7 @@ use tonic::Status;
 use tracing::Instrument as _;
 use uuid::Uuid;
 
+pub use self::incoming::{IncomingSnapshot, check_file_name};
 use crate::durability;
 use crate::splits::wait_until_placed;
 
@@ -57,16 +61,17 @@ type Sender = mpsc::Sender<Result<v1::BackupPart, Status>>;
 pub fn export_group<'a>(
     context: &'a Context,
     caller: &'a Caller,
-    group: GroupId,
+    request: v1::BackupGroupRequest,
 ) -> BoxFuture<'a, Result<Parts, Failure>> {
     Box::pin(async move {
+        let group = GroupId::new(request.group);
         wait_until_placed(context, caller, group).await?;
-        let mut last_error = match export_local_group(context, caller, group).await {
+        let mut last_error = match export_local_group(context, caller, request).await {
             Err(failure) => failure,
             exported => return exported,
         };
         for node in context.groups.nearest(group, Consistency::Linearizable) {
-            let request = caller.request(v1::BackupGroupRequest { group: group.get() });
+            let request = caller.request(request);
             let response = match context.peers.transfer_peer(node) {
                 Ok(mut peer) => peer.backup_group(request).await,
                 Err(failure) => {
@@ -101,9 +106,9 @@ fn forward(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {
 pub async fn export_local_group(
     context: &Context,
     caller: &Caller,
-    group: GroupId,
+    request: v1::BackupGroupRequest,
 ) -> Result<Parts, Failure> {
-    let host = context.groups.host();
+    let (host, group) = (context.groups.host(), GroupId::new(request.group));
     let deadline = caller.deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
     let point = host.read(group, Consistency::Linearizable, deadline).await?;
     let state = context.groups.statedb().group(group);
@@ -111,10 +116,40 @@ pub async fn export_local_group(
     if !host.is_read_valid(&point) {
         return Err(Failure::unavailable(format!("group {group}")));
     }
+    let end = v1::BackupEnd {
+        omitted: request
+            .reuse_from
+            .map_or(Ok(false), |index| is_reusable(&view, index))?,
+        ..end_part(group, point.index, &view)?
+    };
+    let snapshots = context.config.store_path("snapshots");
+    Ok(export(context.groups.statedb(), (state, view), &snapshots, end))
+}
+
+/// Whether a snapshot at this index holds nothing that the group has erased, deleted or split off since.
+fn is_reusable(view: &GroupView, index: u64) -> Result<bool, Failure> {
+    let clock = view
+        .get(&Key::Clock)?
+        .map(GroupClock::try_from)
+        .transpose()
+        .map_err(Fault::from)?;
+    let removed = clock.map_or(0, |it| it.erased.max(it.deleted.unwrap_or_default().index));
+    let cuts = ShardState::read(view)?.map(|it| it.children).unwrap_or_default();
+    Ok(removed <= index && cuts.iter().all(|cut| cut.index <= index))
+}
+
+/// Streams a state, with temporary files in a subdirectory of `snapshots`. `end` lacks only the encoded log position.
+pub fn export(
+    statedb: &StateDb,
+    (state, view): (GroupState, GroupView),
+    snapshots: &Path,
+    end: v1::BackupEnd,
+) -> Parts {
+    let group = state.id();
     let source = Source {
-        statedb: context.groups.statedb().clone(),
-        directory: ExportDir::new(context.config.store_path("snapshots")),
-        end: end_part(group, point.index, &view)?,
+        statedb: statedb.clone(),
+        directory: ExportDir::new(snapshots),
+        end,
         state,
         view,
     };
@@ -128,7 +163,7 @@ pub async fn export_local_group(
             let _ = parts.blocking_send(Err(failure.into()));
         }
     });
-    Ok(ReceiverStream::new(receiver))
+    ReceiverStream::new(receiver)
 }
 
 /// The final part, without the encoded log position. It includes cluster metadata, or a data group's splits.
@@ -172,6 +207,12 @@ struct Source {
 impl Source {
     /// Sends everything; ends early if the caller has closed the stream.
     fn send(self, parts: &Sender) -> Result<(), Failure> {
+        if self.end.omitted {
+            if self.send_names(parts)? {
+                send_part(parts, Part::End(self.end));
+            }
+            return Ok(());
+        }
         let mut export = self.state.begin_export(self.view.clone(), &self.directory.0)?;
         while export.step()?.is_some() {
             let file = export.written().last().expect("a step has written a file");
@@ -249,10 +290,14 @@ fn send_part(parts: &Sender, part: Part) -> bool {
 }
 
 /// A directory that is removed on drop. After a crash it is removed at the next start, because it belongs to no group.
-struct ExportDir(PathBuf);
+pub(crate) struct ExportDir(PathBuf);
 
 impl ExportDir {
-    fn new(snapshots: impl AsRef<Path>) -> Self {
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub(crate) fn new(snapshots: impl AsRef<Path>) -> Self {
         let number = NEXT_EXPORT_ID.fetch_add(1, Ordering::Relaxed);
         Self(snapshots.as_ref().join(format!("backup-{number}")))
     }

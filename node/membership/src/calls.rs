@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
+use covey_cluster::survey::ReplicaSurvey;
 use covey_cluster::{Peer, PeerCalls, Probation};
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
@@ -16,7 +17,7 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::report::may_lead;
-use crate::durability;
+use crate::{durability, recovery};
 
 /// The calls of one node; see [`PeerCalls`].
 #[derive(Clone)]
@@ -77,6 +78,13 @@ impl PeerCalls for NodeCalls {
             replicas: BTreeMap::from_iter(replicas),
             may_lead: may_lead(&reply),
         })
+    }
+
+    async fn survey(&self, node: NodeId, limit: Duration) -> Option<BTreeMap<GroupId, ReplicaSurvey>> {
+        let replicas = recovery::survey_peer(&self.context, node, limit)
+            .await?
+            .into_iter();
+        Some(replicas.map(|(group, (replica, _))| (group, replica)).collect())
     }
 
     async fn open_replica(

@@ -1,16 +1,18 @@
 //! Nodes compare clocks and exchange disk status. A node transfers leadership if its clock may be wrong, or if its disk is full
 //! while others have free space.
 //!
+//! A poll also shows whether a recovery has fenced this node, so each round renews its write lease.
+//!
 //! Each node polls a bounded number of peers per round, in rotation, so the traffic per node does not grow with the cluster. While
 //! a disk is full, it polls all of them, because admitting a write then needs a recent report from each voter.
 
 use std::time::Duration;
 
-use covey_proto::metadata::DISOWNED;
+use covey_proto::metadata::{DISOWNED, FENCED};
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
 use covey_state::topology::NodeState;
-use covey_state::{NodeId, Timestamp};
+use covey_state::{GroupId, Key, NodeId, StateReader as _, Timestamp};
 use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -24,8 +26,19 @@ const PEERS_PER_ROUND: usize = 16;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for transferring leadership; remaining groups are retried on the next pass.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long after the start of a round this node may acknowledge writes.
+pub(crate) const WRITE_LEASE: Duration = Duration::from_secs(10);
 
 impl Membership {
+    /// Makes writes wait for the first round. A node without a catalog has no peers to poll, and needs writes to get one.
+    pub(super) fn require_write_lease(&self) {
+        let groups = &self.context.groups;
+        let cluster = groups.statedb().group(GroupId::CONTROL).read().get(&Key::Cluster);
+        if matches!(cluster, Ok(Some(_))) {
+            groups.host().renew_write_lease(Instant::now());
+        }
+    }
+
     /// Periodically compares this node's clock with those of its peers.
     pub(super) async fn monitor_clocks(self) {
         let mut changes = self.context.control.changes();
@@ -42,6 +55,7 @@ impl Membership {
         let (mut was_skewed, mut round) = (false, 0);
         loop {
             ticks.tick().await;
+            let polled_at = Instant::now();
             if !self.context.disks.is_any_full() {
                 self.poll_clocks(PEERS_PER_ROUND, round).await;
             }
@@ -50,6 +64,10 @@ impl Membership {
                 self.poll_clocks(usize::MAX, 0).await;
             }
             round += 1;
+            self.context
+                .groups
+                .host()
+                .renew_write_lease(polled_at + WRITE_LEASE);
             let clock = &self.context.clock;
             clock.mark_compared();
             self.context.groups.mark_peers_polled();
@@ -111,6 +129,10 @@ impl Membership {
         let groups = &self.context.groups;
         let reply = match timeout(REQUEST_TIMEOUT, peer.tell_time(request)).await {
             Ok(Ok(reply)) => reply.into_inner(),
+            Ok(Err(status)) if status.metadata().contains_key(FENCED) => {
+                groups.host().revoke_write_lease();
+                return self.expel();
+            }
             // While a quorum confirms this node, another cluster has merely reused the peer's address.
             Ok(Err(status)) if status.metadata().contains_key(DISOWNED) && !groups.is_confirmed() => {
                 groups.disown(format!(

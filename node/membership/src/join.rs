@@ -55,11 +55,16 @@ pub fn join<'a>(
     (addresses, token): (&'a str, Option<&'a str>),
 ) -> BoxFuture<'a, anyhow::Result<Identity>> {
     Box::pin(async move {
-        let request = data.join_request()?;
+        let mut request = data.join_request()?;
         let mut backoff = BACKOFF_INITIAL;
         loop {
             for address in split_addresses(addresses) {
-                match request_join(config, (address, token), request).await {
+                let mut response = request_join(config, (address, token), request).await;
+                if response.as_ref().is_err_and(is_stored_rejection) {
+                    request = data.renew_join_request()?;
+                    response = request_join(config, (address, token), request).await;
+                }
+                match response {
                     Ok(reply) => {
                         return parse_identity(reply)
                             .with_context(|| format!("{address} returned an invalid response"));
@@ -121,6 +126,12 @@ async fn request_join(
         .join(request)
         .await
         .map(tonic::Response::into_inner)
+}
+
+/// Whether the control group has rejected the request, possibly in an earlier attempt. It has then added no node for its id.
+fn is_stored_rejection(status: &Status) -> bool {
+    let codes = ["exists", "conflict", "invalid", "limit", "too_old", "wrong_state"];
+    codes.iter().any(|code| code_of(status) == *code)
 }
 
 /// Whether a retry cannot help.

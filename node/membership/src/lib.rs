@@ -14,6 +14,8 @@ mod join;
 mod machine;
 pub mod namespaces;
 mod plan;
+pub mod reclaim;
+pub mod recovery;
 mod removal;
 pub mod replication;
 pub mod report;
@@ -77,6 +79,7 @@ impl Membership {
 
     /// Starts the membership reconciliation tasks. `seeds` are used to discover the other nodes if their addresses have changed.
     pub fn spawn(&self, root: &RootSupervisor, seeds: Vec<String>) {
+        self.require_write_lease();
         let this = self.clone();
         root.run("addresses", move || this.clone().sync_addresses());
         let this = self.clone();
@@ -85,6 +88,8 @@ impl Membership {
         root.run("clocks", move || this.clone().monitor_clocks());
         let this = self.clone();
         root.run("disk", move || this.clone().monitor_disk());
+        let this = self.clone();
+        root.run("reclaim", move || reclaim::run(this.context.clone()));
         let this = self.clone();
         root.run("liveness", move || this.clone().monitor_liveness());
         let this = self.clone();
@@ -195,6 +200,9 @@ impl Membership {
         let mut changes = self.context.control.changes();
         loop {
             let catalog = Arc::clone(&changes.borrow_and_update());
+            if let Some(cluster) = &catalog.cluster {
+                self.context.groups.host().fence(&cluster.recoveries.fenced);
+            }
             let nodes = catalog.nodes.values();
             let present = nodes.filter(|node| node.state != NodeState::Removed);
             let certificate_name = |node: &Node| Some((node.id, node.certificate.clone()?));

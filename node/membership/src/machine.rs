@@ -9,6 +9,7 @@ pub(super) fn describe_local(context: &Context) -> node_v1::Machine {
     let (volume, disk_full) = context.disks.local();
     node_v1::Machine {
         held_chunks: context.artifacts.ledger().held_chunks(),
+        reclaimable_bytes: crate::reclaim::reclaimable_bytes(context),
         disk_bytes: volume.bytes,
         disk_free_bytes: volume.free,
         disk_full,

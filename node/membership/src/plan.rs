@@ -103,7 +103,7 @@ impl Membership {
 }
 
 /// Plans as if the replicas of the groups that are being split were pinned, because a new replica would start its copy again.
-fn place_around_splits(
+pub(super) fn place_around_splits(
     problem: &Problem,
     mut from: BTreeMap<GroupId, Placement>,
     splitting: &[GroupId],

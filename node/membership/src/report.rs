@@ -185,6 +185,7 @@ impl Reports {
             certificate_ends_at_micros: report.map_or(0, |report| report.certificate_ends_at_micros),
             disk_bytes: machine.map_or(0, |machine| machine.disk_bytes),
             disk_free_bytes: machine.map_or(0, |machine| machine.disk_free_bytes),
+            reclaimable_bytes: machine.map_or(0, |machine| machine.reclaimable_bytes),
             disk_full: machine.is_some_and(|machine| machine.disk_full),
             unheard_ms: u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
             dead: observed.is_some_and(|current| current.dead.contains(&node.id)),

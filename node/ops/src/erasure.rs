@@ -26,7 +26,11 @@ pub mod suppression;
 mod target;
 mod unsearched;
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use covey_auth::Visibility;
+use covey_membership::recovery;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -37,12 +41,16 @@ use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::suppression::SuppressionLevel;
 use covey_state::{ClusterVersion, Rejection};
 use futures::future::BoxFuture;
+use tokio::time::Instant;
 
 use lineage::Lineage;
 use report::Report;
 use target::Target;
 
 pub use purge::{purge_local, run_purger};
+
+/// How long a group that seems to have no quorum gets to respond, before an erasure continues without it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How to erase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -92,6 +100,8 @@ pub fn erase<'a>(
         // An erasure must search the home of every project.
         let catalog = ctx.groups.sync_catalog(caller).await?;
         check_cluster(catalog.version(), options)?;
+        let lost = recovery::lost_groups(ctx, PROBE_TIMEOUT.min(caller.remaining() / 4)).await;
+        let caller = &caller.clone().skipping(lost);
         let target = Target::resolve(&catalog, entities, project)
             .map_err(|failure| ctx.control.adjust_not_found(failure))?;
         let run = Run {
@@ -104,9 +114,25 @@ pub fn erase<'a>(
         }
         let hashes = suppression::record(ctx, caller, &target.entities, SuppressionLevel::Sources).await?;
         let reply = erase_everywhere(&run).await?;
+        check_covered(caller)?;
         suppression::complete(ctx, caller, &hashes).await?;
         Ok(reply)
     })
+}
+
+/// Fails if the erasure has left out groups. Its entries then stay pending.
+fn check_covered(caller: &Caller) -> Result<(), Failure> {
+    let skipped: Vec<String> = caller.skipped().iter().map(ToString::to_string).collect();
+    if skipped.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Rejected(Rejection::WrongState {
+        kind: "group".to_owned(),
+        name: skipped.join(", "),
+        state: "without a quorum, so the entities are erased only in the other groups".to_owned(),
+        hint: "repeat the erasure when its nodes are back; `covey recover groups` also completes it"
+            .to_owned(),
+    }))
 }
 
 /// Like [`authorized_project`], but the permission to erase is enough.
@@ -160,7 +186,7 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     // Erase rows first, so that no later prediction or training set uses them.
     records::erase_rows(run, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.
-    covey_drift::flush_cluster(run.ctx, run.caller, "").await?;
+    covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
     predictions::erase(run, &mut report).await?;
     records::erase_receipts(run, &mut report).await?;
     // Listed before the training sets, so that a build that ends in between is found as one or the other.
@@ -172,9 +198,14 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     jobs::report_others(run, &sets, &mut report).await?;
     models::report(run, &sets, &mut report).await?;
     unsearched::report(run, &mut report).await?;
+    for group in run.caller.skipped() {
+        report
+            .unsearched
+            .add_general(format!("group {group}, which has no quorum"));
+    }
     let nodes = match run.options.dry_run {
         true => Vec::new(),
-        false => purge::purge_cluster(run.ctx, run.caller, report.positions()).await,
+        false => purge::purge_cluster(run.ctx, &run.node_caller(), report.positions()).await,
     };
     Ok(report.into_reply(nodes))
 }
@@ -213,6 +244,21 @@ impl<'a> Run<'a> {
             options: Options::default(),
             visibility: None,
         })
+    }
+
+    /// The caller for a step on every node. It skips no group, because garbage collection must know all references, so it gives
+    /// up early if one may be lost.
+    fn node_caller(&self) -> Caller {
+        match self.caller.skipped().is_empty() {
+            true => self.caller.clone(),
+            false => {
+                let limit = PROBE_TIMEOUT.min(self.caller.remaining() / 4);
+                self.caller
+                    .clone()
+                    .skipping(BTreeSet::new())
+                    .with_deadline(Instant::now() + limit)
+            }
+        }
     }
 
     /// Whether all nodes have the searches of cluster version 3.

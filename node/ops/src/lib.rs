@@ -6,5 +6,6 @@ pub mod doctor;
 pub mod erasure;
 pub mod garbage;
 pub mod owners;
+pub mod repair;
 pub mod signals;
 pub mod surplus;

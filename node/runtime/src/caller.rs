@@ -11,7 +11,7 @@ use covey_proto::metadata::{REQUEST_ID, USER};
 use covey_state::access::{Action, Method, Object, WorkOwner};
 use covey_state::job::Job;
 use covey_state::project::Scope;
-use covey_state::{Digest, RequestId};
+use covey_state::{Digest, GroupId, RequestId};
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tracing::Span;
@@ -92,6 +92,8 @@ pub struct Caller {
     is_listing: bool,
     /// The tenant whose request IDs are kept apart from all others, if any.
     tenant: Option<Arc<str>>,
+    /// The groups that its lists and walks leave out.
+    skipped: Option<Arc<BTreeSet<GroupId>>>,
 }
 
 impl Caller {
@@ -122,7 +124,27 @@ impl Caller {
             lists_all_projects: false,
             is_listing: false,
             tenant: None,
+            skipped: None,
         }
+    }
+
+    /// The same caller, whose lists and walks leave out these groups. It must not conclude that a record does not exist.
+    #[must_use]
+    pub fn skipping(mut self, groups: BTreeSet<GroupId>) -> Self {
+        self.skipped = (!groups.is_empty()).then(|| Arc::new(groups));
+        self
+    }
+
+    /// The groups that it leaves out.
+    pub fn skipped(&self) -> BTreeSet<GroupId> {
+        self.skipped.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// Whether it leaves out a group.
+    pub fn skips(&self, group: GroupId) -> bool {
+        self.skipped
+            .as_ref()
+            .is_some_and(|groups| groups.contains(&group))
     }
 
     /// The project of the request. It is the default project for internal drivers and on peers, which use stored names.
@@ -219,6 +241,7 @@ impl Caller {
             scope: self.scope.clone(),
             lists_all_projects: self.lists_all_projects,
             tenant: self.tenant.clone(),
+            skipped: self.skipped.clone(),
             ..Self::new(self.request_id, self.by.clone(), deadline)
         }
     }

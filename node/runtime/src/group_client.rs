@@ -112,6 +112,11 @@ impl GroupClient {
         self.parts.node
     }
 
+    /// The number by which log positions name this cluster.
+    pub fn cluster_tag(&self) -> u64 {
+        self.parts.host.identity().cluster.as_u64_pair().1
+    }
+
     /// The Raft groups with a replica on this node.
     pub fn host(&self) -> &Host {
         &self.parts.host
@@ -167,7 +172,11 @@ impl GroupClient {
             }
             request.at = self.parts.clock.stamp().await?;
             // Peers report their disk usage along with their clocks.
-            self.parts.disks.admit(&request.command, || self.members(group))?;
+            if let Err(full) = self.parts.disks.admit(&request.command, || self.members(group))
+                && !self.parts.control.current().is_cleared_by(&request.command)
+            {
+                return Err(full.into());
+            }
             let files = request.command.files();
             if !files.is_empty() {
                 self.replicate_files(caller, group, &files).boxed().await?;

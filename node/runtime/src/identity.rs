@@ -216,6 +216,13 @@ impl DataDir {
         self.persistent_request_id(JOIN_REQUEST)
     }
 
+    /// Replaces the id of the join request after a rejection, which the cluster would repeat for the same id.
+    pub fn renew_join_request(&self) -> anyhow::Result<Uuid> {
+        let id = Uuid::new_v4();
+        self.write(JOIN_REQUEST, &id)?;
+        Ok(id)
+    }
+
     /// The id of this directory's only certificate request, so that a retry after a crash counts as the same use of its token.
     pub fn certificate_request(&self) -> anyhow::Result<Uuid> {
         self.persistent_request_id(CERTIFICATE_REQUEST)

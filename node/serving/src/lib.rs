@@ -252,7 +252,7 @@ pub async fn predict_local(
     caller: &Caller,
     request: v1::PredictRequest,
 ) -> Result<tonic::Response<v1::PredictReply>, Failure> {
-    let query = PredictQuery::from_wire(request)?;
+    let query = PredictQuery::from_wire(request, context.groups.cluster_tag())?;
     let prediction = route::predict_local(context, replica_table, caller, &query).await?;
     let mut reply = tonic::Response::new(prediction.into_wire());
     let waiting = replica_table

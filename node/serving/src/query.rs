@@ -87,13 +87,13 @@ pub struct Prediction {
 
 impl PredictQuery {
     /// Converts and validates a request.
-    pub fn from_wire(mut wire: v1::PredictRequest) -> Result<Self, Failure> {
+    pub fn from_wire(mut wire: v1::PredictRequest, cluster: u64) -> Result<Self, Failure> {
         let rows = TableRows::from_wire("rows", wire.rows.take().unwrap_or_default())?;
-        Self::new(rows, wire)
+        Self::new(rows, wire, cluster)
     }
 
-    /// The request for these rows; `wire` has everything else.
-    pub fn new(rows: TableRows, mut wire: v1::PredictRequest) -> Result<Self, Failure> {
+    /// The request for these rows to the cluster with this tag; `wire` has everything else.
+    pub fn new(rows: TableRows, mut wire: v1::PredictRequest, cluster: u64) -> Result<Self, Failure> {
         let ids = std::mem::take(&mut wire.ids);
         let count = rows.len();
         if count == 0 || count > READ_ROWS_MAX {
@@ -134,7 +134,7 @@ impl PredictQuery {
             raw: wire.raw,
             as_of,
             ids,
-            consistency: Freshness::from_wire(wire.consistency.clone()),
+            consistency: Freshness::from_wire(wire.consistency.clone(), cluster),
             return_features: wire.return_features,
             row_by_row: wire.row_by_row,
             rest: wire,
@@ -448,15 +448,15 @@ mod tests {
     fn times_and_ids_must_match_the_row_count() {
         for (as_of, ids) in [(0, 0), (1, 3), (3, 0)] {
             assert!(
-                PredictQuery::from_wire(request(as_of, ids)).is_ok(),
+                PredictQuery::from_wire(request(as_of, ids), 0).is_ok(),
                 "{as_of} {ids}"
             );
         }
-        let error = PredictQuery::from_wire(request(2, 0)).unwrap_err().to_string();
+        let error = PredictQuery::from_wire(request(2, 0), 0).unwrap_err().to_string();
         assert!(error.contains("2 times for 3 rows"), "{error}");
-        let error = PredictQuery::from_wire(request(1, 2)).unwrap_err().to_string();
+        let error = PredictQuery::from_wire(request(1, 2), 0).unwrap_err().to_string();
         assert!(error.contains("2 ids for 3 rows"), "{error}");
-        assert!(PredictQuery::from_wire(v1::PredictRequest::default()).is_err());
+        assert!(PredictQuery::from_wire(v1::PredictRequest::default(), 0).is_err());
     }
 
     #[test]
@@ -464,11 +464,12 @@ mod tests {
         let request = |rows: usize, explain| {
             let column = vec![Value::Int64(1); rows];
             let rows = TableRows::new("rows", vec!["x".into()], vec![column]).unwrap();
-            PredictQuery::from_wire(v1::PredictRequest {
+            let request = v1::PredictRequest {
                 rows: Some(rows.into_wire()),
                 explain,
                 ..v1::PredictRequest::default()
-            })
+            };
+            PredictQuery::from_wire(request, 0)
         };
         assert!(request(1_001, false).is_ok() && request(1_000, true).is_ok());
         let error = request(1_001, true).unwrap_err().to_string();

@@ -128,7 +128,7 @@ fn to_query(context: &Context, request: v1::RecommendRequest) -> Result<PredictQ
         }),
         ..v1::PredictRequest::default()
     };
-    PredictQuery::new(row, wire)
+    PredictQuery::new(row, wire, context.groups.cluster_tag())
 }
 
 fn request_id_or_new(given: String) -> Result<String, Failure> {

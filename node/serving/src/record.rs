@@ -112,6 +112,7 @@ pub(super) async fn predict(
         .positions
         .into_iter()
         .map(|(group, index)| v1::LogPosition {
+            cluster: context.groups.cluster_tag(),
             group: group.get(),
             index,
         });

@@ -173,8 +173,7 @@ fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Predi
             reasons[*index].clone_from(reason);
         }
         indexes.iter().for_each(|index| row_versions[*index] = number);
-        read_point.positions.extend(&part.read_point.positions);
-        read_point.staleness = read_point.staleness.max(part.read_point.staleness);
+        read_point.merge(part.read_point.clone(), u64::max);
     }
     let versions = parts.iter().map(|(_, part)| VersionId {
         model: part.model.clone(),

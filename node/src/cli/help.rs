@@ -14,7 +14,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Cluster management",
-        "node group rebalance replication-factor upgrade",
+        "node group rebalance reclaim replication-factor upgrade",
     ),
     ("Backup and recovery", "backup restore recover mirror"),
     ("Diagnostics", "doctor top verify cost debug bench"),

@@ -134,15 +134,25 @@ fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
     let MirrorStatus {
         cluster_id,
         as_of_micros,
+        groups_behind,
+        others_as_of_micros,
         ..
     } = read_mirror_state(data_dir)?;
     let now = jiff::Timestamp::now().as_microsecond();
     let lag = as_of_micros.map(|micros| (now.saturating_sub(micros) / 1_000) as f64 / 1e3);
-    Card::default()
+    let mut card = Card::default()
         .with("cluster", cluster_id)
         .with("as of", as_of_micros.map(format_timestamp))
-        .with("lag seconds", lag)
-        .print(output);
+        .with("lag seconds", lag);
+    if !groups_behind.is_empty() {
+        card = card
+            .with(
+                "groups behind",
+                Vec::from_iter(groups_behind.iter().map(|group| format!("g{group}"))),
+            )
+            .with("other groups as of", others_as_of_micros.map(format_timestamp));
+    }
+    card.print(output);
     Ok(())
 }
 

@@ -1,24 +1,35 @@
-//! `covey recover`: creates a cluster from one surviving node.
+//! `covey recover`: creates a cluster from the directories of surviving nodes.
 
+use std::path::PathBuf;
+
+use covey_cli::access::Access;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_json, print_line, print_notice};
 use covey_files::format_timestamp;
 use covey_runtime::config::{Config, Options};
 use serde_json::{Value as Json, json};
 
+use super::recover_groups::RecoverGroups;
 use crate::run::{self, RecoveryReport};
 
 /// Options of `covey recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
+    covey recover groups                                     recover lost groups in the running cluster\n  \
     covey recover --data-dir /var/lib/covey                  inspect the node without changing it\n  \
-    covey recover --data-dir /var/lib/covey --accept-loss    create a cluster from the node\n\n\
-    Use this command when a majority of nodes is permanently lost. Stop and inspect all surviving\n\
-    nodes, and choose the one whose Raft logs are most up to date. Copy its data directory before\n\
+    covey recover --data-dir /var/lib/covey --accept-loss    create a cluster from the node\n  \
+    covey recover --data-dir n1 --from n4 --from n5          combine several survivors\n\n\
+    Prefer `covey recover groups`, which keeps the cluster running. Without it, stop all surviving\n\
+    nodes first. Each group is taken from the directory with its newest replica. Copy --data-dir before\n\
     recovering it. Data stored only on the lost nodes cannot be recovered.\n\n\
     The result is a single-node cluster with a new ID. Other nodes must rejoin with empty data\n\
     directories.")]
 pub(super) struct Recover {
+    #[command(subcommand)]
+    live: Option<Live>,
+    /// Data directory of another stopped survivor, which is only read. Repeatable
+    #[arg(long, value_name = "DIR")]
+    from: Vec<PathBuf>,
     /// Perform the recovery, accepting the loss of data stored only on the lost nodes
     #[arg(long)]
     accept_loss: bool,
@@ -28,17 +39,32 @@ pub(super) struct Recover {
     options: Options,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum Live {
+    /// Recover the groups that have lost their quorum, while the cluster runs
+    Groups(RecoverGroups),
+}
+
 impl Recover {
-    pub(super) async fn run(self, output: Output) -> Result<(), CliError> {
+    pub(super) async fn run(self, access: &Access) -> Result<(), CliError> {
+        if let Some(Live::Groups(command)) = self.live {
+            return command.run(access).await;
+        }
+        let output = access.output;
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let to_cli_error = |error: anyhow::Error| {
             CliError::rejected(format!("{error:#}"), "fix the error and repeat the command")
         };
         if !self.accept_loss {
-            show(&run::inspect(&config).await.map_err(to_cli_error)?, output);
+            show(
+                &run::inspect(&config, &self.from).await.map_err(to_cli_error)?,
+                output,
+            );
             return Ok(());
         }
-        let identity = run::recover(&config, self.regions).await.map_err(to_cli_error)?;
+        let identity = run::recover(&config, &self.from, self.regions)
+            .await
+            .map_err(to_cli_error)?;
         let data_dir = config.data_dir.display().to_string();
         Card::default()
             .with("cluster", identity.cluster_id.to_string())
@@ -81,8 +107,8 @@ fn show(survey: &RecoveryReport, output: Output) {
         ));
     }
     print_notice(
-        "nothing has changed. Writes acknowledged after these entries may be missing. Compare the surviving nodes, copy the \
-         directory of the best one, then repeat the command there with --accept-loss",
+        "nothing has changed. Writes acknowledged after these entries may be missing. Add the other survivors with --from, \
+         copy this directory, then repeat the command with --accept-loss",
     );
 }
 

@@ -1,7 +1,7 @@
 //! A mirror: a data directory that replicates a cluster's group logs until it is promoted to the first node of a new cluster (ADR
 //! 0044).
 //!
-//! Invariants: a round advances all groups to the same point in time; the files that an entry references are fetched before it is
+//! Invariants: a round advances all groups that have a quorum to the same point in time; the files that an entry references are fetched before it is
 //! applied; the state that [`MirrorStatus`] reports is durable; no other cluster's entries are applied, and no other cluster is
 //! fenced.
 
@@ -35,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long such a report may delay replication.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a group that seems to have no quorum gets to respond, before the mirror continues without it.
+const PROBE_MS: u64 = 200;
 /// The maximum number of groups read concurrently.
 const CONCURRENT_GROUPS_MAX: usize = 16;
 /// The number of rounds between checks for expired rows.
@@ -46,6 +48,8 @@ pub(crate) struct Mirror {
     data: DataDir,
     stores: NodeStores,
     status: MirrorStatus,
+    /// The groups that have no quorum in the cluster.
+    lost: BTreeSet<GroupId>,
 }
 
 /// The next page of each group.
@@ -78,6 +82,7 @@ impl Mirror {
             data,
             stores,
             status,
+            lost: BTreeSet::new(),
         })
     }
 
@@ -97,7 +102,11 @@ impl Mirror {
             if round % ROUNDS_PER_EXPIRY == 0 {
                 self.stores.statedb.refresh_retention()?;
             }
-            match self.sync_round(source, false).await {
+            let synced = self.sync_round(source, false).await;
+            if synced.is_err() || !self.lost.is_empty() {
+                self.find_lost_groups(source).await?;
+            }
+            match synced {
                 Ok(false) => continue,
                 Ok(true) => {}
                 Err(error) => tracing::warn!(
@@ -106,6 +115,30 @@ impl Mirror {
                 ),
             }
             ticks.tick().await;
+        }
+        Ok(())
+    }
+
+    /// Updates the groups to leave out, unless the cluster does not respond.
+    async fn find_lost_groups(&mut self, source: &Client) -> anyhow::Result<()> {
+        let Ok(plan) = source
+            .cluster()
+            .plan_recovery(v1::PlanRecoveryRequest { probe_ms: PROBE_MS })
+            .await
+        else {
+            return Ok(());
+        };
+        self.lost = plan
+            .into_inner()
+            .groups
+            .iter()
+            .map(|it| GroupId::new(it.group))
+            .collect();
+        for group in self.lost.iter().filter(|group| **group != GroupId::CONTROL) {
+            if self.status.groups_behind.insert(group.get()) {
+                tracing::warn!(%group, "the group has no quorum; mirroring the others");
+                self.status.write(&self.config.data_dir)?;
+            }
         }
         Ok(())
     }
@@ -151,7 +184,9 @@ impl Mirror {
             Some(identity) => identity,
             None => self.reset(as_of)?,
         };
-        let imported = restore_suppression::apply(&self.config, &mut identity, self.stores, list).await?;
+        let imported =
+            restore_suppression::apply(&self.config, &mut identity, self.stores, (list, BTreeSet::new()))
+                .await?;
         self.data.store(&identity)?;
         MirrorStatus::remove(&self.config.data_dir)?;
         Ok((identity, as_of, imported))
@@ -161,7 +196,7 @@ impl Mirror {
     fn reset(&mut self, as_of: Timestamp) -> anyhow::Result<Identity> {
         self.status.is_promoted = true;
         self.status.write(&self.config.data_dir)?;
-        restore_splits::reconcile(&self.stores)?;
+        restore_splits::reconcile(&self.stores, &BTreeSet::new())?;
         let (created, statedb) = (restore::created_groups(&self.stores)?, &self.stores.statedb);
         for group in statedb
             .groups()?
@@ -171,19 +206,19 @@ impl Mirror {
             // The group was copied, but the catalog has not reached its creation.
             statedb.group(group).clear()?;
         }
-        let identity = restore::reset_to_single_node(
-            &self.config,
-            &self.stores,
-            &created,
-            statedb.encryption().is_enabled(),
-            (
-                Some(as_of),
-                Operation::new(
-                    "promote mirror",
-                    &format!("of cluster {}", self.status.cluster_id),
-                ),
+        let behind = self.status.groups_behind.iter().copied().map(GroupId::new);
+        let reset = restore::Reset {
+            as_of: Some(as_of),
+            operation: Operation::new(
+                "promote mirror",
+                &format!("of cluster {}", self.status.cluster_id),
             ),
-        )?;
+            behind: behind
+                .filter(|it| created.contains(it))
+                .map(|it| (it, as_of))
+                .collect(),
+        };
+        let identity = restore::reset_to_single_node(&self.config, &self.stores, &created, reset)?;
         self.data.store(&identity)?;
         Ok(identity)
     }
@@ -217,7 +252,9 @@ impl Mirror {
                 until,
             )?;
             let children = restore_splits::children(&self.stores, *group)?;
-            has_new_group |= children.iter().any(|child| !pages.contains_key(child));
+            has_new_group |= children
+                .iter()
+                .any(|child| !pages.contains_key(child) && !self.lost.contains(child));
         }
         if pages.values().any(|page| !page.entries.is_empty()) {
             self.stores.statedb.flush()?;
@@ -227,7 +264,13 @@ impl Mirror {
         if has_new_group {
             return Ok(false);
         }
-        if is_last || self.status.as_of_micros.is_some() {
+        if !self.lost.is_empty() {
+            self.status.others_as_of_micros = Some(reached.micros());
+            self.status.write(&self.config.data_dir)?;
+        } else if is_last || self.status.as_of_micros.is_some() {
+            if is_last {
+                (self.status.groups_behind, self.status.others_as_of_micros) = (BTreeSet::new(), None);
+            }
             self.status.as_of_micros = self.status.as_of_micros.max(Some(reached.micros()));
             self.status.write(&self.config.data_dir)?;
         }
@@ -242,7 +285,7 @@ impl Mirror {
                 self.status.cluster_id.clone_from(&catalog.cluster_id);
                 self.status.write(&self.config.data_dir)?;
             }
-            let others = self.data_groups(&catalog)?;
+            let others = &self.data_groups(&catalog)? - &self.lost;
             let requests = stream::iter(others).map(|group| self.fetch_page(source, group));
             let mut pages: Pages = requests
                 .buffer_unordered(CONCURRENT_GROUPS_MAX)

@@ -134,7 +134,7 @@ impl RunningNode {
         membership.spawn(&root, seeds);
         services::spawn(&context, &root, observed, scheduling).await?;
         wait_for_own_catalog(&context).await;
-        let (health, api_routes) = services::public_routes(&context, admission).await?;
+        let (health, api_routes) = services::public_routes(&context, &membership, admission).await?;
         listeners
             .serve((ports.api, tls), Audience::Clients, api_routes)
             .await;

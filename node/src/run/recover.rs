@@ -1,32 +1,34 @@
-//! Recovers a cluster from one surviving node after a majority is permanently lost.
+//! Recovers a cluster from the directories of surviving nodes after a majority is permanently lost.
 //!
 //! 1. Without confirmation, it only reports the node's data and what may be missing.
 //! 2. A marker flags the recovery as in progress; until it completes, `covey start` rejects the directory and the command can be
 //!    rerun.
-//! 3. All log entries are applied, then this node becomes the sole member of every group, in a cluster with a new id.
+//! 3. Each group's newest replica is copied here. The other directories do not change.
+//! 4. All log entries are applied, then this node becomes the sole member of every group, in a cluster with a new id.
 //!
 //! Invariant: no group with local state is erased. If the recovered cluster could not include one, the recovery is rejected.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+mod survivors;
 
-use anyhow::{Context as _, anyhow, bail};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use anyhow::bail;
 use covey_cluster::PlanMachine;
 use covey_cluster::salvage::{self, SurvivingReplica};
 use covey_runtime::config::Config;
-use covey_runtime::identity::{DataDir, Identity};
-use covey_runtime::metrics::Metrics;
+use covey_runtime::identity::Identity;
 use covey_state::audit::Operation;
 use covey_state::clock::GroupClock;
+use covey_state::restore::group_time;
 use covey_state::split::{Cut, ShardState, SlotTable};
 use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
-use covey_storage::Encryption;
 
-use super::node::NodeStores;
+use self::survivors::Survivors;
 use super::regions::RegionCheck;
-use super::{encryption, restore, restore_splits};
+use super::{restore, restore_splits};
 
-/// The cluster data that a node holds.
+/// The cluster data that the survivors hold.
 #[derive(Debug)]
 pub(crate) struct RecoveryReport {
     /// Its replicas, each with the time of the last entry in its state.
@@ -39,21 +41,25 @@ pub(crate) struct RecoveryReport {
     pub files_missing: usize,
 }
 
-/// Reports the data in this node's directory without changing it.
-pub(crate) async fn inspect(config: &Config) -> anyhow::Result<RecoveryReport> {
-    let (_data, stores, _) = open(config).await?;
-    covey_runtime::blocking::spawn(move || inspect_stores(&stores)).await?
+/// Reports the data in this node's directory and in `others`, without changing them.
+pub(crate) async fn inspect(config: &Config, others: &[PathBuf]) -> anyhow::Result<RecoveryReport> {
+    let survivors = Survivors::open(config, others).await?;
+    covey_runtime::blocking::spawn(move || inspect_stores(&survivors)).await?
 }
 
-/// Creates a cluster from this node's data and returns the node's new identity.
-pub(crate) async fn recover(config: &Config, regions: RegionCheck) -> anyhow::Result<Identity> {
-    let (data, stores, encryption) = open(config).await?;
+/// Creates a cluster from this node's data and that in `others`, and returns the node's new identity.
+pub(crate) async fn recover(
+    config: &Config,
+    others: &[PathBuf],
+    regions: RegionCheck,
+) -> anyhow::Result<Identity> {
+    let survivors = Survivors::open(config, others).await?;
     let config = config.clone();
     let recovering = covey_runtime::blocking::spawn(move || {
-        let report = inspect_stores(&stores)?;
+        let (report, (data, stores)) = (inspect_stores(&survivors)?, survivors.own());
         if let Some(group) = report.missing.first() {
             bail!(
-                "this node has no replica of group {group}: recover from a node that has all groups, or restore a backup"
+                "this node has no replica of group {group}: add the directories of other survivors with --from, or start the survivors and run `covey recover groups`"
             );
         }
         if let Some(cut) = report.missing_cuts.first() {
@@ -65,23 +71,35 @@ pub(crate) async fn recover(config: &Config, regions: RegionCheck) -> anyhow::Re
                 cut.index
             );
         }
-        regions.run(&config, &stores)?;
+        regions.run(&config, survivors.best(GroupId::CONTROL))?;
         data.begin_recovery()?;
         let mut remaining: BTreeSet<GroupId> = report.groups.iter().map(|(found, _)| found.group).collect();
+        for group in &remaining {
+            survivors.copy_state(*group, &config.store_path(restore::STAGING))?;
+        }
         let mut groups = BTreeSet::new();
         while let Some(group) = remaining.pop_first() {
             let machine = PlanMachine::new(covey_plan::plan);
-            salvage::catch_up((&stores.raftdb, &stores.statedb), group, &machine)?;
-            remaining.extend(restore_splits::children(&stores, group)?);
+            salvage::catch_up((&survivors.best(group).raftdb, &stores.statedb), group, &machine)?;
+            remaining.extend(restore_splits::children(stores, group)?);
+            survivors.copy_artifacts(group)?;
             groups.insert(group);
         }
         // Only the applied logs show whether their last entries include a cut or a placement.
-        let listed = restore_splits::update_catalog(&stores)?;
+        let listed = restore_splits::update_catalog(stores, &BTreeSet::new())?;
         check_all_kept(&stores.statedb.groups()?, &listed)?;
-        let groups = &groups & &restore_splits::reconcile(&stores)?;
-        let cause = (None, Operation::new("recover", ""));
-        let identity =
-            restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled(), cause)?;
+        let groups = &groups & &restore_splits::reconcile(stores, &BTreeSet::new())?;
+        let mut behind = BTreeMap::new();
+        for group in groups.iter().filter(|group| **group != GroupId::CONTROL) {
+            behind.insert(*group, group_time(&stores.statedb.group(*group).read())?);
+        }
+        let operation = Operation::new("recover", "");
+        let reset = restore::Reset {
+            as_of: None,
+            operation,
+            behind,
+        };
+        let identity = restore::reset_to_single_node(&config, stores, &groups, reset)?;
         data.end_recovery(&identity)?;
         Ok(identity)
     });
@@ -99,27 +117,12 @@ fn check_all_kept(stored: &[GroupId], listed: &BTreeSet<GroupId>) -> anyhow::Res
     Ok(())
 }
 
-async fn open(config: &Config) -> anyhow::Result<(DataDir, NodeStores, Encryption)> {
-    check_exists(&config.data_dir)?;
-    let data = DataDir::lock(&config.data_dir)?;
-    data.check_restored()?;
-    data.identity()?
-        .ok_or_else(|| anyhow!("`{}` does not belong to a node", config.data_dir.display()))?;
-    let encryption = encryption::unlock(config, &data).await?;
-    let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
-    Ok((data, stores, encryption))
-}
-
-/// Locking a directory would create it.
-fn check_exists(data_dir: &Path) -> anyhow::Result<()> {
-    let found = std::fs::metadata(data_dir);
-    found
-        .map(drop)
-        .with_context(|| format!("cannot read `{}`", data_dir.display()))
-}
-
-fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
-    let control = stores.statedb.group(GroupId::CONTROL).read();
+fn inspect_stores(survivors: &Survivors) -> anyhow::Result<RecoveryReport> {
+    let control = survivors
+        .best(GroupId::CONTROL)
+        .statedb
+        .group(GroupId::CONTROL)
+        .read();
     let Some(Record::Cluster(cluster)) = control.get(&Key::Cluster)? else {
         bail!(
             "this node has no replica of the control group, which defines the cluster: recover from another node, or restore a backup"
@@ -135,7 +138,7 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
     let slots = slots.transpose()?.unwrap_or_default();
     let mut remaining: BTreeSet<GroupId> = (0..cluster.next_group).map(GroupId::new).collect();
     // The control group may not have placed these yet.
-    let mut children = BTreeSet::new();
+    let (mut children, mut states) = (BTreeSet::new(), BTreeMap::new());
     while let Some(group) = remaining.pop_first() {
         let is_required = match control.get(&Key::Placement(group))? {
             Some(Record::Placement(placement)) => {
@@ -144,13 +147,14 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
             _ if children.contains(&group) => true,
             _ => continue,
         };
+        let stores = survivors.best(group);
         for child in restore_splits::children(stores, group)? {
             children.insert(child);
             remaining.insert(child);
         }
         match salvage::inspect((&stores.raftdb, &stores.statedb), group)? {
             Some(found) => {
-                let (at, files) = inspect_group(stores, group)?;
+                let (at, files) = inspect_group(survivors, group)?;
                 report.groups.push((found, at));
                 report.files_missing += files;
             }
@@ -160,7 +164,17 @@ fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
     }
     let ends = report.groups.iter().map(|(found, _)| (found.group, found.last));
     let ends: BTreeMap<GroupId, u64> = ends.collect();
-    report.missing_cuts = missing_cuts(&restore_splits::shard_states(stores)?, &ends);
+    for group in survivors.groups() {
+        states.extend(
+            survivors
+                .best(group)
+                .statedb
+                .group(group)
+                .shard_state()?
+                .map(|it| (group, it)),
+        );
+    }
+    report.missing_cuts = missing_cuts(&states, &ends);
     Ok(report)
 }
 
@@ -188,15 +202,15 @@ fn is_in_ancestor(
     !split_off.contains(&group) && origin.is_some_and(|cut| !missing.contains(&cut.parent))
 }
 
-/// The time of a group's last entry, and the number of its files that are incomplete locally.
-fn inspect_group(stores: &NodeStores, group: GroupId) -> anyhow::Result<(Timestamp, usize)> {
-    let view = stores.statedb.group(group).read();
+/// The time of a group's last entry, and the number of its files that are incomplete on the survivors.
+fn inspect_group(survivors: &Survivors, group: GroupId) -> anyhow::Result<(Timestamp, usize)> {
+    let view = survivors.best(group).statedb.group(group).read();
     let clock = view.get(&Key::Clock)?;
     let clock = clock.and_then(|record| GroupClock::try_from(record).ok());
     let mut missing = BTreeSet::new();
     view.scan(&Key::Clock, &mut |_, record| {
         for file in record.files() {
-            if !file.chunks.iter().all(|chunk| stores.artifacts.contains(*chunk)) {
+            if !file.chunks.iter().all(|chunk| survivors.has_chunk(*chunk)) {
                 missing.insert(file.digest);
             }
         }

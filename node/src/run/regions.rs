@@ -12,7 +12,7 @@ use super::node::NodeStores;
 pub(crate) struct RegionCheck {
     /// Proceed even if --region is outside the regions of a restricted namespace. Its data moves there once nodes join in them
     #[arg(long)]
-    allow_outside_regions: bool,
+    pub(super) allow_outside_regions: bool,
 }
 
 impl RegionCheck {

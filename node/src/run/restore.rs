@@ -4,21 +4,23 @@
 //! 2. The artifacts and all group states are written and verified against the backup, and its logs advance the states to one
 //!    point in time.
 //! 3. The control group describes a cluster with a new id, in which this node holds every group alone; the logs begin after the states.
+//!    A group that is left out counts as lost, until `covey recover groups` loads it.
 //! 4. The entities on the suppression lists are erased.
 //! 5. The identity is written, and the marker removed.
 //!
 //! The new id keeps nodes of the old cluster from participating if they come back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
-use covey_backup::{Backup, Group, GroupFile, RestorePoint};
+use covey_backup::{Backup, FileChunks, Group, GroupFile, RestorePoint};
 use covey_cluster::Peer;
 use covey_cluster::replay::replay;
 use covey_cluster::restore::reinitialize;
+use covey_membership::backup::check_file_name;
 use covey_membership::node_spec;
 use covey_proto::v1;
 use covey_runtime::config::Config;
@@ -26,22 +28,31 @@ use covey_runtime::control::ControlState;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
 use covey_state::audit::{Operation, recordable};
+use covey_state::recovery::{Loss, RecoveryCommand};
 use covey_state::restore;
-use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, StateReader as _, Timestamp};
+use covey_state::{ClusterVersion, Command, GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::artifacts::CHUNK_BYTES;
-use covey_storage::{ArtifactStore, Encryption, SnapshotFile, SnapshotManifest};
-use sha2::{Digest as _, Sha256};
+use covey_storage::{ArtifactStore, Encryption, GroupState, SnapshotFile, SnapshotManifest};
 use uuid::Uuid;
 
 use super::node::NodeStores;
 use super::regions::RegionCheck;
 use super::restore_suppression::{self, Erasures};
-use super::{encryption, restore_splits};
+use super::{encryption, local_command, restore_splits};
 
 /// What a restore writes, besides the identity.
 pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
 /// The staging directory for a group's files, which the next start cleans up.
 pub(super) const STAGING: &str = "snapshots/restored";
+
+/// The groups that a restore writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// All that the backup has.
+    Everything,
+    /// Only the control group.
+    Catalog,
+}
 
 /// The result of a restore.
 pub(crate) struct Restored {
@@ -49,6 +60,8 @@ pub(crate) struct Restored {
     pub(crate) identity: Identity,
     /// The result of applying suppression lists, if they had a new entry.
     pub(crate) imported: Option<v1::ImportSuppressionListReply>,
+    /// The groups that were left out.
+    pub(crate) missing: BTreeSet<GroupId>,
     /// Messages for the operator.
     pub(crate) notices: Vec<String>,
 }
@@ -58,15 +71,9 @@ pub(crate) async fn restore(
     config: &Config,
     restore_point: &RestorePoint,
     mut erasures: Erasures,
-    regions: RegionCheck,
+    (regions, extent): (RegionCheck, Extent),
 ) -> anyhow::Result<Restored> {
-    let version = ClusterVersion::new(restore_point.base.manifest.cluster_version);
-    if version > ClusterVersion::CURRENT {
-        bail!(
-            "the backup is of a cluster at version {version}, and this binary supports versions up to {}: use a newer release",
-            ClusterVersion::CURRENT
-        );
-    }
+    check_version(restore_point)?;
     let data = DataDir::lock(&config.data_dir)?;
     data.begin_restore(&STORES)?;
     for store in STORES {
@@ -82,104 +89,139 @@ pub(crate) async fn restore(
     let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
     let (settings, point) = (config.clone(), restore_point.clone());
     let restored = covey_runtime::blocking::spawn(move || {
-        let identity = restore_stores(&settings, &point, &stores, &encryption, regions)?;
+        let restored = restore_stores(&settings, &point, &stores, (regions, extent))?;
         let notices = match erasures.follows_newer_backups {
-            true => {
-                restore_suppression::add_newer_backup((&settings, &encryption), &point, &mut erasures.list)
-            }
+            true => restore_suppression::add_newer_backup(&point, &mut erasures.list),
             false => Vec::new(),
         };
-        anyhow::Ok((identity, stores, erasures.list, notices))
+        anyhow::Ok((restored, stores, erasures.list, notices))
     });
-    let (mut identity, stores, list, notices) = restored.await??;
-    let imported = restore_suppression::apply(config, &mut identity, stores, list).await?;
+    let ((mut identity, missing), stores, list, notices) = restored.await??;
+    let imported = restore_suppression::apply(config, &mut identity, stores, (list, missing.clone())).await?;
     data.end_restore(&identity)?;
     Ok(Restored {
         identity,
         imported,
+        missing,
         notices,
     })
 }
 
-fn restore_stores(
-    config: &Config,
-    restore_point: &RestorePoint,
-    stores: &NodeStores,
-    encryption: &Encryption,
-    regions: RegionCheck,
-) -> anyhow::Result<Identity> {
-    let (base, mut restored_files) = (&restore_point.base, BTreeSet::new());
-    // The control group comes first and has no rows, so a node outside their regions is rejected before it stores any.
-    for (group, groups) in &base.manifest.groups {
-        install_group(config, (base, *group, groups), stores, encryption)?;
-        if *group == GroupId::CONTROL.get() {
-            regions.run(config, stores)?;
-        }
-    }
-    for from in [base].into_iter().chain(&restore_point.next) {
-        for (sha256, bytes) in from
-            .manifest
-            .files
-            .iter()
-            .filter(|(sha256, _)| restored_files.insert(*sha256))
-        {
-            put_file(
-                (&stores.artifacts, from),
-                &from.stored_file(sha256),
-                (sha256, *bytes),
-            )?;
-        }
-    }
-    let mut groups: BTreeSet<GroupId> = base.manifest.groups.keys().copied().map(GroupId::new).collect();
-    if let Some(at) = restore_point.at {
-        let advance = |group: GroupId| {
-            for page in restore_point.log(group.get()) {
-                if !replay(covey_plan::plan, &stores.statedb.group(group), &page?.entries, at)? {
-                    break;
-                }
-            }
-            anyhow::Ok(())
-        };
-        advance(GroupId::CONTROL).context("cannot apply the log of the control group")?;
-        let catalog = ControlState::read(&stores.statedb.group(GroupId::CONTROL).read(), 0)?;
-        // A split-off group has no log before its cut, so it is advanced only if its parent reaches that.
-        groups.extend(
-            catalog
-                .created_groups()
-                .filter(|group| catalog.slots.origin(*group).is_none()),
+/// Rejects the backup of a newer release.
+pub(super) fn check_version(point: &RestorePoint) -> anyhow::Result<()> {
+    let version = ClusterVersion::new(point.base.manifest.cluster_version);
+    if version > ClusterVersion::CURRENT {
+        bail!(
+            "the backup is of a cluster at version {version}, and this binary supports versions up to {}: use a newer release",
+            ClusterVersion::CURRENT
         );
-        let mut remaining = groups.clone();
-        remaining.remove(&GroupId::CONTROL);
-        while let Some(group) = remaining.pop_first() {
-            advance(group).with_context(|| format!("cannot apply the log of group {group}"))?;
-            remaining.extend(restore_splits::children(stores, group)?);
-        }
     }
-    restore_splits::reconcile(stores)?;
-    let groups: BTreeSet<GroupId> = stores.statedb.groups()?.into_iter().collect();
-    let operation = Operation::new("restore", &format!("backup {}", base.name));
-    reset_to_single_node(
-        config,
-        stores,
-        &groups,
-        encryption.is_enabled(),
-        (restore_point.at, operation),
-    )
+    Ok(())
 }
 
-/// Installs a group's state from a backup.
-fn install_group(
+/// Returns the new identity, and the groups that are left out.
+fn restore_stores(
     config: &Config,
-    (base, group, files): (&Backup, u64, &Group),
+    point: &RestorePoint,
     stores: &NodeStores,
-    encryption: &Encryption,
+    (regions, extent): (RegionCheck, Extent),
+) -> anyhow::Result<(Identity, BTreeSet<GroupId>)> {
+    let (staging, control) = (config.store_path(STAGING), stores.statedb.group(GroupId::CONTROL));
+    let target = (staging.as_path(), stores.statedb.encryption());
+    install_group(point, &control, target)?;
+    advance(point, &control)?;
+    let catalog = ControlState::read(&control.read(), 0)?;
+    let is_missing =
+        |group: &GroupId| extent == Extent::Catalog || point.missing_groups().contains(&group.get());
+    let data_groups = || {
+        catalog
+            .created_groups()
+            .filter(|group| *group != GroupId::CONTROL)
+    };
+    let missing: BTreeSet<GroupId> = data_groups().filter(is_missing).collect();
+    if extent == Extent::Everything {
+        // The control group has no rows, so a node outside their regions is rejected before it stores any.
+        regions.run(config, stores)?;
+        put_files(point, &stores.artifacts)?;
+    }
+    let copied = point.base.manifest.groups.keys().copied().map(GroupId::new);
+    let mut remaining: BTreeSet<GroupId> = copied
+        .filter(|it| *it != GroupId::CONTROL && !is_missing(it))
+        .collect();
+    for group in &remaining {
+        install_group(point, &stores.statedb.group(*group), target)?;
+    }
+    // A split-off group has no log before its cut, so it is advanced only if its parent reaches that.
+    remaining.extend(data_groups().filter(|it| catalog.slots.origin(*it).is_none() && !is_missing(it)));
+    while let Some(group) = remaining.pop_first() {
+        advance(point, &stores.statedb.group(group))?;
+        remaining.extend(restore_splits::children(stores, group)?);
+    }
+    restore_splits::reconcile(stores, &missing)?;
+    let groups: BTreeSet<GroupId> = stores.statedb.groups()?.into_iter().collect();
+    let missing = match missing.is_empty() {
+        true => missing,
+        false => &created_groups(stores)? - &groups,
+    };
+    let reset = Reset {
+        as_of: point.at.or((!missing.is_empty()).then(|| point.complete_until())),
+        operation: Operation::new("restore", &format!("backup {}", point.base.name)),
+        behind: missing
+            .iter()
+            .map(|group| (*group, point.complete_until()))
+            .collect(),
+    };
+    Ok((reset_to_single_node(config, stores, &groups, reset)?, missing))
+}
+
+fn put_files(point: &RestorePoint, store: &ArtifactStore) -> anyhow::Result<()> {
+    let mut stored = BTreeSet::new();
+    for backup in point.backups() {
+        for sha256 in backup
+            .manifest
+            .files
+            .keys()
+            .filter(|sha256| stored.insert(*sha256))
+        {
+            for chunk in FileChunks::open(backup, sha256, CHUNK_BYTES)? {
+                store.put(&chunk?)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Installs a group's snapshot from the base backup, through a staging directory with the store's encryption.
+pub(super) fn install_group(
+    point: &RestorePoint,
+    state: &GroupState,
+    (staging, encryption): (&Path, &Encryption),
 ) -> anyhow::Result<()> {
-    let staging = config.store_path(STAGING);
-    let manifest = stage((base, group, files), &staging, encryption)
-        .with_context(|| format!("cannot restore group {group}"))?;
-    let installed = stores.statedb.group(manifest.group).install(&manifest, &staging);
-    installed.with_context(|| format!("cannot restore group {group}"))?;
-    fs::remove_dir_all(&staging).with_context(|| format!("cannot remove `{}`", staging.display()))
+    let (base, group) = (&point.base, state.id().get());
+    let install = || {
+        let files = base.manifest.groups.get(&group).context("the backup lacks it")?;
+        state.install(&stage((base, group, files), staging, encryption)?, staging)?;
+        for page in point.increment(group) {
+            replay(covey_plan::plan, state, &page?.entries, Timestamp::MAX)?;
+        }
+        anyhow::Ok(())
+    };
+    install().with_context(|| format!("cannot restore group {group}"))?;
+    fs::remove_dir_all(staging).with_context(|| format!("cannot remove `{}`", staging.display()))
+}
+
+/// Applies a group's log from its snapshot to the restore point.
+pub(super) fn advance(point: &RestorePoint, state: &GroupState) -> anyhow::Result<()> {
+    let Some(at) = point.at else { return Ok(()) };
+    for page in point.log(state.id().get()) {
+        let replayed = page
+            .map_err(anyhow::Error::from)
+            .and_then(|it| Ok(replay(covey_plan::plan, state, &it.entries, at)?));
+        if !replayed.with_context(|| format!("cannot apply the log of group {}", state.id()))? {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// The groups that have been created, according to the control group in these stores.
@@ -188,15 +230,26 @@ pub(super) fn created_groups(stores: &NodeStores) -> anyhow::Result<BTreeSet<Gro
     Ok(ControlState::read(&control, 0)?.created_groups().collect())
 }
 
-/// Makes this node the sole member of a cluster with a new id, and of every group in these stores. No group may be missing.
-/// `as_of` is the time up to which all groups are complete. Without it, the group with the oldest last entry determines that.
-/// The audit log records `operation`.
+/// Why a node starts a new cluster, and what its data lacks.
+pub(super) struct Reset {
+    /// The time up to which all groups are complete. Without it, the group with the oldest last entry determines that.
+    pub(super) as_of: Option<Timestamp>,
+    /// What the audit log records.
+    pub(super) operation: Operation,
+    /// The groups that are missing or older than the control group, each with the time up to which it is or will be complete.
+    pub(super) behind: BTreeMap<GroupId, Timestamp>,
+}
+
+/// Makes this node the sole member of a cluster with a new id, and of `groups`. Every other group must be listed as behind.
 pub(super) fn reset_to_single_node(
     config: &Config,
     stores: &NodeStores,
     groups: &BTreeSet<GroupId>,
-    encrypted: bool,
-    (as_of, operation): (Option<Timestamp>, Operation),
+    Reset {
+        as_of,
+        operation,
+        behind,
+    }: Reset,
 ) -> anyhow::Result<Identity> {
     let mut times = Vec::new();
     for group in groups {
@@ -205,6 +258,7 @@ pub(super) fn reset_to_single_node(
     let as_of = as_of.or_else(|| times.into_iter().min());
     let cluster_id = Uuid::new_v4();
     let control = stores.statedb.group(GroupId::CONTROL).read();
+    let former = ControlState::read(&control, 0)?.cluster.map(|cluster| cluster.id);
     let mut reset = restore::plan_restore(&control, cluster_id.as_u128(), &node_spec(config), as_of)?
         .ok_or_else(|| anyhow!("the data contains no cluster"))?;
     let event = restore_event(operation);
@@ -215,7 +269,7 @@ pub(super) fn reset_to_single_node(
         Some(Record::AccessSettings(settings)) => settings.authentication,
         _ => false,
     };
-    let identity = Identity {
+    let mut identity = Identity {
         cluster_id,
         node_id: reset.node,
         incarnation: 0,
@@ -224,14 +278,19 @@ pub(super) fn reset_to_single_node(
         seeds: Vec::new(),
         cluster_version: reset.cluster.version,
         authentication,
-        encrypted,
+        encrypted: stores.statedb.encryption().is_enabled(),
     };
     let local = Peer {
         node: reset.node,
         peer_addr: config.peer_advertise.clone(),
         api_addr: config.api_advertise.clone(),
     };
-    if let Some(group) = reset.groups.iter().find(|group| !groups.contains(group)) {
+    let missing: Vec<&GroupId> = reset
+        .groups
+        .iter()
+        .filter(|group| !groups.contains(group))
+        .collect();
+    if let Some(group) = missing.iter().find(|group| !behind.contains_key(group)) {
         bail!("the data is incomplete: group {group} is missing");
     }
     let (mut changes, databases) = (Some(reset.changes), (&stores.raftdb, &stores.statedb));
@@ -239,10 +298,50 @@ pub(super) fn reset_to_single_node(
         let group_changes = changes.take_if(|_| *group == GroupId::CONTROL);
         let mut group_changes = group_changes.unwrap_or_default();
         group_changes.extend(restore::lift_fence(&stores.statedb.group(*group).read())?);
-        reinitialize(databases, *group, &local, group_changes)?;
+        // No log has more than one entry per microsecond.
+        reinitialize(
+            databases,
+            *group,
+            (&local, event.at.micros().unsigned_abs()),
+            group_changes,
+        )?;
     }
+    list_behind(
+        stores,
+        &mut identity,
+        (behind, former.zip(as_of)),
+        !missing.is_empty(),
+    )?;
     stores.statedb.flush().context("cannot write the states")?;
     Ok(identity)
+}
+
+/// Lists groups for their repair, which needs cluster version 4. If any is missing, that finalizes the upgrade.
+fn list_behind(
+    stores: &NodeStores,
+    identity: &mut Identity,
+    (groups, origin): (BTreeMap<GroupId, Timestamp>, Option<(u128, Timestamp)>),
+    is_any_missing: bool,
+) -> anyhow::Result<()> {
+    let control = stores.statedb.group(GroupId::CONTROL);
+    if is_any_missing && identity.cluster_version < ClusterVersion::V4 {
+        local_command::apply(&control, identity.cluster_version, Command::RaiseVersion)?;
+        identity.cluster_version = ClusterVersion::CURRENT;
+    }
+    if groups.is_empty() || identity.cluster_version < ClusterVersion::V4 {
+        return Ok(());
+    }
+    let loss = Loss {
+        groups,
+        history: Uuid::new_v4().as_u128(),
+        origin,
+        ..Loss::default()
+    };
+    local_command::apply(
+        &control,
+        identity.cluster_version,
+        Command::Recover(RecoveryCommand::Begin(loss).into()),
+    )
 }
 
 /// An operation that this process performs now.
@@ -256,7 +355,7 @@ fn restore_event(operation: Operation) -> restore::RestoreEvent {
 }
 
 /// Copies a group's files to the staging directory, using this node's encryption.
-pub(super) fn stage(
+fn stage(
     (backup, group, group_backup): (&Backup, u64, &Group),
     staging: &Path,
     encryption: &Encryption,
@@ -264,7 +363,7 @@ pub(super) fn stage(
     covey_private::create_dir(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
     let mut files = Vec::with_capacity(group_backup.files.len());
     for file in &group_backup.files {
-        check_name(&file.name)?;
+        check_file_name(&file.name)?;
         let source = backup.read_group_file(group, file);
         let source = source.with_context(|| format!("cannot read `{}`", file.name))?;
         copy(source, &staging.join(&file.name), (file, encryption))?;
@@ -282,14 +381,6 @@ pub(super) fn stage(
         applied: Some(applied.into()),
         files,
     })
-}
-
-/// Rejects a file name that would escape the group's directory.
-pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
-    if name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
-        bail!("`{name}` is not a valid file name");
-    }
-    Ok(())
 }
 
 fn copy(
@@ -314,34 +405,6 @@ fn copy(
     // The state verifies the content when it ingests the file.
     if written != file.bytes {
         bail!("`{}` has {written} bytes instead of {}", file.name, file.bytes);
-    }
-    Ok(())
-}
-
-/// Stores a file with its original chunk boundaries.
-fn put_file(
-    (store, backup): (&ArtifactStore, &Backup),
-    path: &Path,
-    (sha256, bytes): (&str, u64),
-) -> anyhow::Result<()> {
-    let display_path = path.display();
-    let mut source = backup
-        .read(path)
-        .with_context(|| format!("cannot read `{display_path}`"))?;
-    let (mut hasher, mut remaining) = (Sha256::new(), bytes);
-    while remaining > 0 {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        (&mut source).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
-        if chunk.is_empty() {
-            bail!("`{display_path}` is {remaining} bytes too short");
-        }
-        hasher.update(&chunk);
-        remaining = remaining.saturating_sub(chunk.len() as u64);
-        store.put(&chunk)?;
-    }
-    let actual = Digest::new(hasher.finalize().into()).to_string();
-    if actual != sha256 {
-        bail!("`{display_path}` is corrupt: it hashes to {actual}");
     }
     Ok(())
 }

@@ -9,11 +9,15 @@ use covey_state::restore::reconcile_splits;
 use covey_state::split::ShardState;
 
 use super::node::NodeStores;
+use super::scratch::shard_state;
 
 /// Makes the catalog list exactly the splits that the parents have, and erases the groups that it does not list afterwards.
-/// Returns the listed groups. The call may be repeated.
-pub(super) fn reconcile(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>> {
-    let listed = update_catalog(stores)?;
+/// The `missing` groups keep their listed splits. Returns the listed groups. The call may be repeated.
+pub(super) fn reconcile(
+    stores: &NodeStores,
+    missing: &BTreeSet<GroupId>,
+) -> anyhow::Result<BTreeSet<GroupId>> {
+    let listed = update_catalog(stores, missing)?;
     let stored = stores
         .statedb
         .groups()?
@@ -26,9 +30,19 @@ pub(super) fn reconcile(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>
 }
 
 /// The first step of [`reconcile`], which erases nothing. Returns the listed groups.
-pub(super) fn update_catalog(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>> {
+pub(super) fn update_catalog(
+    stores: &NodeStores,
+    missing: &BTreeSet<GroupId>,
+) -> anyhow::Result<BTreeSet<GroupId>> {
     let control = stores.statedb.group(GroupId::CONTROL);
-    let changes = reconcile_splits(&control.read(), &shard_states(stores)?)?;
+    let slots = ControlState::read(&control.read(), 0)?.slots;
+    let mut states = BTreeMap::from_iter(
+        missing
+            .iter()
+            .filter_map(|it| Some((*it, shard_state(&slots, *it)?))),
+    );
+    states.extend(shard_states(stores)?);
+    let changes = reconcile_splits(&control.read(), &states)?;
     if !changes.is_empty() {
         let applied = control.applied()?.context("the control group is empty")?;
         let mut batch = control.batch();
@@ -51,7 +65,7 @@ pub(super) fn children(stores: &NodeStores, group: GroupId) -> anyhow::Result<Ve
 }
 
 /// The shard record of each local state that has one.
-pub(super) fn shard_states(stores: &NodeStores) -> anyhow::Result<BTreeMap<GroupId, ShardState>> {
+fn shard_states(stores: &NodeStores) -> anyhow::Result<BTreeMap<GroupId, ShardState>> {
     let mut states = BTreeMap::new();
     for group in stores.statedb.groups()? {
         let state = stores.statedb.group(group).shard_state()?;

@@ -2,10 +2,10 @@
 //!
 //! Invariant: the caller keeps the directory from starting until this has succeeded, so erased data is never served.
 
-use std::fs;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use covey_backup::{Backup, RestorePoint};
 use covey_membership::upgrade;
 use covey_ops::erasure::suppression;
@@ -15,19 +15,15 @@ use covey_runtime::config::Config;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::identity::Identity;
-use covey_runtime::memory::PoolSizes;
-use covey_state::suppression::{ListFile, Suppression};
-use covey_state::{ClusterVersion, Digest, GroupId};
-use covey_storage::{Encryption, StateDb};
+use covey_state::suppression::ListFile;
+use covey_state::{ClusterVersion, GroupId};
 use tokio::time::Instant;
 
 use super::node::{NodeStores, offline};
-use super::{restore, settings};
+use super::scratch::{Scratch, unapplied};
 
 /// How long erasing the listed entities may take.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
-/// The temporary store for the control group of a newer backup.
-const NEWER_STATE: &str = "snapshots/newer";
 
 /// The erasures that a restore applies.
 pub(crate) struct Erasures {
@@ -38,17 +34,13 @@ pub(crate) struct Erasures {
 }
 
 /// Adds the list of the newest backup that follows the restore point. Returns notices for the operator. Blocks.
-pub(super) fn add_newer_backup(
-    (config, encryption): (&Config, &Encryption),
-    point: &RestorePoint,
-    list: &mut ListFile,
-) -> Vec<String> {
-    let unapplied = |what: String| {
+pub(super) fn add_newer_backup(point: &RestorePoint, list: &mut ListFile) -> Vec<String> {
+    let warning = |what: String| {
         format!("warning: {what}; entities that were erased since return, unless --suppression-list has them")
     };
     let mut newer = match point.newer_backups() {
         Ok(newer) => newer,
-        Err(error) => return vec![unapplied(format!("cannot look for newer backups: {error}"))],
+        Err(error) => return vec![warning(format!("cannot look for newer backups: {error}"))],
     };
     newer.retain(|backup| ClusterVersion::new(backup.manifest.cluster_version) >= ClusterVersion::V3);
     let ((id, name), mut notices) = (&point.base.manifest.cluster, Vec::new());
@@ -56,7 +48,7 @@ pub(super) fn add_newer_backup(
     // A cluster keeps its name in a restore, but not its id.
     let is_namesake = |backup: &&Backup| !is_own(backup) && backup.manifest.cluster.1 == *name;
     if let Some(backup) = newer.iter().rfind(is_namesake) {
-        notices.push(unapplied(format!(
+        notices.push(warning(format!(
             "the newer backup `{}` has another cluster ID",
             backup.name
         )));
@@ -64,7 +56,7 @@ pub(super) fn add_newer_backup(
     let Some(backup) = newer.iter().rfind(is_own) else {
         return notices;
     };
-    match read_list((config, encryption), point, backup) {
+    match read_list(point, backup) {
         Ok(found) if found.entries.is_empty() => {}
         Ok(found) => {
             list.merge(found);
@@ -74,7 +66,7 @@ pub(super) fn add_newer_backup(
             ));
         }
         Err(error) => {
-            notices.push(unapplied(format!(
+            notices.push(warning(format!(
                 "cannot read the newer backup `{}`: {error:#}",
                 backup.name
             )));
@@ -84,48 +76,37 @@ pub(super) fn add_newer_backup(
 }
 
 /// The suppression list in a backup's control group.
-fn read_list(
-    (config, encryption): (&Config, &Encryption),
-    point: &RestorePoint,
-    backup: &Backup,
-) -> anyhow::Result<ListFile> {
-    let (backup, group) = (point.unlock(backup.clone())?, GroupId::CONTROL);
-    let files = backup.manifest.groups.get(&group.get());
-    let files = files.ok_or_else(|| anyhow!("it has no control group"))?;
-    let directory = config.store_path(NEWER_STATE);
-    let read = || {
-        let staging = directory.join("staged");
-        let manifest = restore::stage((&backup, group.get(), files), &staging, encryption)?;
-        let settings = settings::state_config(&PoolSizes::from_total(config.memory), encryption);
-        let statedb = StateDb::open(&directory.join("state"), settings)?;
-        statedb.group(group).install(&manifest, &staging)?;
-        let list = ListFile::read(&statedb.group(group).read())?;
-        anyhow::Ok(list)
+fn read_list(point: &RestorePoint, backup: &Backup) -> anyhow::Result<ListFile> {
+    let base = point.unlock(backup.clone())?;
+    let snapshot = RestorePoint {
+        base,
+        next: None,
+        at: None,
     };
-    let list = read();
-    fs::remove_dir_all(&directory).with_context(|| format!("cannot remove `{}`", directory.display()))?;
-    list
+    Ok(Scratch::new()?.catalog(&snapshot)?.1)
 }
 
 /// Imports a list into the stores of a single-node cluster, and finalizes its upgrade if its version has no suppression list.
-/// Returns `None` if they have applied every entry already.
+/// Returns `None` if they have applied every entry already. The entries stay pending for the `missing` groups.
 pub(super) async fn apply(
     config: &Config,
     identity: &mut Identity,
     stores: NodeStores,
-    list: ListFile,
+    (list, missing): (ListFile, BTreeSet<GroupId>),
 ) -> anyhow::Result<Option<v1::ImportSuppressionListReply>> {
-    let known = ListFile::read(&stores.statedb.group(GroupId::CONTROL).read())?.entries;
-    let is_new = |(hash, entry): (&Digest, &Suppression)| {
-        let stored = known.get(hash);
-        entry.supersedes(stored) || stored.is_some_and(|stored| stored.is_pending)
-    };
-    if !list.entries.iter().any(is_new) {
+    let known = ListFile::read(&stores.statedb.group(GroupId::CONTROL).read())?;
+    if !unapplied(list.clone(), &known)
+        .entries
+        .keys()
+        .any(|hash| list.entries.contains_key(hash))
+    {
         return Ok(None);
     }
     let needs_upgrade = identity.cluster_version < ClusterVersion::V3;
     let import = async move |context: &Context| {
-        let caller = Caller::internal("restore").restart(Instant::now() + IMPORT_TIMEOUT);
+        let caller = Caller::internal("restore")
+            .restart(Instant::now() + IMPORT_TIMEOUT)
+            .skipping(missing);
         if needs_upgrade {
             upgrade::finalize(context, &caller).await?;
         }

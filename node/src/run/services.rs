@@ -4,7 +4,7 @@ use covey_auth::{AuditBuffer, Authorizer, run_audit_flusher};
 use covey_drift::Tallies;
 use covey_http::{AdmissionControl, Health};
 use covey_inference::InferenceApi;
-use covey_membership::{durability, upgrade, verify};
+use covey_membership::{Membership, durability, upgrade, verify};
 use covey_ops::{alerts, erasure};
 use covey_runtime::artifacts;
 use covey_runtime::context::Context;
@@ -77,6 +77,8 @@ fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
         covey_membership::backup::scheduler::run(ctx.clone())
     });
     let ctx = context.clone();
+    root.run("recovered groups", move || covey_ops::repair::run(ctx.clone()));
+    let ctx = context.clone();
     root.run("surplus artifacts", move || covey_ops::surplus::run(ctx.clone()));
     let ctx = context.clone();
     root.run("usage", move || covey_ops::cost::run_flusher(ctx.clone()));
@@ -121,10 +123,11 @@ fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
 /// The routes of the client port, and its health service.
 pub(super) async fn public_routes(
     context: &Context,
+    membership: &Membership,
     gate: AdmissionControl,
 ) -> anyhow::Result<(Health, Routes)> {
     let (health, services) = Health::serving().await;
-    let services = covey_api::routes::add_public(services, context, gate.authorizer());
+    let services = covey_api::routes::add_public(services, (context, membership), gate.authorizer());
     let services = InferenceApi::new(context.clone())
         .add_to(services)
         .into_axum_router()

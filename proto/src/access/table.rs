@@ -178,6 +178,11 @@ const ROWS: &[Row] = &[
     // Only someone who could declare a schedule again may remove it.
     row("covey.v1.Cluster/RemoveBackupSchedule", COPY_GROUP),
     row("covey.v1.Cluster/SetFence", &[all(Alter, Cluster)]),
+    // Backups and mirrors read the plan, and a loaded state can hold any record.
+    row("covey.v1.Cluster/PlanRecovery", COPY_GROUP),
+    row("covey.v1.Cluster/RecoverGroups", COPY_GROUP),
+    row("covey.v1.Cluster/LoadGroup", COPY_GROUP),
+    row("covey.v1.Cluster/Reclaim", &[all(Alter, Cluster), everywhere(Alter, View)]),
 
     row("covey.v1.Definitions/CheckDefinitions", DRY_RUN),
     row("covey.v1.Definitions/PlanDefinitions", DRY_RUN),

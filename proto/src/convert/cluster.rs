@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use covey_state::GroupId;
 use covey_state::NodeId;
 use covey_state::namespace::{Namespace, Policy};
 use covey_state::placement::Move;
 use covey_state::residency::Regions;
+use covey_state::split::{Cut, Shard};
 use covey_state::topology::NodeSpec;
 use covey_state::topology::{Node, NodeState, Placement};
 
@@ -48,6 +50,35 @@ impl From<NodeState> for v1::NodeState {
     }
 }
 
+impl From<Cut> for v1::recovery_plan::Split {
+    fn from(cut: Cut) -> Self {
+        Self {
+            parent: cut.parent.get(),
+            child: cut.child.get(),
+            bits: cut.shard.bits,
+            residue: cut.shard.residue.into(),
+            index: cut.index,
+        }
+    }
+}
+
+impl TryFrom<v1::recovery_plan::Split> for Cut {
+    type Error = InvalidField;
+
+    fn try_from(split: v1::recovery_plan::Split) -> Result<Self, InvalidField> {
+        let invalid = |_| InvalidField::new("splits", format!("the residue {} is too large", split.residue));
+        Ok(Self {
+            parent: GroupId::new(split.parent),
+            child: GroupId::new(split.child),
+            shard: Shard {
+                bits: split.bits,
+                residue: split.residue.try_into().map_err(invalid)?,
+            },
+            index: split.index,
+        })
+    }
+}
+
 /// Converts the stored fields. The caller fills in reachability and replica counts.
 impl From<Node> for v1::Node {
     fn from(node: Node) -> Self {
@@ -64,6 +95,7 @@ impl From<Node> for v1::Node {
             replicas: 0,
             leaders: 0,
             unheard_ms: 0,
+            reclaimable_bytes: 0,
             dead: false,
             clock_ahead_ms: 0,
             clock_doubted: false,

@@ -202,6 +202,7 @@ impl From<DatasetManifest> for v1::DatasetManifest {
             version: manifest.version,
             log_indexes: positions
                 .map(|(group, index)| v1::LogPosition {
+                    cluster: 0,
                     group: group.get(),
                     index,
                 })

@@ -120,6 +120,7 @@ pub fn digest(text: &str, field: &str) -> Result<Digest, InvalidField> {
 impl From<Position> for v1::LogPosition {
     fn from(position: Position) -> Self {
         Self {
+            cluster: 0,
             group: position.group.get(),
             index: position.index,
         }

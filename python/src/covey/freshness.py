@@ -23,14 +23,26 @@ _POSITIONS_LOCK = threading.Lock()
 _UNKNOWN = 2**64 - 1
 
 
+class Positions(dict[int, int]):
+    """A log index for each group."""
+
+    # Identifies the cluster; 0 if that is unknown.
+    cluster: int = 0
+
+
+def to_wire(positions: Mapping[int, int]) -> list[common.LogPosition]:
+    """Converts positions to their protobuf messages."""
+    cluster = positions.cluster if isinstance(positions, Positions) else 0
+    return [common.LogPosition(cluster=cluster, group=group, index=index) for group, index in positions.items()]
+
+
 def consistency(requested: Consistency) -> Plan[common.Consistency]:
     """Converts a consistency level to its protobuf message."""
     if requested is None:
         cache = yield from effects.get_cache()
         requested = cache.get(_POSITIONS) or "local"
     if isinstance(requested, Mapping):
-        positions = [common.LogPosition(group=group, index=index) for group, index in requested.items()]
-        return common.Consistency(at_least=common.Consistency.AtLeast(positions=positions))
+        return common.Consistency(at_least=common.Consistency.AtLeast(positions=to_wire(requested)))
     if requested == "local":
         return common.Consistency(local=common.Consistency.Local())
     if requested == "linearizable":
@@ -47,16 +59,17 @@ def record_writes(positions: Mapping[int, int]) -> Plan[None]:
     cache = yield from effects.get_cache()
     with _POSITIONS_LOCK:
         # Readers in other threads iterate over the mapping, so it is replaced and never modified.
-        recorded = dict(cache.get(_POSITIONS, {}))
-        for group, index in positions.items():
-            recorded[group] = max(index, recorded.get(group, 0))
-        cache[_POSITIONS] = recorded
+        cache[_POSITIONS] = by_group([*to_wire(cache.get(_POSITIONS, {})), *to_wire(positions)])
 
 
-def by_group(positions: Iterable[common.LogPosition]) -> dict[int, int]:
-    """The highest position of each group."""
-    highest: dict[int, int] = {}
+def by_group(positions: Iterable[common.LogPosition]) -> Positions:
+    """The highest position of each group. Those of another cluster than the last one's are dropped."""
+    highest = Positions()
     for position in positions:
+        if position.cluster not in (0, highest.cluster):
+            if highest.cluster:
+                highest.clear()
+            highest.cluster = position.cluster
         highest[position.group] = max(position.index, highest.get(position.group, 0))
     return highest
 

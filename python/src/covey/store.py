@@ -28,7 +28,7 @@ from .duplicates import Ordinals
 from .effects import Plan
 from .errors import InvalidError, warn
 from .frame import Frame, concat
-from .freshness import Consistency, by_group, consistency, record_writes, staleness
+from .freshness import Consistency, by_group, consistency, record_writes, staleness, to_wire
 from .lengths import Timestamp, timestamp_micros
 from .moments import AsOf, resolve_as_of
 from .partial import require_same_columns, require_support
@@ -338,7 +338,7 @@ class _PushTotals:
         for warning in reply.warnings:
             count, first = self._warnings.get(warning.message, (0, int(rows[warning.first_row])))
             self._warnings[warning.message] = (count + warning.rows, first)
-        self.positions = by_group([*reply.positions, *_positions(self.positions)])
+        self.positions = by_group([*to_wire(self.positions), *reply.positions])
 
     def rejection(self) -> str | None:
         """Describes the rejected rows."""
@@ -362,10 +362,6 @@ class _PushTotals:
             warn(f"{rejection}\nnext: {next_step}")
         rejected = dict(sorted(self._rejected.items()))
         return Pushed(self._accepted, self._present, rejected, self.positions, self._views)
-
-
-def _positions(positions: dict[int, int]) -> list[common.LogPosition]:
-    return [common.LogPosition(group=group, index=index) for group, index in positions.items()]
 
 
 def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:

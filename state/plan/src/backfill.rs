@@ -1,7 +1,7 @@
 //! Handles the steps of a backfill. See [`covey_state::backfill`].
 //!
-//! A step takes an entity's newest remaining rows, seals them, and replaces the tiles that start among them. A conversion has a
-//! second pass for entities whose events were all deleted, because they have tiles but no current row.
+//! A step takes an entity's newest remaining rows, seals them, and replaces the tiles that start among them. A conversion or the
+//! clearing of a column has a second pass for entities whose events were all deleted, because they have no current row.
 //!
 //! Invariant: expired rows never affect a step, because replicas delete them at different times.
 
@@ -22,9 +22,13 @@ use covey_state::tile::{Layout, TILE_ROWS_MIN, Tile};
 use covey_state::window::{Hop, SECOND};
 
 use crate::catalog::newest_schema;
+use crate::clearing::ClearedColumns;
 use crate::draft::{Draft, PlanResult};
 use crate::sealing::{Sealer, block_span};
 use crate::tile_builder::TileBuilder;
+
+/// The bytes that clearing a row is assumed to free.
+const CLEARED_ROW_BYTES: u64 = 8;
 
 /// Entity records are scanned in pages of this size.
 const PAGE_ENTITIES: usize = 16;
@@ -42,6 +46,7 @@ pub(crate) fn begin(
     let is_converted = is_converted(draft, next.id)?;
     new_hops.retain(|hop| !is_converted && !before.hops().contains(hop));
     if new_hops.is_empty()
+        && previous.cleared_in() == next.cleared_in()
         && Layout::of(before).shape() == Layout::of(after).shape()
         && block_span(&previous.definition) <= block_span(&next.definition)
     {
@@ -86,11 +91,16 @@ pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
         id,
         builder: TileBuilder::new(draft.view(), id, Layout::of(view.stored())),
         sealer: Sealer::new(&view, draft.now),
+        cleared: ClearedColumns::of(&view),
         cursor: &cursor,
         rows: 0,
         rows_max: rows.max(1),
     };
     let (next, rows) = (step.run(draft)?, step.rows);
+    let needs_second_pass = !is_converted || !step.cleared.is_empty();
+    if view.cleared_in() == Some(view.schema_version) {
+        draft.mark_deletion(CLEARED_ROW_BYTES * rows);
+    }
     match next {
         Some((entity, newest)) => draft.put(
             key,
@@ -100,7 +110,7 @@ pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
                 ..cursor
             },
         ),
-        None if is_converted || cursor.is_second_pass => {
+        None if !needs_second_pass || cursor.is_second_pass => {
             draft.delete(key);
             draft.put(Key::Columnar(id), Record::Marker);
         }
@@ -133,6 +143,7 @@ struct Step<'a> {
     id: ViewId,
     builder: TileBuilder<'a>,
     sealer: Sealer,
+    cleared: ClearedColumns,
     cursor: &'a BackfillCursor,
     rows: u64,
     /// The step ends at the first full second after this many rows.
@@ -155,7 +166,10 @@ impl Step<'_> {
                     Timestamp::MAX
                 };
                 let (rows, times) = self.next_rows(draft, &entity, newest)?;
-                self.sealer.reseal(draft, &entity, &times)?;
+                self.sealer.reseal(draft, &entity, &times, &self.cleared)?;
+                if !self.cleared.is_empty() {
+                    self.cleared.clear_copies(draft, (&entity, self.id), &times)?;
+                }
                 if !self.builder.layout.is_empty() {
                     self.replace_tiles(draft, &entity, (&rows, &times))?;
                 }

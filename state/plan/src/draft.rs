@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use covey_state::access::WorkOwner;
 use covey_state::audit::Origin;
 use covey_state::change::Change;
-use covey_state::clock::GroupClock;
+use covey_state::clock::{Deleted, GroupClock};
 use covey_state::decision::Position;
 use covey_state::expiry::Expiry;
 use covey_state::id::Timestamp;
@@ -71,6 +71,8 @@ pub(crate) struct Draft<'a> {
     next_due: Timestamp,
     /// Whether this decision erases an entity.
     erases: bool,
+    /// The estimated bytes of this decision's bulk deletion, if it is one.
+    deleted_bytes: Option<u64>,
 }
 
 impl<'a> Draft<'a> {
@@ -91,6 +93,7 @@ impl<'a> Draft<'a> {
             changes: vec![Change::Put(Key::Clock, clock.into())],
             next_due: Timestamp::MAX,
             erases: false,
+            deleted_bytes: None,
         }
     }
 
@@ -239,6 +242,11 @@ impl<'a> Draft<'a> {
         self.erases = true;
     }
 
+    /// Records that this decision deletes about this many bytes of a view, so that every replica reclaims their disk space.
+    pub(crate) fn mark_deletion(&mut self, bytes: u64) {
+        self.deleted_bytes = Some(bytes);
+    }
+
     /// The changes so far.
     pub(crate) fn changes(&self) -> &[Change] {
         &self.changes
@@ -273,11 +281,18 @@ impl<'a> Draft<'a> {
         self.changes.truncate(1);
         self.next_due = Timestamp::MAX;
         self.erases = false;
+        self.deleted_bytes = None;
     }
 
     /// The changes in the order in which they were decided, with `clock` as the group's clock.
     pub(crate) fn into_changes(mut self, clock: GroupClock) -> Vec<Change> {
+        let deleted = self.deleted_bytes.map(|bytes| Deleted {
+            index: self.position.index,
+            at: self.now,
+            bytes: clock.deleted.unwrap_or_default().bytes.saturating_add(bytes),
+        });
         let clock = GroupClock {
+            deleted: deleted.or(clock.deleted),
             next_due: clock.next_due.min(self.next_due),
             erased: if self.erases {
                 self.position.index

@@ -27,6 +27,7 @@ pub(crate) const fn allows(command: &Command) -> bool {
             | Command::SetNodeState(..)
             | Command::SetPlacement { .. }
             | Command::PlaceDeployment { .. }
+            | Command::Recover(_)
             | Command::Scale(..)
             | Command::Access(_)
             | Command::Observe(_)

@@ -12,6 +12,7 @@ mod audit;
 mod backfill;
 mod backup;
 mod catalog;
+mod clearing;
 mod comparison;
 mod dataset;
 mod deletion;
@@ -35,6 +36,7 @@ mod pipeline;
 mod placement;
 mod project;
 mod protection;
+mod recovery;
 mod registry;
 mod requests;
 mod residency;
@@ -141,6 +143,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::PutNamespace { name, policy, groups, regions } => namespace::put(draft, name, (policy, regions.as_ref()), *groups),
         Command::RaiseVersion => topology::raise_version(draft),
         Command::SetReplicationFactor(factor) => topology::set_factor(draft, *factor),
+        Command::Recover(command) => recovery::decide(draft, command),
         Command::Fence(is_fenced) => fence::set(draft, *is_fenced),
         Command::FoundGroup { group, node } => placement::mark_created(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),

@@ -30,6 +30,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &LifecycleCommand) -> PlanR
         } => backfill::report(draft, (view, *schema_version), *rows, *groups),
         LifecycleCommand::Delete(object) => deletion::delete(draft, object),
         LifecycleCommand::RecordExport(output, location) => super::export::record(draft, output, location),
+        LifecycleCommand::ClearDropped(view) => crate::clearing::begin(draft, view),
         LifecycleCommand::Purged(view) => deletion::mark_purged(draft, *view),
     }
 }

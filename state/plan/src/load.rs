@@ -5,17 +5,27 @@ use std::ops::ControlFlow;
 
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::entity::EntityKey;
+use covey_state::history::{self, HistoryEntry};
 use covey_state::id::{GroupId, Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::load::{CLEAR_BATCH_MAX, LoadCommand, Loads, RETIRED_MAX, RetiredState};
 use covey_state::output::CommandOutput;
+use covey_state::row::{Row, RowVersion};
 use covey_state::validation::{check_limit, wrong_state};
+use covey_state::version::ClusterVersion;
 
+use crate::catalog::newest_schema;
 use crate::draft::{Draft, PlanError, PlanResult};
+use crate::sealing::estimated_bytes;
 use crate::{erase, stored_rows, topology};
 
 /// Ranges of up to this many keys use point deletes, because range tombstones slow reads until they are compacted.
 const POINT_DELETES_MAX: usize = 32;
+
+/// The number of history entries per entity that count in the estimate of a deletion.
+const MEASURED_ENTRIES_MAX: usize = 1_000;
+/// The typical size of a row's times and log position in a block.
+const ROW_VERSION_BYTES: usize = 8;
 
 /// Handles a load command.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &LoadCommand) -> PlanResult {
@@ -106,6 +116,34 @@ fn switch(
     Ok(output)
 }
 
+/// Estimates the size of the entities' rows. Expired ones do not count, because replicas delete them at different times.
+fn estimate_bytes(draft: &Draft<'_>, id: ViewId, entities: &[EntityKey]) -> Result<u64, PlanError> {
+    let head = newest_schema(draft, id, draft.get(&Key::SchemaHead(id))?)?;
+    let oldest = head.map_or(Timestamp::MIN, |head| head.stored_since(draft.now));
+    let keys: Vec<Key> = entities.iter().map(|it| Key::Latest(it.clone(), id)).collect();
+    let mut bytes: usize = draft
+        .get_many::<Row>(&keys)?
+        .iter()
+        .flatten()
+        .map(estimated_bytes)
+        .sum();
+    for entity in entities {
+        let (newest, mut entries) = (RowVersion::newest_at(Timestamp::MAX), 0);
+        history::entries(draft.view(), (entity, id), newest, &mut |_, entry| {
+            if entry.newest_time() < oldest || entries == MEASURED_ENTRIES_MAX {
+                return Ok(ControlFlow::Break(()));
+            }
+            entries += 1;
+            bytes += match entry {
+                HistoryEntry::Row(row) => estimated_bytes(row),
+                HistoryEntry::Block(block) => block.value_bytes() + ROW_VERSION_BYTES * block.row_count(),
+            };
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(bytes as u64)
+}
+
 fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResult {
     check_limit(
         entities.len(),
@@ -130,6 +168,10 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
             draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
         }
         Some(RetiredState::Cleared) => {}
+    }
+    if draft.version >= ClusterVersion::V4 && !entities.is_empty() {
+        let bytes = estimate_bytes(draft, id, entities)?;
+        draft.mark_deletion(bytes);
     }
     for entity in entities {
         draft.delete(Key::Latest(entity.clone(), id));

@@ -80,7 +80,11 @@ fn existing(draft: &Draft<'_>, group: GroupId) -> Result<Placement, PlanError> {
     draft.require(&Key::Placement(group), "group", &group.to_string())
 }
 
-fn check_consistent(draft: &Draft<'_>, group: GroupId, placement: &Placement) -> Result<(), PlanError> {
+pub(crate) fn check_consistent(
+    draft: &Draft<'_>,
+    group: GroupId,
+    placement: &Placement,
+) -> Result<(), PlanError> {
     ensure(placement.voters.len() % 2 == 1, "placement.voters", || {
         format!("{} voters are not an odd number", placement.voters.len())
     })?;

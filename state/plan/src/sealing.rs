@@ -19,6 +19,7 @@ use covey_state::row::{Row, RowVersion};
 use covey_state::state_reader::{Fault, StateReader};
 use covey_state::window::DAY;
 
+use crate::clearing::ClearedColumns;
 use crate::draft::Draft;
 
 /// One row in this many, on average, triggers sealing and the check for missing tiles.
@@ -60,7 +61,7 @@ pub(crate) struct Sealer {
 /// Adjacent entries and the rows that replace them.
 #[derive(Default)]
 struct Rewrite {
-    /// The keys of the entries, each with whether it is a single row.
+    /// The keys of the entries, each with whether it is a single row that is stored as it is.
     entries: BTreeSet<(RowVersion, bool)>,
     rows: Vec<Row>,
     bytes: usize,
@@ -168,12 +169,14 @@ impl Sealer {
         one.micros().div_euclid(self.span) == other.micros().div_euclid(self.span)
     }
 
-    /// Seals the single rows in a range of event times, and divides blocks that span too much of the retention.
+    /// Seals the single rows in a range of event times, divides blocks that span too much of the retention, and deletes the values
+    /// of cleared columns.
     pub(crate) fn reseal(
         &self,
         draft: &mut Draft<'_>,
         entity: &EntityKey,
         times: &Range<Timestamp>,
+        cleared: &ClearedColumns,
     ) -> Result<(), Fault> {
         let newest = RowVersion::newest_at(times.end.plus_micros(-1));
         let (mut rewrites, mut is_open) = (Vec::<Rewrite>::new(), false);
@@ -183,14 +186,20 @@ impl Sealer {
                 return Ok(ControlFlow::Break(()));
             }
             let is_single = matches!(entry, HistoryEntry::Row(_));
-            let is_included = is_single || !self.shares_span(oldest.event_time, entry.newest_time());
+            let is_misshapen = is_single || !self.shares_span(oldest.event_time, entry.newest_time());
+            let mut rows = match is_misshapen || !cleared.is_empty() {
+                true => entry.rows()?,
+                false => Vec::new(),
+            };
+            let has_changed = rows.iter_mut().fold(false, |any, row| cleared.clear(row) || any);
+            let is_included = is_misshapen || has_changed;
             if is_included && !is_open {
                 rewrites.push(Rewrite::default());
             }
             is_open = is_included;
             if let Some(rewrite) = rewrites.last_mut().filter(|_| is_included) {
-                rewrite.entries.insert((oldest, is_single));
-                rewrite.add(entry.rows()?);
+                rewrite.entries.insert((oldest, is_single && !has_changed));
+                rewrite.add(rows);
             }
             Ok(ControlFlow::Continue(()))
         })?;
@@ -254,7 +263,7 @@ fn block_length(rows: &[Row]) -> usize {
 }
 
 /// A row's memory, independent of the platform and the compiler, which replicas need not share.
-fn estimated_bytes(row: &Row) -> usize {
+pub(crate) fn estimated_bytes(row: &Row) -> usize {
     row.values.iter().map(|value| 24 + value.content_bytes()).sum()
 }
 

@@ -43,6 +43,7 @@ pub(crate) fn new_cluster(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, 
         mirror_as_of: None,
         restored_from: None,
         backup_schedules: std::collections::BTreeMap::new(),
+        recoveries: Box::default(),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::lifecycle::{Deletion, LifecycleCommand};
 use crate::load::LoadCommand;
 use crate::output_files::OutputId;
 use crate::project::ProjectCommand;
+use crate::recovery::RecoveryCommand;
 use crate::registry::{ProtectionCommand, ProtectionStep};
 use crate::rollout::RolloutChange;
 use crate::source::SourceCommand;
@@ -243,6 +244,7 @@ fn cluster(command: &Command) -> Option<Effect> {
         Command::SetReplicationFactor(factor) => alter("set replication factor")
             .on_all(Cluster)
             .detail(factor.to_string()),
+        Command::Recover(command) => recovery(command)?.on_all(Cluster),
         Command::Fence(true) => alter("set fence").on_all(Cluster),
         Command::Fence(false) => alter("lift fence").on_all(Cluster),
         Command::Split(SplitCommand::SetAuto(..)) => alter("set auto split"),
@@ -250,6 +252,16 @@ fn cluster(command: &Command) -> Option<Effect> {
         Command::Split(_) => alter("split group"),
         _ => return None,
     })
+}
+
+fn recovery(command: &RecoveryCommand) -> Option<Effect> {
+    let RecoveryCommand::Begin(loss) = command else {
+        return None;
+    };
+    let groups: Vec<String> = loss.groups.keys().map(ToString::to_string).collect();
+    let nodes: Vec<String> = loss.nodes.iter().map(ToString::to_string).collect();
+    let detail = format!("[{}] without nodes [{}]", groups.join(", "), nodes.join(", "));
+    Some(alter("recover groups").detail(detail))
 }
 
 fn in_project(project: Option<&str>) -> String {
@@ -354,6 +366,7 @@ fn lifecycle(command: &LifecycleCommand) -> Option<Effect> {
         LifecycleCommand::Delete(Deletion::Model(name, version)) => alter("delete model")
             .on(Model, name)
             .detail(version_or_all(*version)),
+        LifecycleCommand::ClearDropped(view) => alter("clear dropped features").on(View, view),
         LifecycleCommand::RecordExport(output, location) => {
             let kind = match output {
                 OutputId::Dataset(..) => Dataset,

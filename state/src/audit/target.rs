@@ -15,7 +15,7 @@ use crate::tracking::{RunPart, RunSpec, TrackingCommand};
 pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
-        Command::SetReplicationFactor(_) | Command::Backup(_) => Key::Cluster,
+        Command::SetReplicationFactor(_) | Command::Backup(_) | Command::Recover(_) => Key::Cluster,
         Command::Protect(command) => Key::Model(command.model.clone()),
         Command::UpdateNode(node, _) | Command::SetNodeState(node, _) => Key::Node(*node),
         Command::SetPlacement { group, .. } | Command::FoundGroup { group, .. } => Key::Placement(*group),
@@ -59,6 +59,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
         Command::Lifecycle(LifecycleCommand::RecordExport(output, _)) => output.key(),
         Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),
+        Command::Lifecycle(LifecycleCommand::ClearDropped(view)) => Key::View(view.clone()),
         Command::Owner(command) => return command.key(),
         Command::Split(_) => Key::SlotTable,
         Command::Project(command) => project_target_key(command),

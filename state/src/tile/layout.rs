@@ -11,6 +11,9 @@ use crate::value::list::{Element, List};
 use crate::window::condition::{Condition, to_text};
 use crate::window::{Aggregate, Function, SECOND};
 
+/// A position at which no row has a value.
+const NO_COLUMN: usize = usize::MAX;
+
 /// See [`Layout::shape`].
 pub type Shape = (usize, [usize; 5]);
 
@@ -26,6 +29,8 @@ pub struct Source<'a> {
     /// The list element type for this column, if its values can form lists.
     element: Option<Element>,
     pub(super) kept: KeptValues,
+    /// See [`Aggregate::cleared_in`].
+    cleared_in: Option<u32>,
 }
 
 /// The values that a [`Recent`] part keeps.
@@ -145,7 +150,7 @@ impl<'a> Layout<'a> {
     /// The positions of the aggregated and filter columns.
     pub fn positions(&self) -> impl Iterator<Item = usize> {
         let sources = self.details().into_iter().chain([&self.columns]).flatten();
-        sources.flat_map(|source| {
+        sources.filter(|it| it.cleared_in.is_none()).flat_map(|source| {
             source
                 .condition_positions
                 .iter()
@@ -174,22 +179,27 @@ impl<'a> Layout<'a> {
 
     /// The index of an aggregate's part among the parts of its kind.
     pub(crate) fn index_of(&self, aggregate: &Aggregate) -> Option<usize> {
-        let parts = match aggregate.function {
+        self.part_of(aggregate).map(|(_, index)| index)
+    }
+
+    /// The kind and the index of an aggregate's part, which are the same in all versions of a view.
+    pub(crate) fn part_of(&self, aggregate: &Aggregate) -> Option<(u8, usize)> {
+        let (kind, parts) = match aggregate.function {
             Function::Count
             | Function::Sum
             | Function::Mean
             | Function::Min
             | Function::Max
-            | Function::Last => &self.columns,
-            Function::Variance | Function::Stddev => &self.squares,
-            Function::DistinctCount => &self.distinct,
-            Function::Quantile => &self.ranked,
-            Function::TopK => &self.frequent,
+            | Function::Last => (0, &self.columns),
+            Function::Variance | Function::Stddev => (1, &self.squares),
+            Function::DistinctCount => (2, &self.distinct),
+            Function::Quantile => (3, &self.ranked),
+            Function::TopK => (4, &self.frequent),
             Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
-                &self.recent
+                (5, &self.recent)
             }
         };
-        part_index(parts, aggregate)
+        Some((kind, part_index(parts, aggregate)?))
     }
 
     /// The value of an aggregate as of `at`, from the merged tile of its window.
@@ -280,6 +290,7 @@ fn part_index(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
         source.column == aggregate.column
             && source.conditions == aggregate.conditions
             && source.kept == kept_values(aggregate)
+            && source.cleared_in == aggregate.cleared_in
     };
     sources.iter().position(is_match)
 }
@@ -304,10 +315,11 @@ impl<'a> Source<'a> {
         Some(Self {
             column: &aggregate.column,
             conditions: &aggregate.conditions,
-            position,
+            position: aggregate.cleared_in.map_or(position, |_| NO_COLUMN),
             condition_positions: condition_positions.collect::<Option<_>>()?,
             element: Element::new(view.columns[position].data_type),
             kept: kept_values(aggregate),
+            cleared_in: aggregate.cleared_in,
         })
     }
 

@@ -12,7 +12,11 @@ const READ_BYTES: usize = 1 << 20;
 impl Backup {
     /// Describes each missing or corrupt file. Calls `on_progress` with the size of each read.
     pub fn find_problems(&self, on_progress: &dyn Fn(u64)) -> Vec<String> {
-        self.check_files(on_progress).flatten().collect()
+        let problems: Vec<String> = self.check_files(on_progress).flatten().collect();
+        if !problems.is_empty() {
+            self.note_corruption();
+        }
+        problems
     }
 
     /// Reads one file per step, and yields its problem if it has one.
@@ -171,6 +175,6 @@ mod tests {
             .complete(&directory.path().join("one"), &manifest)
             .unwrap();
         let error = Backup::open(directory.path()).unwrap_err().to_string();
-        assert!(error.contains("its format is 3"), "{error}");
+        assert!(error.contains("its format is 4"), "{error}");
     }
 }

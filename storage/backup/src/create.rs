@@ -4,6 +4,7 @@
 
 mod artifacts;
 mod group_file;
+mod increment;
 mod logs;
 mod writer;
 
@@ -13,14 +14,16 @@ use std::path::Path;
 use bytes::Bytes;
 use covey_files::format_timestamp;
 use covey_proto::v1;
-use covey_state::Timestamp;
+use covey_state::{ClusterVersion, Timestamp};
 use futures::stream::BoxStream;
 use tonic::Status;
 
 use crate::encryption::Keys;
 use crate::shelf::BackupBlobs;
 use crate::store::Store;
-use crate::{Authenticity, Backup, BackupError, FORMAT, Manifest, Occurrence, UNFINISHED};
+use crate::{
+    Authenticity, Backup, BackupError, FORMAT, FORMAT_BEFORE_V4, Manifest, Occurrence, UNFINISHED, reuse,
+};
 use writer::BackupWriter;
 
 /// Separates the time in the name of a scheduled backup from the name of its schedule.
@@ -34,8 +37,14 @@ pub trait Source {
     /// The groups that are known to exist. The control group's snapshot may name more.
     fn groups(&self) -> impl Future<Output = Result<BTreeSet<u64>, Status>>;
 
+    /// The data groups that have no quorum, which the backup leaves out.
+    fn lost_groups(&self) -> impl Future<Output = Result<BTreeSet<u64>, Status>>;
+
     /// A snapshot of a group.
-    fn export(&self, group: u64) -> impl Future<Output = Result<Parts<v1::BackupPart>, Status>>;
+    fn export(
+        &self,
+        request: v1::BackupGroupRequest,
+    ) -> impl Future<Output = Result<Parts<v1::BackupPart>, Status>>;
 
     /// A page of a group's log.
     fn read_log(&self, request: v1::ReadLogRequest) -> impl Future<Output = Result<v1::LogPage, Status>>;
@@ -109,12 +118,10 @@ pub async fn create(source: &impl Source, request: &Request<'_>) -> Result<Backu
         let message = format!("backup `{name}` already exists for this second");
         return Err(CreateError::Transfer(message));
     }
-    store.begin(&path)?;
+    let in_progress = store.begin(&path)?;
     let written = write(source, request, &store).await;
-    if request.scheduled.is_none() {
-        return written;
-    }
-    // No operator is there to delete the mark, which blocks all removals. If this fails too, the first error is more useful.
+    drop(in_progress);
+    // If this fails too, the first error is more useful.
     let unmarked = store.abandon(&path);
     let backup = written?;
     unmarked?;
@@ -130,6 +137,7 @@ async fn write(source: &impl Source, request: &Request<'_>, store: &Store) -> Re
     if let Some(published) = take_over(source, request, store)? {
         return Ok(published);
     }
+    let was_corrupt = reuse::is_corruption_noted(store, request.root)?;
     let mut backup = Backup {
         manifest: copy(source, request, store).await?,
         store: store.clone(),
@@ -144,6 +152,9 @@ async fn write(source: &impl Source, request: &Request<'_>, store: &Store) -> Re
     }
     source.check_cancelled()?;
     store.complete(&request.root.join(&backup.name), &backup.manifest)?;
+    if was_corrupt {
+        reuse::clear_corruption_note(store, request.root)?;
+    }
     Ok(backup)
 }
 
@@ -184,7 +195,19 @@ fn take_over(
 /// Stores the snapshots, logs and artifacts.
 async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Result<Manifest, CreateError> {
     let blobs = BackupBlobs::new(store, request.root, request.keys);
-    let mut writer = BackupWriter::new(&blobs);
+    if let Some(newest) = Backup::all_in(store, request.root).unwrap_or_default().pop() {
+        blobs.trust(newest.trusted_blobs()?);
+    }
+    let mut writer = BackupWriter::new(&blobs, source.lost_groups().await?);
+    let earlier = match request.history {
+        LogHistory::Included => cluster_id(source)
+            .await?
+            .and_then(|id| predecessor(request, store, &id)),
+        LogHistory::Omitted => None,
+    };
+    writer.base = earlier
+        .as_ref()
+        .and_then(|earlier| increment::Base::new(earlier, request));
     let catalog = writer.copy_all_groups(source).await?;
     let cut_micros = writer.cut(source).await?;
     let current = writer.artifacts.digests();
@@ -194,11 +217,11 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
         );
     }
     let mut continues = None;
-    if let Some(earlier) = predecessor(request, store, &catalog.cluster_id)
-        && request.history == LogHistory::Included
+    if let Some(earlier) = &earlier
+        && earlier.manifest.missing_groups.is_empty()
         && cut_micros.is_some()
     {
-        match writer.continue_from(source, &earlier).await? {
+        match writer.continue_from(source, earlier).await? {
             true => continues = Some(earlier.original_name()),
             false => source.notice(
                 "the logs do not reach back to the previous backup, so point-in-time restore between the two is not possible",
@@ -207,7 +230,11 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
     }
     let downloaded = writer.artifacts.download(source, &blobs, &current).await?;
     Ok(Manifest {
-        format: FORMAT,
+        format: match ClusterVersion::new(catalog.cluster_version) >= ClusterVersion::V4 {
+            true => FORMAT,
+            false => FORMAT_BEFORE_V4,
+        },
+        missing_groups: writer.lost,
         cluster: (catalog.cluster_id, catalog.cluster_name),
         cluster_version: catalog.cluster_version,
         begun_at: format_timestamp(request.begun_at.micros()),
@@ -221,6 +248,20 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
         scheduled: request.scheduled.as_ref().map(|(_, due)| due.clone()),
         mac: None,
     })
+}
+
+/// The cluster's ID; `None` for release 0.1, which serves no logs.
+async fn cluster_id(source: &impl Source) -> Result<Option<String>, Status> {
+    match source
+        .read_log(v1::ReadLogRequest {
+            group: 0,
+            first: u64::MAX,
+        })
+        .await
+    {
+        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
+        page => Ok(Some(page?.cluster_id)),
+    }
 }
 
 /// The backup that the logs continue from. A schedule continues its own or, if it has none, a manual one, which never expires. It
@@ -244,7 +285,8 @@ fn verify(source: &impl Source, backup: &Backup) -> Result<(), CreateError> {
         source.check_cancelled()?;
         if let Some(problem) = problem {
             let message = format!("the new backup failed verification: {problem}");
-            let hint = "if this persists, data that it shares with earlier backups is corrupt: use a new destination";
+            backup.note_corruption();
+            let hint = "the next attempt replaces corrupt data; if this persists, use a new destination";
             return Err(BackupError::rejected(message, hint).into());
         }
     }

@@ -5,6 +5,7 @@
 //! DIRECTORY/
 //!   files/ab/ab41…                content-addressed (SHA-256), shared by all backups: artifacts, group chunks, log pages
 //!   files-5e0c…/ab/ab41…          the same, encrypted with the key that has this ID
+//!   corruption-found              left by a failed verification, until a new backup has checked all that it reuses
 //!   2026-12-20T21-40-16Z/         one backup
 //!     backup.json                 its [`Manifest`]
 //!     g0/000000-records.sst …     format 1 only: the files of each group
@@ -19,12 +20,15 @@ pub mod chunker;
 pub mod create;
 pub mod encryption;
 mod error;
+mod file_chunks;
+mod in_progress;
 mod restore_point;
 pub mod retention;
+mod reuse;
 pub mod shelf;
 pub mod store;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -33,11 +37,14 @@ use serde::{Deserialize, Serialize};
 pub use authentication::Authenticity;
 use encryption::Keys;
 pub use error::{BackupError, chain};
+pub use file_chunks::FileChunks;
 pub use restore_point::RestorePoint;
 use store::Store;
 
-/// The format version of new backups.
-pub const FORMAT: u32 = 2;
+/// The newest format, which adds increments and missing groups. Backups have it from cluster version 4.
+pub const FORMAT: u32 = 3;
+/// The format of the backups of older clusters, which their releases can read.
+const FORMAT_BEFORE_V4: u32 = 2;
 /// The oldest supported format, in which group files are not shared between backups and nothing is encrypted.
 const FORMAT_MIN: u32 = 1;
 /// The name suffix of an incomplete backup.
@@ -63,6 +70,9 @@ pub struct Manifest {
     /// Referenced files of which the cluster had no reachable copy: name and owner by SHA-256.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub missing: BTreeMap<String, String>,
+    /// The groups that had no quorum, and are not in the backup.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_groups: BTreeSet<u64>,
     /// The ID of the key that encrypts its files, if any. The manifest itself is never encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -97,16 +107,37 @@ pub struct Occurrence {
 pub struct Group {
     /// The index of the last included log entry.
     pub index: u64,
-    /// That log position in its on-disk encoding, as hex.
+    /// The log position of its files in its on-disk encoding, as hex.
     pub applied: String,
     /// Its files in order.
     pub files: Vec<GroupFile>,
+    /// Set if the files are those of an earlier backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub increment: Option<Increment>,
     /// The log pages from the previous backup's snapshot to this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log_before: Vec<BackupChunk>,
     /// The log pages from this snapshot to the cut.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log_after: Vec<BackupChunk>,
+}
+
+/// The log that brings a group's files from an earlier backup up to [`Group::index`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Increment {
+    /// The [`Group::index`] of the backup that copied the files.
+    pub since_index: u64,
+    /// The cut of that backup, in Unix microseconds.
+    pub since_micros: i64,
+    /// The log pages.
+    pub pages: Vec<BackupChunk>,
+}
+
+impl Group {
+    /// The log pages of its increment.
+    fn increment_pages(&self) -> &[BackupChunk] {
+        self.increment.as_ref().map_or(&[], |it| &it.pages)
+    }
 }
 
 /// One file of a group's snapshot.
@@ -148,6 +179,16 @@ impl Manifest {
             .sum()
     }
 
+    /// Whether it lacks no group and no artifact.
+    pub fn is_complete(&self) -> bool {
+        self.missing.is_empty() && self.missing_groups.is_empty()
+    }
+
+    /// The missing groups, such as `g2, g5`; empty if there are none.
+    pub fn missing_group_names(&self) -> String {
+        Vec::from_iter(self.missing_groups.iter().map(|group| format!("g{group}"))).join(", ")
+    }
+
     /// When it was due, if this schedule of this cluster wrote it.
     pub fn due_micros(&self, cluster_id: &str, schedule: &str) -> Option<i64> {
         let occurrence = self.scheduled.as_ref()?;
@@ -156,9 +197,12 @@ impl Manifest {
 
     /// The pages of all logs.
     fn pages(&self) -> impl Iterator<Item = &BackupChunk> {
-        self.groups
-            .values()
-            .flat_map(|group| group.log_before.iter().chain(&group.log_after))
+        self.groups.values().flat_map(|group| {
+            let increment = group.increment_pages();
+            // The log since the previous backup is the end of an increment.
+            let before = group.log_before.iter().filter(|page| !increment.contains(page));
+            increment.iter().chain(before).chain(&group.log_after)
+        })
     }
 }
 
@@ -210,6 +254,14 @@ impl Backup {
     /// All backups in a directory, oldest first.
     pub fn all(root: &Path) -> Result<Vec<Self>, BackupError> {
         Self::all_in(&Store::for_path(root)?, root)
+    }
+
+    /// The backup at `path`, or all in that directory, oldest first.
+    pub fn all_at(path: &Path) -> Result<Vec<Self>, BackupError> {
+        match Self::exists_at(&Store::for_path(path)?, path)? {
+            true => Ok(vec![Self::open(path)?]),
+            false => Self::all(path),
+        }
     }
 
     fn all_in(store: &Store, root: &Path) -> Result<Vec<Self>, BackupError> {

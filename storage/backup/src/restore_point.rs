@@ -2,17 +2,17 @@
 //!
 //! Invariant: the snapshots contain nothing after that timestamp, and the logs contain every write acknowledged before it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use covey_files::format_timestamp;
+use covey_files::{format_timestamp, parse_timestamp};
 use covey_proto::v1;
 use covey_state::{Digest, Timestamp};
 use prost::Message as _;
 
 use super::encryption::Keys;
-use super::{Backup, BackupChunk, describe_missing};
+use super::{Backup, BackupChunk, Group, describe_missing};
 use crate::BackupError;
 
 /// A point in time to which a cluster can be restored.
@@ -27,11 +27,58 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    /// The cut of the backup at `path`, or of the newest one in that directory.
+    /// The cut of the backup at `path`. In a directory, that of the newest one, unless it lacks groups that an earlier one has.
     pub fn from_backup(path: &Path, keys: Keys) -> Result<Self, BackupError> {
-        let base = Backup::open(path)?.with_keys(keys)?;
-        let at = base.manifest.cut_micros.map(Timestamp::from_micros);
-        Ok(Self { base, next: None, at })
+        let newest = Backup::open(path)?;
+        if newest.manifest.missing_groups.is_empty() {
+            return Self::at_cut(newest, keys);
+        }
+        let is_whole = |it: &Backup| {
+            it.manifest.missing_groups.is_empty() && it.manifest.cluster == newest.manifest.cluster
+        };
+        let whole = Backup::all_at(path)?.into_iter().rfind(is_whole);
+        Self::at_cut(whole.unwrap_or(newest), keys)
+    }
+
+    /// The cut of a backup.
+    pub fn at_cut(backup: Backup, keys: Keys) -> Result<Self, BackupError> {
+        let at = backup.manifest.cut_micros.map(Timestamp::from_micros);
+        Ok(Self {
+            base: backup.with_keys(keys)?,
+            next: None,
+            at,
+        })
+    }
+
+    /// The time before which it has every acknowledged write.
+    pub fn complete_until(&self) -> Timestamp {
+        let begun_at = || parse_timestamp(&self.base.manifest.begun_at).ok();
+        self.at.or_else(begun_at).unwrap_or(Timestamp::from_micros(0))
+    }
+
+    /// The groups that it has no state or no log of.
+    pub fn missing_groups(&self) -> BTreeSet<u64> {
+        self.backups()
+            .flat_map(|it| &it.manifest.missing_groups)
+            .copied()
+            .collect()
+    }
+
+    /// The base, and the next backup if it is needed.
+    pub fn backups(&self) -> impl Iterator<Item = &Backup> {
+        [&self.base].into_iter().chain(&self.next)
+    }
+
+    /// The verified log pages that complete the base's snapshot of a group. They apply whatever their times are.
+    pub fn increment(&self, group: u64) -> impl Iterator<Item = io::Result<v1::LogPage>> {
+        let pages = self
+            .base
+            .manifest
+            .groups
+            .get(&group)
+            .into_iter()
+            .flat_map(Group::increment_pages);
+        pages.map(|page| self.base.page(page))
     }
 
     /// A point in time between two backups in `root`.

@@ -1,7 +1,7 @@
 //! Deletes the expired backups of a schedule.
 //!
 //! Invariants: manual backups and those of other schedules and clusters are never deleted. Neither is the backup that was just
-//! written, the schedule's newest one that lacks no artifact or has one point in time, nor one that a kept backup depends on.
+//! written, the schedule's newest one that lacks nothing or has one point in time, nor one that a kept backup depends on.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -71,8 +71,15 @@ fn expired<'a>(all: &'a [Backup], retention: &Retention<'_>) -> BTreeSet<&'a str
     }
     let newest_first = || own.iter().copied();
     kept.extend(newest_first().find(|backup| backup.name == retention.written));
-    kept.extend(newest_first().find(|backup| backup.manifest.missing.is_empty()));
+    kept.extend(newest_first().find(|backup| backup.manifest.is_complete()));
     kept.extend(newest_first().find(|backup| backup.manifest.cut_micros.is_some()));
+    for group in own
+        .first()
+        .into_iter()
+        .flat_map(|newest| &newest.manifest.missing_groups)
+    {
+        kept.extend(newest_first().find(|backup| backup.manifest.groups.contains_key(group)));
+    }
     let mut needed = BTreeSet::new();
     for backup in kept {
         needed.insert(backup.name.as_str());

@@ -1,12 +1,14 @@
 //! Content-addressed blobs, keyed by SHA-256 and shared by all backups in a directory.
 //!
-//! Invariant: a blob gets its final name only once it is complete and durable.
+//! Invariant: a blob gets its final name only once it is complete and durable. A new backup replaces a corrupt blob that it needs.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use covey_state::Digest;
+use sha2::{Digest as _, Sha256};
 
 use super::encryption::{BackupFileWriter, Keys};
 use super::store::Store;
@@ -22,6 +24,8 @@ pub struct BackupBlobs<'a> {
     root: &'a Path,
     keys: &'a Keys,
     key: Option<String>,
+    /// The blobs that are known to be intact.
+    intact: RefCell<BTreeSet<PathBuf>>,
 }
 
 impl<'a> BackupBlobs<'a> {
@@ -33,10 +37,38 @@ impl<'a> BackupBlobs<'a> {
             root,
             keys,
             key,
+            intact: RefCell::default(),
         }
     }
 
-    /// Stores a blob unless it already exists. Returns its reference and the number of bytes added.
+    /// Reuses these blobs without reading them.
+    pub(crate) fn trust(&self, paths: BTreeSet<PathBuf>) {
+        self.intact.borrow_mut().extend(paths);
+    }
+
+    /// Whether the blob with this name is stored and intact.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        let path = self.path(name);
+        if self.intact.borrow().contains(&path) {
+            return true;
+        }
+        let read = || -> io::Result<String> {
+            let (mut file, mut hasher) = (self.store.open(&path)?, Sha256::new());
+            match self.key {
+                Some(_) => io::copy(&mut self.keys.open(file)?, &mut hasher)?,
+                None => io::copy(&mut file, &mut hasher)?,
+            };
+            Ok(Digest::new(hasher.finalize().into()).to_string())
+        };
+        let is_intact =
+            read().is_ok_and(|it| it == name || self.keys.marked_name(&it).is_some_and(|it| it == name));
+        if is_intact {
+            self.intact.borrow_mut().insert(path);
+        }
+        is_intact
+    }
+
+    /// Stores a blob unless an intact one exists. Returns its reference and the number of bytes added.
     pub fn put(&self, content: &[u8]) -> Result<(BackupChunk, u64), BackupError> {
         let chunk = BackupChunk {
             sha256: Digest::of(content).to_string(),
@@ -59,7 +91,7 @@ impl<'a> BackupBlobs<'a> {
             bytes,
         };
         let path = self.path(&chunk.sha256);
-        if self.store.exists(&path)? {
+        if self.has(&chunk.sha256) {
             return Ok((chunk, 0));
         }
         let written = self
@@ -70,10 +102,10 @@ impl<'a> BackupBlobs<'a> {
         Ok((chunk, bytes))
     }
 
-    /// Starts writing the blob with this SHA-256. Returns `None` if it already exists.
+    /// Starts writing the blob with this SHA-256. Returns `None` if an intact one exists.
     pub fn begin(&self, sha256: &str) -> Result<Option<BackupFileWriter>, BackupError> {
         let path = self.path(sha256);
-        if self.store.exists(&path)? {
+        if self.has(sha256) {
             return Ok(None);
         }
         let target = self.store.create(&path).and_then(|file| self.keys.seal(file));
@@ -125,9 +157,17 @@ impl Read for ChunkReader<'_> {
     }
 }
 
+/// The result of a removal.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Removed {
+    /// The bytes of the deleted blobs.
+    pub freed: u64,
+    /// A backup that is being written and may reuse blobs. They are kept until the next removal then.
+    pub deferred_by: Option<String>,
+}
+
 /// Deletes a backup and every blob that no other backup in its directory references, including blobs of abandoned backups.
-/// Returns the bytes freed.
-pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
+pub fn remove(backup: &Backup) -> Result<Removed, BackupError> {
     remove_all(
         &backup.store,
         &backup.root,
@@ -136,44 +176,43 @@ pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
 }
 
 /// Like [`remove`], for the backups with these names.
-pub(crate) fn remove_all(store: &Store, root: &Path, names: &BTreeSet<&str>) -> Result<u64, BackupError> {
+pub(crate) fn remove_all(store: &Store, root: &Path, names: &BTreeSet<&str>) -> Result<Removed, BackupError> {
     let directories = store.directories(root)?;
-    for directory in directories.iter().map(|name| root.join(name)) {
-        if store.is_unfinished(&directory)? {
-            return Err(BackupError::rejected(
-                format!("`{}` is being written, or was not completed", directory.display()),
-                "wait for it to complete, or delete that directory if no backup is running, then retry",
-            ));
-        }
-    }
+    let deferred_by = store.abandon_dead(root)?;
     let others = Backup::all_in(store, root)?;
     let others = others.iter().filter(|other| !names.contains(other.name.as_str()));
     let needed: BTreeSet<PathBuf> = others.flat_map(Backup::shared_paths).collect();
     for name in names {
         store.remove_backup(&root.join(name))?;
     }
+    if deferred_by.is_some() {
+        return Ok(Removed {
+            freed: 0,
+            deferred_by,
+        });
+    }
     let mut unused = Vec::new();
     for name in directories.iter().filter(|name| name.starts_with(FILES)) {
         let blob_dir = root.join(name);
         let files = store.files(&blob_dir)?.into_iter();
-        unused.extend(files.filter(|(path, _)| is_blob(&blob_dir, path) && !needed.contains(path)));
+        unused.extend(files.filter(|(path, ..)| is_blob(&blob_dir, path) && !needed.contains(path)));
     }
-    let mut freed = 0;
+    let mut removed = Removed::default();
     for batch in unused.chunks(REMOVAL_BATCH) {
         // A backup that has begun since may reuse these blobs. The next removal deletes those that it does not.
-        if store
+        removed.deferred_by = store
             .directories(root)?
-            .iter()
-            .any(|name| !directories.contains(name))
-        {
+            .into_iter()
+            .find(|name| !directories.contains(name));
+        if removed.deferred_by.is_some() {
             break;
         }
-        for (path, bytes) in batch {
+        for (path, bytes, _) in batch {
             store.remove(path)?;
-            freed += bytes;
+            removed.freed += bytes;
         }
     }
-    Ok(freed)
+    Ok(removed)
 }
 
 /// Whether this file is a backup blob. A bucket may hold unrelated objects with the same prefix.
@@ -242,19 +281,44 @@ mod tests {
         BackupBlobs::new(&Store::Disk, root, &keys)
             .put(b"given up")
             .unwrap();
-        assert_eq!(remove(&one).unwrap(), 11);
+        assert_eq!(remove(&one).unwrap().freed, 11);
         let two = Backup::open(root).unwrap();
         assert_eq!((two.name.as_str(), two.find_problems(&|_| {})), ("two", vec![]));
-        assert_eq!(remove(&two).unwrap(), 19);
+        assert_eq!(remove(&two).unwrap().freed, 19);
     }
 
     #[test]
-    fn nothing_is_removed_while_a_backup_is_being_written() {
+    fn blobs_are_kept_only_while_the_writer_of_a_backup_is_alive() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        let [one, two] = [("one", b"rows"), ("two", b"more")].map(|(name, rows)| {
+            write_backup(root, name, &[rows]);
+            Backup::open(&root.join(name)).unwrap()
+        });
+        let writer = Store::Disk.begin(&root.join("three")).unwrap();
+        assert_eq!(remove(&one).unwrap().deferred_by.as_deref(), Some("three"));
+        assert_eq!(
+            (Backup::all(root).unwrap().len(), one.find_problems(&|_| {})),
+            (1, vec![])
+        );
+        drop(writer);
+        assert_eq!(
+            remove(&two).unwrap(),
+            Removed {
+                freed: 8,
+                deferred_by: None
+            }
+        );
+        assert!(Store::Disk.complete(&root.join("three"), &two.manifest).is_err());
+    }
+
+    #[test]
+    fn corrupt_blob_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
         write_backup(directory.path(), "one", &[b"rows"]);
         let one = Backup::open(directory.path()).unwrap();
-        fs::create_dir(directory.path().join(format!("two{UNFINISHED}"))).unwrap();
-        assert!(remove(&one).unwrap_err().to_string().contains("two.unfinished"));
+        fs::write(one.shared_paths().next().unwrap(), b"sows").unwrap();
+        assert_eq!(write_backup(directory.path(), "two", &[b"rows"]), 4);
         assert_eq!(one.find_problems(&|_| {}), Vec::<String>::new());
     }
 }

@@ -5,15 +5,14 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use covey_sources::{Address, Bucket, ObjectWriter, StorageLocation};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::{MANIFEST, Manifest, UNFINISHED};
 use crate::error::{BackupError, chain};
-
-/// Marks a backup in progress, because object stores have no empty directories.
-const IN_PROGRESS_MARKER: &str = "begun";
+use crate::in_progress::IN_PROGRESS_MARKER;
 
 /// The storage backend for backup files.
 #[derive(Debug, Clone)]
@@ -97,18 +96,20 @@ impl Store {
         list().map_err(|error| self.io_error(directory, &error))
     }
 
-    /// Lists the files in each subdirectory with their sizes. In a bucket, the listing is recursive.
-    pub fn files(&self, directory: &Path) -> Result<Vec<(PathBuf, u64)>, BackupError> {
-        let list = || -> io::Result<Vec<(PathBuf, u64)>> {
+    /// Lists the files in each subdirectory with their sizes and modification times. In a bucket, the listing is recursive.
+    pub fn files(&self, directory: &Path) -> Result<Vec<(PathBuf, u64, SystemTime)>, BackupError> {
+        let list = || -> io::Result<Vec<_>> {
             if let Self::Bucket(bucket, root) = self {
                 let objects = bucket.list_objects(key(root, directory)?)?.into_iter();
-                return Ok(objects.map(|(key, bytes)| (root.join(key), bytes)).collect());
+                return Ok(objects
+                    .map(|(key, bytes, modified)| (root.join(key), bytes, modified))
+                    .collect());
             }
             let mut found = Vec::new();
             for inner in entries(directory)?.iter().filter(|path| path.is_dir()) {
                 for path in entries(inner)? {
-                    let bytes = fs::metadata(&path)?.len();
-                    found.push((path, bytes));
+                    let metadata = fs::metadata(&path)?;
+                    found.push((path, metadata.len(), metadata.modified()?));
                 }
             }
             Ok(found)
@@ -149,37 +150,6 @@ impl Store {
         removed.map_err(|error| self.io_error(path, &error))
     }
 
-    /// Marks the backup as in progress, so that other processes do not delete its shared blobs.
-    pub fn begin(&self, backup: &Path) -> Result<(), BackupError> {
-        let directory = pending_path(backup);
-        let created = match self {
-            Self::Disk => covey_private::create_dir(&directory),
-            Self::Bucket(..) => self
-                .create(&directory.join(IN_PROGRESS_MARKER))
-                .and_then(PendingFile::finish),
-        };
-        created.map_err(|error| self.io_error(&directory, &error))
-    }
-
-    /// Removes the mark of [`Self::begin`], so that the backup can no longer be completed.
-    pub(crate) fn abandon(&self, backup: &Path) -> Result<(), BackupError> {
-        let directory = pending_path(backup);
-        match self {
-            _ if !self.is_unfinished(&directory)? => Ok(()),
-            Self::Disk => fs::remove_dir_all(&directory).map_err(|error| self.io_error(&directory, &error)),
-            Self::Bucket(..) => self.remove(&directory.join(IN_PROGRESS_MARKER)),
-        }
-    }
-
-    /// Whether this directory belongs to an incomplete backup. Some object stores keep listing empty prefixes.
-    pub(crate) fn is_unfinished(&self, directory: &Path) -> Result<bool, BackupError> {
-        match self {
-            _ if !directory.to_string_lossy().ends_with(UNFINISHED) => Ok(false),
-            Self::Disk => self.exists(directory),
-            Self::Bucket(..) => self.exists(&directory.join(IN_PROGRESS_MARKER)),
-        }
-    }
-
     /// Durably writes the manifest and publishes the backup. All other files must already be durable.
     pub fn complete(&self, backup: &Path, manifest: &Manifest) -> Result<(), BackupError> {
         let directory = pending_path(backup);
@@ -199,6 +169,8 @@ impl Store {
         match self {
             Self::Disk => write_manifest(&directory)
                 .and_then(|()| publish(&directory, backup))
+                // The marker is harmless there.
+                .map(|()| drop(fs::remove_file(backup.join(IN_PROGRESS_MARKER))))
                 .map_err(failed),
             Self::Bucket(..) => {
                 write_manifest(backup).map_err(failed)?;
@@ -215,7 +187,7 @@ impl Store {
             Self::Bucket(..) => self
                 .files(backup)?
                 .iter()
-                .try_for_each(|(path, _)| self.remove(path)),
+                .try_for_each(|(path, ..)| self.remove(path)),
         }
     }
 }
@@ -250,7 +222,7 @@ fn key<'a>(root: &Path, path: &'a Path) -> io::Result<&'a str> {
 }
 
 /// The temporary path used while writing a backup.
-fn pending_path(path: &Path) -> PathBuf {
+pub(crate) fn pending_path(path: &Path) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(UNFINISHED);
     path.into()

@@ -88,7 +88,8 @@ impl GroupState {
         let installed = install::install(&self.shared, (self.group, self.erasures), manifest, from);
         self.shared.reset_scan_hints(self.group);
         self.shared.row_feeds.reset(self.group);
-        installed
+        // A snapshot has no deleted data. The next read reports an unreadable clock.
+        installed.and_then(|()| self.mark_reclaimed(self.deleted().ok().flatten()))
     }
 
     /// The log index through which erased data has been compacted away, or 0 if none has.

@@ -327,6 +327,7 @@ pub(super) fn clear(shared: &Shared, group: GroupId) -> Result<(), Error> {
     layout::remove_marker(group, Marker::Installing, &mut batch);
     // A re-created replica may start with entries whose effects were erased long ago.
     layout::remove_marker(group, Marker::Compacted, &mut batch);
+    layout::remove_marker(group, Marker::Reclaimed, &mut batch);
     // The sequence number distinguishes this erasure from later ones.
     let sequence = shared.db.latest_sequence_number().to_be_bytes();
     layout::put_marker(group, Marker::Erased, &sequence, &mut batch);

@@ -34,6 +34,8 @@ pub(super) enum Marker {
     Compacted = 2,
     /// The group was erased here, and files may still hold its data.
     Erased = 3,
+    /// The group's [`covey_state::clock::Deleted::bytes`] when its files were last rewritten.
+    Reclaimed = 4,
     /// The progress of the copy into the child of a split.
     Copying = 16,
     /// The progress of the purge after a split.
@@ -49,6 +51,7 @@ impl Marker {
             Self::Installing => "installing marker",
             Self::Compacted => "compaction marker",
             Self::Erased => "erasure marker",
+            Self::Reclaimed => "reclamation marker",
             Self::Copying => "copy marker",
             Self::Purging => "purge marker",
             Self::Settled => "settled marker",

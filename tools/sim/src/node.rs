@@ -1,5 +1,6 @@
 //! A simulated node: the production host with its own runtime, clock and disk.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,6 +50,8 @@ pub(crate) struct Node {
     clock_rate: f64,
     /// How long a sync takes, in milliseconds.
     pub(crate) sync_ms: (u64, u64),
+    /// The peers that it fences at every start.
+    pub(crate) fenced: BTreeSet<NodeId>,
     rng: SimRng,
     incarnation: u64,
     running: Option<RunningNode>,
@@ -77,6 +80,7 @@ impl Node {
             env,
             clock_rate,
             sync_ms: (1, 3),
+            fenced: BTreeSet::new(),
             rng: SimRng::new(seed, &format!("disk of {id}")),
             incarnation: 0,
             running: None,
@@ -177,6 +181,7 @@ impl Node {
                 host = starting => host?,
                 never = commit(&committer) => match never {},
             };
+            host.fence(&self.fenced);
             for peer in peers {
                 host.upsert_peer(peer.clone())?;
             }

@@ -94,6 +94,17 @@ pub struct Schedule {
     pub fault_phase_ms: u64,
     /// The faults, each with the time at which it begins.
     pub faults: Vec<(SimTime, Fault)>,
+    /// The permanent loss of a group's majority after the faults, if any.
+    pub disaster: Option<Disaster>,
+}
+
+/// How a group's majority is lost and recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Disaster {
+    /// For how many milliseconds the majority is partitioned from the others first, so that they miss writes.
+    pub partition_ms: u64,
+    /// If set, a recovering node loses power this many milliseconds after the first recovery begins.
+    pub crash_after_ms: Option<u64>,
 }
 
 /// The time of the first fault: the group has to exist before that.
@@ -104,6 +115,8 @@ const REELECTION_MS: u64 = 4_000;
 
 /// Groups are split in the runs whose seeds have this remainder and modulus. Odd seeds start at the newest cluster version.
 const SPLIT_SEEDS: (u64, u64) = (3, 4);
+/// From this seed on, every run has few faults and ends in a disaster.
+const RECOVERY_SEEDS_FROM: u64 = 1_000_000_000;
 
 impl Schedule {
     /// Generates the schedule for a seed.
@@ -118,7 +131,10 @@ impl Schedule {
         // Some runs only test whether a leader's lease is honored after all other nodes restart.
         let only_leases = rng.gen_bool(0.12);
         let lease_reads = only_leases || rng.gen_bool(0.4);
-        let fault_phase_ms = rng.gen_range(15_000, 40_000);
+        let fault_phase_ms = match seed >= RECOVERY_SEEDS_FROM {
+            true => rng.gen_range(WARMUP_MS + 1_000, WARMUP_MS + 3_000),
+            false => rng.gen_range(15_000, 40_000),
+        };
         // The fault rate varies between runs, from occasional to continuous.
         let pause_ms = rng.gen_range(150, 2_500);
         let mut faults = Vec::new();
@@ -151,6 +167,7 @@ impl Schedule {
             lease_reads,
             fault_phase_ms,
             faults,
+            disaster: random_disaster(seed),
         }
     }
 
@@ -191,6 +208,17 @@ fn random_splits(seed: u64, nodes: u64, fault_phase_ms: u64) -> Vec<(SimTime, Fa
         }
     }
     faults
+}
+
+/// Every run with splits ends in a disaster, because it has other groups, and so do some of the others.
+fn random_disaster(seed: u64) -> Option<Disaster> {
+    let mut rng = SimRng::new(seed, "disaster");
+    let disaster = Disaster {
+        partition_ms: rng.gen_range(0, 1) * rng.gen_range(0, 1_500),
+        crash_after_ms: rng.gen_bool(0.4).then(|| rng.gen_range(0, 40)),
+    };
+    (seed >= RECOVERY_SEEDS_FROM || seed % SPLIT_SEEDS.1 == SPLIT_SEEDS.0 || rng.gen_bool(0.4))
+        .then_some(disaster)
 }
 
 fn random_node(rng: &mut SimRng, nodes: u64) -> NodeId {

@@ -1,6 +1,7 @@
 //! The simulation loop. Steps the nodes, network, clients and faults until the cluster has recovered or a property is violated.
 
 mod checks;
+mod disaster;
 mod faults;
 mod membership;
 
@@ -174,6 +175,9 @@ impl Simulation {
             self.step(START_PROBABILITY)?;
         }
         self.heal()?;
+        if let Some(disaster) = self.schedule.disaster {
+            self.run_disaster(disaster)?;
+        }
         Ok(Summary {
             duration: self.now,
             tally: self.workload.tally,
@@ -240,7 +244,11 @@ impl Simulation {
     /// Whether every node is up, the group has the planned members, and all of them have applied the same entries.
     fn is_settled(&self, group: GroupId, placement: &Placement) -> bool {
         let mut applied = BTreeSet::new();
-        let settled = self.nodes.iter().all(|node| match node.status(group) {
+        let mut nodes = self
+            .nodes
+            .iter()
+            .filter(|node| !self.membership.removed.contains(&node.id));
+        let settled = nodes.all(|node| match node.status(group) {
             Some(status) => {
                 applied.insert(status.applied_index);
                 let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
@@ -256,7 +264,11 @@ impl Simulation {
 
     /// The nodes with a replica of a group.
     fn members(&self, group: GroupId) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(move |node| node.status(group).is_some())
+        let nodes = self
+            .nodes
+            .iter()
+            .filter(|node| !self.membership.removed.contains(&node.id));
+        nodes.filter(move |node| node.status(group).is_some())
     }
 
     fn compare(&mut self, tally: Tally) -> Result<(), Failure> {
@@ -311,18 +323,23 @@ impl Simulation {
             }
             self.reconcile_members();
         }
-        let first = self.rng.gen_range(0, self.nodes.len() as u64 - 1) as usize;
-        let count = self.nodes.len();
-        for turn in 0..count {
-            let advanced = self.nodes[(first + turn) % count].advance(self.now);
-            advanced.map_err(|cause| self.stuck(cause))?;
-        }
+        self.advance_nodes()?;
         let start_probability = if self.initialized { start_probability } else { 0.0 };
         self.workload.step(self.now, &self.nodes, start_probability);
         if self.has_splits && self.now >= SimTime::from_ms(SETUP_MS) {
             self.split_clients.step(self.now, &self.nodes, start_probability);
         }
         self.check()
+    }
+
+    fn advance_nodes(&mut self) -> Result<(), Failure> {
+        let first = self.rng.gen_range(0, self.nodes.len() as u64 - 1) as usize;
+        let count = self.nodes.len();
+        for turn in 0..count {
+            let advanced = self.nodes[(first + turn) % count].advance(self.now);
+            advanced.map_err(|cause| self.stuck(cause))?;
+        }
+        Ok(())
     }
 
     fn violation(&self, property: &'static str, details: String) -> Failure {

@@ -47,6 +47,15 @@ impl Replacement {
             ));
         }
         print_notice(&format!("created backup `{name}`"));
+        if !new.manifest.missing_groups.is_empty() {
+            return Err(CliError::rejected(
+                format!(
+                    "not erased: the earlier backups, because `{name}` lacks {}",
+                    new.manifest.missing_group_names()
+                ),
+                "recover those groups, then repeat the command",
+            ));
+        }
         for file in &new.manifest.missing {
             print_notice(&describe_missing(file));
         }
@@ -76,7 +85,15 @@ impl Replacement {
                     "recover the artifact from it, then delete the earlier backups with `covey backup remove`",
                 ));
             }
-            shelf::remove(&backup)?;
+            if let Some(other) = shelf::remove(&backup)?.deferred_by {
+                return Err(CliError::rejected(
+                    format!(
+                        "not erased: the data of backup `{}`, because `{other}` is being written and may reuse it",
+                        backup.name
+                    ),
+                    "repeat the command when that backup has ended",
+                ));
+            }
             print_notice(&format!("backup `{}` is deleted", backup.name));
         }
         Ok(())

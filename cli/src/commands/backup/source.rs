@@ -14,9 +14,12 @@ use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::bytes::Bytes;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::clear_text;
+
+/// How long a group that seems to have no quorum gets to respond, before the backup continues without it.
+const PROBE_MS: u64 = 15_000;
 
 /// Writes a backup.
 pub(super) async fn create(
@@ -55,6 +58,11 @@ async fn warn_about_clear_text(client: &Client, root: &Path) {
     }
 }
 
+/// Whether an older release has rejected a call. With authentication, it denies those that it does not know.
+fn is_unknown_method(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
+}
+
 struct ApiSource(Client);
 
 impl Source for ApiSource {
@@ -66,9 +74,23 @@ impl Source for ApiSource {
         Ok(replicas.iter().map(|replica| replica.group).collect())
     }
 
-    async fn export(&self, group: u64) -> Result<Parts<v1::BackupPart>, Status> {
-        let bar = progress::counter(&format!("copying group g{group}"));
-        let request = v1::BackupGroupRequest { group };
+    async fn lost_groups(&self) -> Result<BTreeSet<u64>, Status> {
+        let request = v1::PlanRecoveryRequest { probe_ms: PROBE_MS };
+        match self.0.cluster().plan_recovery(request).await {
+            Ok(plan) => Ok(plan
+                .into_inner()
+                .groups
+                .iter()
+                .map(|it| it.group)
+                .filter(|it| *it != 0)
+                .collect()),
+            Err(status) if is_unknown_method(&status) => Ok(BTreeSet::new()),
+            Err(status) => Err(status),
+        }
+    }
+
+    async fn export(&self, request: v1::BackupGroupRequest) -> Result<Parts<v1::BackupPart>, Status> {
+        let bar = progress::counter(&format!("copying group g{}", request.group));
         let parts = self.0.cluster().backup_group(request).await?.into_inner();
         let counted = parts.map_ok(move |part| {
             if let Some(Part::Data(data)) = &part.part {

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use covey_files::{FileReadError, is_marker};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::{Error as PathError, Path as ObjectPath};
-use object_store::{GetOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
+use object_store::{
+    ClientConfigKey, GetOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
+};
 use tokio::io::AsyncWriteExt as _;
 
 use super::{Contents, DELTA_LOG, Entry, FILES_MAX, join_path};
@@ -34,6 +36,16 @@ pub(crate) fn connect(name: &str) -> Result<AmazonS3, FileReadError> {
     let bucket = AmazonS3Builder::from_env()
         .with_bucket_name(name)
         .with_retry(retry);
+    let endpoint = bucket
+        .get_config_value(&AmazonS3ConfigKey::Endpoint)
+        .unwrap_or_default();
+    let allows_http = bucket.get_config_value(&AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp));
+    if endpoint.to_ascii_lowercase().starts_with("http://") && allows_http.is_some_and(|it| it == "false") {
+        return Err(FileReadError::new(
+            format!("`s3://{name}`: the endpoint in the environment uses HTTP without TLS"),
+            "set AWS_ALLOW_HTTP=true, or use an https:// URL in AWS_ENDPOINT_URL",
+        ));
+    }
     bucket
         .build()
         .map_err(|error| store_error(&format!("s3://{name}"), &error))

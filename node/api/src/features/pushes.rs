@@ -5,6 +5,7 @@ use covey_http::admission::ErrorFilter;
 use covey_http::arrow_table::Unpacked;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
@@ -102,7 +103,7 @@ pub(crate) fn parse_push(
     })
 }
 
-pub(crate) fn push_reply(mut outcome: PushSummary, extensions: &Extensions) -> v1::PushReply {
+pub(crate) fn push_reply(ctx: &Context, mut outcome: PushSummary, extensions: &Extensions) -> v1::PushReply {
     ErrorFilter::apply_to_all(extensions, outcome.rejected.iter_mut().map(|(_, reason)| reason));
     let suppressed = outcome.suppressed();
     let rejected = outcome.rejected.into_iter().map(|(row, reason)| v1::RefusedRow {
@@ -137,6 +138,7 @@ pub(crate) fn push_reply(mut outcome: PushSummary, extensions: &Extensions) -> v
         views: views.collect(),
         positions: positions
             .map(|(group, index)| v1::LogPosition {
+                cluster: ctx.groups.cluster_tag(),
                 group: group.get(),
                 index,
             })

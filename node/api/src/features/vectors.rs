@@ -65,7 +65,7 @@ async fn read_encoded(
             .into_iter()
             .map(Timestamp::from_micros)
             .collect(),
-        consistency: Freshness::from_wire(request.consistency),
+        consistency: Freshness::from_wire(request.consistency, ctx.groups.cluster_tag()),
         model: None,
     };
     let mut found = online::read_vectors(ctx, caller, read).await?;

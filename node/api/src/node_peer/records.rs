@@ -110,6 +110,7 @@ fn find(view: &GroupView, query: &RecordQuery, numbered: bool) -> Result<Encoded
 fn wire_point(point: ReadPoint) -> v1::ReadPoint {
     v1::ReadPoint {
         positions: vec![v1::LogPosition {
+            cluster: 0,
             group: point.group.get(),
             index: point.index,
         }],

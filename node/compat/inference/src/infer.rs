@@ -168,7 +168,7 @@ impl InferenceApi {
             }),
             ..wire
         };
-        let query = PredictQuery::new(rows, wire)?;
+        let query = PredictQuery::new(rows, wire, self.context.groups.cluster_tag())?;
         let prediction = covey_serving::predict(&self.context, self.replicas().await?, &caller, &query);
         let deadline_error = |_| Failure::DeadlineExceeded {
             what: format!("predicting with `{model}`"),

@@ -63,7 +63,7 @@ impl InferenceApi {
             shapes: rows.shapes,
             ..v1::PredictRequest::default()
         };
-        let query = PredictQuery::new(rows.values, wire)?;
+        let query = PredictQuery::new(rows.values, wire, context.groups.cluster_tag())?;
         let reply = covey_serving::predict(context, replicas, caller, &query).await?;
         let reply = masking::prediction(reply, pii_policy);
         ignored.extend(rows.ignored);

@@ -66,6 +66,7 @@ pub(super) async fn serve_with_schemas(
     caller.reserve(&ctx.memory.requests, READING, query.reply_bytes())?;
     let (reply, point) = query_local(ctx, caller, group, bounds, (query, schemas)).await?;
     let positions = vec![v1::LogPosition {
+        cluster: 0,
         group: group.get(),
         index: point.index,
     }];

@@ -3,7 +3,7 @@
 //! Invariant: an id is dropped only after every group has closed it and been fully scanned. Progress is not persisted, so a new
 //! leader restarts the scan and finds the remaining rows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -100,23 +100,71 @@ async fn purge(ctx: &Context, deleted: &InstalledView) -> Result<(), Failure> {
 async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(), Failure> {
     broadcast(ctx, view, &Command::Load(LoadCommand::Close(id))).await?;
     broadcast(ctx, view, &Command::Load(LoadCommand::Clear(id, Vec::new()))).await?;
-    let empty_key = || EntityKey(Vec::new());
     for root in view.span.roots() {
         let mut walk = GroupWalk::new(root);
         while let Some(group) = walk.current() {
-            clear(ctx, (group, id), Key::Latest(empty_key(), id)).await?;
-            // An entity whose events are all deleted has no current row.
-            if !view.definition.event_key.is_empty() {
-                clear(ctx, (group, id), Key::Event(empty_key(), id, empty_key())).await?;
-            }
+            clear_rows(
+                ctx,
+                (group, &BTreeSet::from([id])),
+                !view.definition.event_key.is_empty(),
+            )
+            .await?;
             walk.advance(&ctx.groups, &internal_caller()).await?;
         }
     }
     Ok(())
 }
 
-/// Deletes, page by page, the entities that have a key of the same kind as `from` under `id`.
-async fn clear(ctx: &Context, (group, id): (GroupId, ViewId), mut from: Key) -> Result<(), Failure> {
+/// Deletes a recovered group's rows under the ids that the catalog no longer has.
+pub async fn clear_unknown_ids(ctx: &Context, group: GroupId) -> Result<(), Failure> {
+    let (caller, first) = (&internal_caller(), Key::SchemaHead(ViewId::new(0)));
+    let heads = ctx
+        .groups
+        .scan_all(caller, group, first, same_kind, Consistency::Linearizable)
+        .await?;
+    // Read afterwards, so that it has every id that the group had.
+    let catalog = ctx.groups.sync_catalog(caller).await?;
+    let known: BTreeSet<ViewId> = catalog.views.values().flat_map(InstalledView::ids).collect();
+    let mut unknown = BTreeSet::new();
+    for (key, _) in heads {
+        if let Key::SchemaHead(id) = key
+            && !known.contains(&id)
+        {
+            for step in [LoadCommand::Close(id), LoadCommand::Clear(id, Vec::new())] {
+                ctx.groups
+                    .propose_unique(&internal_caller(), group, Command::Load(step))
+                    .await?;
+            }
+            unknown.insert(id);
+        }
+    }
+    match unknown.is_empty() {
+        true => Ok(()),
+        false => clear_rows(ctx, (group, &unknown), true).await,
+    }
+}
+
+/// Deletes a group's rows under closed ids.
+async fn clear_rows(
+    ctx: &Context,
+    scope: (GroupId, &BTreeSet<ViewId>),
+    has_events: bool,
+) -> Result<(), Failure> {
+    let (empty_key, first) = (|| EntityKey(Vec::new()), ViewId::new(0));
+    clear(ctx, scope, Key::Latest(empty_key(), first)).await?;
+    // An entity whose events are all deleted has no current row.
+    if has_events {
+        clear(ctx, scope, Key::Event(empty_key(), first, empty_key())).await?;
+    }
+    Ok(())
+}
+
+/// Deletes, page by page, the entities that have a key of the same kind as `from` under one of the ids.
+async fn clear(
+    ctx: &Context,
+    (group, ids): (GroupId, &BTreeSet<ViewId>),
+    mut from: Key,
+) -> Result<(), Failure> {
     loop {
         let caller = &internal_caller();
         let page = ctx.groups.scan(
@@ -129,12 +177,15 @@ async fn clear(ctx: &Context, (group, id): (GroupId, ViewId), mut from: Key) -> 
         );
         let mut page = page.await?;
         let is_last = page.len() < CLEAR_BATCH_MAX;
-        let entities = page.iter().filter_map(|(key, _)| match key {
-            Key::Latest(entity, view) | Key::Event(entity, view, _) if *view == id => Some(entity.clone()),
-            _ => None,
-        });
-        let entities: BTreeSet<EntityKey> = entities.collect();
-        if !entities.is_empty() {
+        let mut found: BTreeMap<ViewId, BTreeSet<EntityKey>> = BTreeMap::new();
+        for (key, _) in &page {
+            if let Key::Latest(entity, id) | Key::Event(entity, id, _) = key
+                && ids.contains(id)
+            {
+                found.entry(*id).or_default().insert(entity.clone());
+            }
+        }
+        for (id, entities) in found {
             let clear = LoadCommand::Clear(id, entities.into_iter().collect());
             ctx.groups
                 .propose_unique(caller, group, Command::Load(clear))

@@ -47,7 +47,7 @@ pub async fn find(
         None => Vec::new(),
         Some(table) => parse_excluded(&view, &TableRows::from_wire("exclude", table)?)?,
     };
-    let freshness = Freshness::from_wire(request.consistency);
+    let freshness = Freshness::from_wire(request.consistency, ctx.groups.cluster_tag());
     let query = Search {
         view: &view,
         column: &request.column,

@@ -7,6 +7,7 @@ mod cursor;
 mod follow;
 mod gathered;
 mod ingest;
+mod provenance;
 mod rows;
 mod run_file;
 mod sorter;

@@ -22,6 +22,7 @@ use covey_state::source::{
     Advance, Counts, IngestPosition, Lag, LagUnit, Mark, MarkChange, MarkIssue, SourceCommand, SourceRecord,
     SourceReport,
 };
+use covey_state::topology::Cluster;
 use covey_state::{ClusterVersion, Command, Digest, Key, Rejection, Timestamp};
 
 pub(super) use self::rows::{Delivery, Origin, Written};
@@ -46,7 +47,7 @@ pub(super) struct IngestSession {
     pub(super) view: Arc<InstalledView>,
     /// See [`Destination::members`].
     pub(super) members: Vec<Arc<InstalledView>>,
-    /// The id of this cluster.
+    /// The ID of the cluster's [history](covey_state::recovery).
     pub(super) cluster: u128,
     /// The partitions that this node reads.
     pub(super) share: Share,
@@ -99,7 +100,7 @@ impl IngestSession {
         Ok(Self {
             view,
             members,
-            cluster: catalog.cluster.as_ref().map_or(0, |cluster| cluster.id),
+            cluster: catalog.cluster.as_ref().map_or(0, Cluster::history),
             version: catalog.version(),
             health: Mutex::new(health),
             revision: tokio::sync::Mutex::new(record.revision),
@@ -122,7 +123,12 @@ impl IngestSession {
         !self.members.is_empty()
     }
 
-    /// Whether the views and the cluster version are unchanged. A long poll should end if they are not.
+    /// Whether the marks of files say when and how they were read. This needs cluster version 4.
+    pub(super) fn has_provenance(&self) -> bool {
+        self.version >= ClusterVersion::V4
+    }
+
+    /// Whether the views, the cluster version and its history are unchanged. A long poll should end if they are not.
     pub(super) fn is_current(&self) -> bool {
         let catalog = self.context.control.current();
         let is_same = |known: &Arc<InstalledView>| {
@@ -132,6 +138,7 @@ impl IngestSession {
             })
         };
         catalog.version() == self.version
+            && catalog.cluster.as_ref().map_or(0, Cluster::history) == self.cluster
             && match self.is_stream() {
                 true => self.members.iter().all(is_same) && self.check_members().is_ok(),
                 false => is_same(&self.view),
@@ -371,6 +378,19 @@ impl ReportState {
         let has_caught_up = lag.pending > 0 && self.lag.pending == 0;
         has_caught_up || age >= HEARTBEAT_INTERVAL || age >= LAG_INTERVAL && lag != self.lag
     }
+}
+
+/// The time by a reader's clock up to which no write of an earlier history is missing, if that is known. A reader's clock and a
+/// leader's may each be off by the allowed skew.
+pub(super) fn complete_until(context: &Context, history: u128) -> Option<Timestamp> {
+    let as_of = context
+        .control
+        .current()
+        .cluster
+        .as_ref()?
+        .complete_until(history)?;
+    let margin = i64::try_from(2 * context.config.max_clock_skew.as_micros()).ok()?;
+    Some(Timestamp::from_micros(as_of.micros().saturating_sub(margin)))
 }
 
 /// Truncates the message of a mark's issue. A reader may hold the longer form, so expected marks are truncated as well.

@@ -251,9 +251,16 @@ impl Job {
     }
 
     fn published(&self, root: &Path, keys: &Keys, backup: Backup) -> AttemptResult {
+        let (is_complete, lost) = (
+            backup.manifest.is_complete(),
+            backup.manifest.missing_group_names(),
+        );
         let (name, missing) = (backup.name, backup.manifest.missing.len());
         let not_pruned = self.delete_expired(root, keys, &name).err();
         let problem = match missing {
+            _ if !lost.is_empty() => Some(format!(
+                "backup `{name}` lacks {lost}, which had no quorum; see `covey recover groups`"
+            )),
             0 => not_pruned.map(|reason| format!("expired backups were not deleted: {reason}")),
             _ => Some(format!(
                 "backup `{name}` lacks {missing} artifacts that no reachable node had; `covey verify` lists them"
@@ -265,7 +272,7 @@ impl Job {
                 .manifest
                 .cut_micros
                 .map_or(self.attempt.due, Timestamp::from_micros),
-            is_complete: missing == 0,
+            is_complete,
         };
         AttemptResult {
             published: Some(published),

@@ -17,6 +17,8 @@ use tonic::Status;
 
 /// How long a stream may send nothing before the backup fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// How long a group that seems to have no quorum gets to respond, before the backup continues without it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// This node's access to the cluster, until the attempt is cancelled.
 pub(super) struct NodeSource {
@@ -30,8 +32,13 @@ impl Source for NodeSource {
         Ok(catalog.created_groups().map(GroupId::get).collect())
     }
 
-    async fn export(&self, group: u64) -> Result<Parts<v1::BackupPart>, Status> {
-        let parts = super::export_group(&self.context, &caller(), GroupId::new(group)).await?;
+    async fn lost_groups(&self) -> Result<BTreeSet<u64>, Status> {
+        let lost = crate::recovery::lost_groups(&self.context, PROBE_TIMEOUT).await;
+        Ok(lost.into_iter().map(GroupId::get).collect())
+    }
+
+    async fn export(&self, request: v1::BackupGroupRequest) -> Result<Parts<v1::BackupPart>, Status> {
+        let parts = super::export_group(&self.context, &caller(), request).await?;
         Ok(with_idle_timeout(parts))
     }
 

@@ -227,6 +227,9 @@ async fn input_view(run: &Run<'_>, batch: &BatchPrediction) -> Result<Option<Str
 /// Searches the file of an erased training set, which the job still references.
 async fn search_erased_set(run: &Run<'_>, job: &Job) -> Result<Option<Finding>, Failure> {
     let (groups, name) = (&run.ctx.groups, &job.spec.dataset);
+    if run.caller.skips(groups.group_of_name(name)) {
+        return Ok(None);
+    }
     let key = Key::Dataset(name.clone(), job.spec.dataset_version);
     match groups
         .get(

@@ -32,6 +32,7 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
     for root in run.ctx.groups.data_groups() {
         groups.extend(catalog.slots.family(root));
     }
+    groups.retain(|group| !run.caller.skips(*group));
     let mut doubtful: BTreeMap<String, usize> = BTreeMap::new();
     for group in groups {
         let mut found = Predictions::new();
@@ -261,10 +262,11 @@ async fn erase_in_group(
 async fn count_pairs(run: &Run<'_>, deployment: &str, ids: &BTreeSet<String>) -> Result<u64, Failure> {
     let (groups, fresh) = (&run.ctx.groups, Consistency::Linearizable);
     let (home, mut count) = (groups.group_of_name(deployment), 0);
-    if groups
-        .get(run.caller, home, Key::PairSet(deployment.to_owned()), fresh)
-        .await?
-        .is_none()
+    if run.caller.skips(home)
+        || groups
+            .get(run.caller, home, Key::PairSet(deployment.to_owned()), fresh)
+            .await?
+            .is_none()
     {
         return Ok(0);
     }

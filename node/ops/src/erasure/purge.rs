@@ -78,6 +78,7 @@ async fn purge_node(
         return purge_local(ctx, caller, positions.clone()).await;
     }
     let positions = positions.iter().map(|(group, index)| v1::LogPosition {
+        cluster: 0,
         group: group.get(),
         index: *index,
     });

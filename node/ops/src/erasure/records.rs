@@ -55,7 +55,10 @@ async fn erase_entity(
             view: id,
             entity: entity.clone(),
         };
-        let rows = count(run, group, search).await?;
+        let rows = match run.caller.skips(group) {
+            true => 0,
+            false => count(run, group, search).await?,
+        };
         let erasure = match until {
             None => Erasure::Rows {
                 view: id,
@@ -194,7 +197,9 @@ pub(super) async fn erase_receipts(run: &Run<'_>, report: &mut Report) -> Result
     for root in run.ctx.groups.data_groups() {
         let (mut walk, mut counted) = (GroupWalk::new(root), BTreeSet::new());
         while let Some(group) = walk.current() {
-            erase_group_receipts(run, (group, &digests), &mut counted, report).await?;
+            if !run.caller.skips(group) {
+                erase_group_receipts(run, (group, &digests), &mut counted, report).await?;
+            }
             walk.advance(&run.ctx.groups, run.caller).await?;
         }
     }

@@ -92,6 +92,9 @@ impl Report {
         (group, (kind, name)): (GroupId, Subject<'_>),
         erasure: Erasure,
     ) -> Result<u64, Failure> {
+        if run.caller.skips(group) {
+            return Ok(0);
+        }
         if run.options.dry_run {
             return Ok(listed(&erasure) as u64);
         }

@@ -172,8 +172,29 @@ pub async fn import(
         let command = SuppressionCommand::Import(file.keys.clone(), batch.iter().copied().collect());
         reply.added += propose(ctx, caller, command).await?;
     }
-    let (mut pending, catalog) = (list(ctx, caller).await?, fresh_catalog(ctx, caller).await?);
+    let mut pending = list(ctx, caller).await?;
     pending.entries.retain(|_, entry| entry.is_pending);
+    erase_entries(ctx, caller, pending, reply).await
+}
+
+/// Repeats the erasures since a time, in the groups that the caller does not skip.
+pub(crate) async fn repeat_since(ctx: &Context, caller: &Caller, since: Timestamp) -> Result<(), Failure> {
+    let mut recent = list(ctx, caller).await?;
+    recent
+        .entries
+        .retain(|_, entry| entry.is_pending || entry.revision >= since);
+    let reply = v1::ImportSuppressionListReply::default();
+    erase_entries(ctx, caller, recent, reply).await.map(drop)
+}
+
+/// Updates the groups' copies of the list, and erases the entities of these entries. Adds the result to `reply`.
+async fn erase_entries(
+    ctx: &Context,
+    caller: &Caller,
+    pending: ListFile,
+    mut reply: v1::ImportSuppressionListReply,
+) -> Result<v1::ImportSuppressionListReply, Failure> {
+    let catalog = fresh_catalog(ctx, caller).await?;
     // Prediction logs may be in a namespace without views.
     let namespaces = catalog
         .namespaces
@@ -224,7 +245,7 @@ pub async fn import(
         ));
     }
     // Otherwise a later import must search again.
-    if found.unreadable.is_empty() {
+    if found.unreadable.is_empty() && caller.skipped().is_empty() {
         complete(ctx, caller, &hashes).await?;
     }
     reply.left.extend(found.unreadable);
@@ -354,7 +375,9 @@ async fn propose(ctx: &Context, caller: &Caller, command: SuppressionCommand) ->
 
 /// A caller for steps that the audit log covers through their request.
 fn internal(caller: &Caller) -> Caller {
-    Caller::internal("erasure").restart(caller.deadline)
+    Caller::internal("erasure")
+        .restart(caller.deadline)
+        .skipping(caller.skipped())
 }
 
 /// The groups that exist. The others receive the list with their first schema.

@@ -98,7 +98,7 @@ async fn report_experiments(run: &Run<'_>, report: &mut Report) -> Result<(), Fa
 /// The ids of the experiments that have a run with a file in the cluster.
 async fn experiments_with_files(run: &Run<'_>) -> Result<BTreeSet<u64>, Failure> {
     let (groups, fresh, mut found) = (&run.ctx.groups, Consistency::Linearizable, BTreeSet::new());
-    for group in groups.data_groups() {
+    for group in groups.data_groups().filter(|group| !run.caller.skips(*group)) {
         let first = Key::RunFile(String::new(), String::new());
         let mut pages = groups.pages(run.caller, group, (first, same_kind), fresh);
         while let Some(page) = pages.next().await? {

@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use covey_state::Command;
 use covey_state::catalog::{Entity, FeatureService, InstalledView};
 use covey_state::clock::GroupClock;
 use covey_state::deployment::DeploymentRecord;
+use covey_state::evolution::Dropped;
+use covey_state::lifecycle::LifecycleCommand;
 use covey_state::monitor::Monitor;
 use covey_state::namespace::Namespace;
 use covey_state::pipeline::Pipeline;
@@ -65,6 +68,23 @@ impl ControlState {
             .iter()
             .filter(|(_, placement)| placement.is_created());
         created.map(|(group, _)| *group)
+    }
+
+    /// The stored features of a view that nothing reads.
+    pub fn dropped(&self, view: &InstalledView) -> Dropped {
+        Dropped::of(view, self.revisions.values().flat_map(BTreeMap::values))
+    }
+
+    /// Whether a command only deletes the values of dropped features.
+    pub(crate) fn is_cleared_by(&self, command: &Command) -> bool {
+        let Command::Lifecycle(LifecycleCommand::Backfill(id, _)) = command else {
+            return false;
+        };
+        let view = self.views.values().find(|view| view.id == *id);
+        view.is_some_and(|view| {
+            view.cleared_in() == Some(view.schema_version)
+                && view.backfill().is_some_and(|it| it.features.is_empty())
+        })
     }
 
     /// Reads the copy from a consistent view of group 0 that has applied `index`.

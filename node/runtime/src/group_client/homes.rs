@@ -105,10 +105,12 @@ impl GroupClient {
 
     /// The groups that a list must read; see [`Caller::for_listing`].
     pub fn listed_groups(&self, caller: &Caller) -> Vec<GroupId> {
-        match caller.lists_one_home() {
+        let mut groups: Vec<GroupId> = match caller.lists_one_home() {
             true => self.home_of_caller(caller).roots().collect(),
             false => self.data_groups().collect(),
-        }
+        };
+        groups.retain(|group| !caller.skips(*group));
+        groups
     }
 
     /// This node's catalog, once it has every project that was created before the call.

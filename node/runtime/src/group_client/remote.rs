@@ -120,6 +120,7 @@ pub fn wire_consistency(group: GroupId, consistency: Consistency) -> v1::Consist
         Consistency::Linearizable => Kind::Linearizable(Linearizable {}),
         Consistency::AtLeast(index) => Kind::AtLeast(AtLeast {
             positions: vec![v1::LogPosition {
+                cluster: 0,
                 group: group.get(),
                 index,
             }],

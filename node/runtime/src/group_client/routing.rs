@@ -135,6 +135,9 @@ impl GroupClient {
         if self.parts.control.current().version() < ClusterVersion::V3 {
             return Ok(Vec::new());
         }
+        if caller.skips(group) {
+            return Ok(self.parts.control.current().slots.cuts_of(group).to_vec());
+        }
         let cuts = self.stored_cuts(caller, group).await?;
         if let Some(known) = cuts.last().map(|cut| cut.index.saturating_sub(1)) {
             self.follow_split(caller, group, known).await?;

@@ -106,11 +106,7 @@ impl Features {
 
     /// Records the log positions of one more read.
     pub(super) fn add_read_point(&mut self, point: ReadPoints) {
-        for (group, index) in point.positions {
-            let oldest = self.read_point.positions.entry(group).or_insert(index);
-            *oldest = index.min(*oldest);
-        }
-        self.read_point.staleness = self.read_point.staleness.max(point.staleness);
+        self.read_point.merge(point, u64::min);
     }
 
     /// Sets a value for all candidates.

@@ -41,10 +41,11 @@ pub(crate) fn as_served(query: &PredictQuery, result: Option<&Prediction>) -> Pr
         let wire = v1::PredictRequest {
             rows: None,
             ranking: None,
+            consistency: None,
             ids: ids(request_id(query), items),
             ..query.to_wire()
         };
-        PredictQuery::new(request_rows(query, item, items).ok()?, wire).ok()
+        PredictQuery::new(request_rows(query, item, items).ok()?, wire, 0).ok()
     };
     let features = result.and_then(|result| result.features.as_ref());
     let features = features.filter(|_| query.ranking().is_some());

@@ -215,11 +215,12 @@ impl RankRequest<'_> {
         if steps.is_empty() {
             return Ok(row);
         }
-        let query = PredictQuery::from_wire(v1::PredictRequest {
+        let request = v1::PredictRequest {
             ranking: None,
             ids: Vec::new(),
             ..self.query.to_wire()
-        })?;
+        };
+        let query = PredictQuery::from_wire(request, self.context.groups.cluster_tag())?;
         let outputs = ensemble::run_steps(self.context, self.caller, &query).await?;
         for step in steps {
             if row.column(step).is_some() {

@@ -6,18 +6,18 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use covey_client::Client;
 use covey_client::with_long_timeout;
+use covey_membership::backup::IncomingSnapshot;
 use covey_proto::v1::backup_part::Part;
 use covey_proto::{metadata, v1};
 use covey_state::GroupId;
 use covey_state::registry::Artifact;
-use covey_storage::{ArtifactStore, NewFile, SnapshotFile, SnapshotManifest};
+use covey_storage::ArtifactStore;
 use tonic::Status;
 
 use crate::run::node::NodeStores;
-use crate::run::restore::check_name;
 
 /// Replaces a group's state with the cluster's current one, staging it in `staging`.
 pub(super) async fn group(
@@ -29,61 +29,40 @@ pub(super) async fn group(
         fs::remove_dir_all(staging)?;
     }
     covey_private::create_dir(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
-    let request = with_long_timeout(v1::BackupGroupRequest { group: group.get() });
+    let request = with_long_timeout(v1::BackupGroupRequest {
+        group: group.get(),
+        reuse_from: None,
+    });
     let mut parts = source
         .cluster()
         .backup_group(request)
         .await
         .map_err(status_error)?
         .into_inner();
-    let (mut files, mut referenced, mut open, mut written) = (Vec::new(), Vec::new(), None::<NewFile>, 0);
-    let end = loop {
-        match parts
+    let mut incoming = IncomingSnapshot::new(group, staging.to_owned(), stores.statedb.encryption().clone());
+    let (mut referenced, mut children) = (Vec::new(), Vec::new());
+    let manifest = loop {
+        let part = parts
             .message()
             .await
             .map_err(status_error)?
-            .and_then(|part| part.part)
-        {
-            Some(Part::File(file)) => {
-                check_name(&file.name)?;
-                let next = stores.statedb.encryption().create(&staging.join(&file.name))?;
-                if let Some(target) = open.replace(next) {
-                    target.sync_all()?;
-                }
-                written = 0;
-                files.push(SnapshotFile {
-                    sha256: file.sha256.parse()?,
-                    name: file.name,
-                    table: file.table,
-                    keys: file.keys,
-                    bytes: file.bytes,
-                });
-            }
-            Some(Part::Data(data)) => {
-                open.as_ref()
-                    .context("received data before its file header")?
-                    .write_at(written, &data)?;
-                written += data.len() as u64;
-            }
-            Some(Part::Artifact(artifact)) => referenced.push(artifact),
-            Some(Part::End(end)) => break end,
-            None => bail!("the stream ended early"),
+            .and_then(|part| part.part);
+        let part = part.context("the stream ended early")?;
+        match &part {
+            Part::Artifact(artifact) => referenced.push(artifact.clone()),
+            Part::End(end) => children.clone_from(&end.groups),
+            Part::File(_) | Part::Data(_) => {}
+        }
+        if let Some(manifest) = incoming.add(part)? {
+            break manifest;
         }
     };
-    if let Some(target) = open {
-        target.sync_all()?;
-    }
     for artifact in &referenced {
         file(source, &stores.artifacts, artifact).await?;
     }
     if group != GroupId::CONTROL {
-        missing_children(source, stores, &end.groups, staging).await?;
+        missing_children(source, stores, &children, staging).await?;
     }
-    let manifest = SnapshotManifest {
-        group,
-        applied: Some(end.applied),
-        files,
-    };
     stores.statedb.group(group).install(&manifest, staging)?;
     stores.statedb.flush()?;
     Ok(fs::remove_dir_all(staging)?)

@@ -1,5 +1,6 @@
 //! The mirror's status file, which can be read while the mirror runs.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -16,6 +17,12 @@ pub(crate) struct MirrorStatus {
     pub as_of_micros: Option<i64>,
     /// Whether promotion has started, after which the state diverges from the source cluster.
     pub is_promoted: bool,
+    /// The groups that have stayed at `as_of_micros`, because they had no quorum.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups_behind: BTreeSet<u64>,
+    /// The time that the other groups have reached meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub others_as_of_micros: Option<i64>,
 }
 
 impl MirrorStatus {

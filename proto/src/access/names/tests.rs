@@ -31,10 +31,10 @@ const EXEMPT: &[&str] = &[
     "Role.name", "RoleBinding.name", "RunBackupScheduleRequest.name", "SetAutoSplitRequest.name", "SetFenceRequest.cluster_id",
     "SplitNamespaceRequest.name", "Token.name", "DeleteProjectRequest.name", "Project.name",
     "LoginIssuer.client_id", "LoginIssuer.name",
-    "Regions.names",
+    "Regions.names", "RecoveryPlan.cluster_id", "RecoveryPlan.origin_cluster_id",
     // Reports about the whole cluster, which have stored names.
     "ArtifactProblem.name", "AuditRecord.object", "AuditRecord.source", "Cost.name", "GetCostsReply.Idle.object",
-    "ListAuditRequest.object", "Upgrade.Change.name",
+    "ListAuditRequest.object", "LostGroup.views", "ReclaimReply.Dropped.view", "Upgrade.Change.name",
     // Requests and errors.
     "AuditRecord.request_id", "PredictRequest.request_id", "RecommendReply.request_id", "RecommendRequest.request_id",
     "RequestError.name",

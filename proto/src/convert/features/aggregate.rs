@@ -49,6 +49,7 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             offset_micros: aggregate.offset_micros,
             conditions: conditions.map_err(|reason| InvalidField::new("condition", reason))?,
             quantile_permille: permille(aggregate.quantile)?,
+            cleared_in: None,
             step_micros: (aggregate.step_micros != 0).then_some(aggregate.step_micros),
             title: (!aggregate.name.is_empty()).then_some(aggregate.name),
             count: u16::try_from(aggregate.count)

@@ -19,7 +19,10 @@ const STORED_MAX: usize = 2_000;
 /// An aggregate that was stored without it is a different aggregate, so it keeps its tiles and the revisions that pin it.
 pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &FeatureView) -> FeatureView {
     // `evolve` rejects columns that cannot be matched.
-    let positions = previous.and_then(|view| match_columns(view.stored(), declared).ok());
+    let positions = previous.and_then(|view| {
+        let cleared = view.storage.as_ref().map(|it| it.cleared_columns.clone());
+        match_columns((view.stored(), &cleared.unwrap_or_default()), declared).ok()
+    });
     let holds_float32 = |index: usize| {
         let stored = previous.zip(positions.as_ref().and_then(|positions| positions[index]));
         declared.columns[index].data_type == DataType::Float32
@@ -54,6 +57,8 @@ pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<Sto
 
             former_features: BTreeMap::new(),
             backfill: None,
+            cleared_columns: BTreeSet::new(),
+            cleared_in: None,
         });
     let columns = place_columns(&mut storage, next)?;
     let earlier: Vec<Aggregate> = before
@@ -135,7 +140,8 @@ fn place_columns(storage: &mut StorageSchema, next: &FeatureView) -> Result<Vec<
         ..column.clone()
     };
     let mut columns: Vec<Column> = before.columns.iter().enumerate().map(dropped).collect();
-    for (index, (column, position)) in next.columns.iter().zip(match_columns(before, next)?).enumerate() {
+    let positions = match_columns((before, &storage.cleared_columns), next)?;
+    for (index, (column, position)) in next.columns.iter().zip(positions).enumerate() {
         let Some(position) = position else {
             columns.push(column.clone());
             continue;
@@ -160,8 +166,11 @@ fn place_columns(storage: &mut StorageSchema, next: &FeatureView) -> Result<Vec<
     Ok(columns)
 }
 
-/// The stored position of each declared column; `None` for a new one.
-fn match_columns(before: &FeatureView, next: &FeatureView) -> Result<Vec<Option<usize>>, Rejection> {
+/// The stored position of each declared column; `None` for a new one. A cleared column never returns.
+fn match_columns(
+    (before, cleared): (&FeatureView, &BTreeSet<usize>),
+    next: &FeatureView,
+) -> Result<Vec<Option<usize>>, Rejection> {
     let mut positions = vec![None; next.columns.len()];
     for (index, column) in next.columns.iter().enumerate() {
         let Some(from) = &column.renamed_from else {
@@ -190,8 +199,11 @@ fn match_columns(before: &FeatureView, next: &FeatureView) -> Result<Vec<Option<
     ];
     for is_match in rules {
         for (index, column) in next.columns.iter().enumerate() {
-            let is_free_match =
-                |it: &usize| is_match(&before.columns[*it], column) && !positions.contains(&Some(*it));
+            let is_free_match = |it: &usize| {
+                is_match(&before.columns[*it], column)
+                    && !cleared.contains(it)
+                    && !positions.contains(&Some(*it))
+            };
             positions[index] = positions[index].or_else(|| (0..before.columns.len()).rfind(is_free_match));
         }
     }

@@ -18,7 +18,7 @@ const CUT_ATTEMPTS_MAX: usize = 32;
 
 /// How far a log is read.
 #[derive(Clone, Copy)]
-enum LogBound {
+pub(super) enum LogBound {
     /// Up to and including this index.
     Index(u64),
     /// Through all entries acknowledged before this time, in microseconds.
@@ -50,7 +50,7 @@ impl BackupWriter<'_> {
                 };
                 copy.log_after = pages;
             }
-            needed.retain(|group| !groups.contains_key(group));
+            needed.retain(|group| !groups.contains_key(group) && !self.lost.contains(group));
             if needed.is_empty() {
                 self.groups = groups;
                 return Ok(Some(now.complete_until_micros));
@@ -68,7 +68,8 @@ impl BackupWriter<'_> {
         earlier: &Backup,
     ) -> Result<bool, CreateError> {
         let mut groups = self.groups.clone();
-        for (group, copy) in &mut groups {
+        // An increment has that log already.
+        for (group, copy) in groups.iter_mut().filter(|(_, copy)| copy.increment.is_none()) {
             // Replaying the parent's log creates a split-off group at its cut.
             let previous = earlier.manifest.groups.get(group).map(|previous| previous.index);
             let last = previous.or_else(|| self.origins.get(group).copied());
@@ -87,7 +88,7 @@ impl BackupWriter<'_> {
 
     /// Stores a group's log pages starting at `first`, and adds the groups that they name to `named`. Returns `None` if those
     /// entries were truncated.
-    async fn copy_log(
+    pub(super) async fn copy_log(
         &mut self,
         source: &impl Source,
         (group, mut first): (u64, u64),
@@ -96,7 +97,7 @@ impl BackupWriter<'_> {
     ) -> Result<Option<Vec<BackupChunk>>, CreateError> {
         let mut pages = Vec::new();
         loop {
-            let page = match source.read_log(v1::ReadLogRequest { group, first }).await {
+            let mut page = match source.read_log(v1::ReadLogRequest { group, first }).await {
                 Err(status) if status.code() == Code::Unimplemented => return Ok(None),
                 Err(status) => {
                     return Err(CreateError::Interrupted(
@@ -110,6 +111,10 @@ impl BackupWriter<'_> {
                 return Ok(None);
             }
             named.extend(&page.groups);
+            if let LogBound::Index(index) = end {
+                page.entries
+                    .truncate(usize::try_from((index + 1).saturating_sub(first)).unwrap_or(usize::MAX));
+            }
             first += page.entries.len() as u64;
             let is_last = match end {
                 LogBound::Index(index) => first > index,
@@ -131,7 +136,8 @@ impl BackupWriter<'_> {
                 pages.push(chunk);
             }
             if is_last || !page.more {
-                return Ok(Some(pages));
+                // A log that ends before the index is not the one that was exported.
+                return Ok((is_last || matches!(end, LogBound::Time(_))).then_some(pages));
             }
         }
     }

@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 
 use super::artifacts::References;
 use super::group_file::IncomingGroupFile;
+use super::increment::Base;
 use super::{CreateError, Source};
 use crate::Group;
 use crate::shelf::BackupBlobs;
@@ -21,16 +22,21 @@ pub(super) struct BackupWriter<'a> {
     pub(super) artifacts: References,
     /// The index of the cut at which the log of each split-off group begins.
     pub(super) origins: BTreeMap<u64, u64>,
+    /// The groups to leave out.
+    pub(super) lost: BTreeSet<u64>,
+    pub(super) base: Option<Base<'a>>,
 }
 
 impl<'a> BackupWriter<'a> {
-    pub(super) fn new(blobs: &'a BackupBlobs<'a>) -> Self {
+    pub(super) fn new(blobs: &'a BackupBlobs<'a>, lost: BTreeSet<u64>) -> Self {
         Self {
             blobs,
             added: BTreeMap::new(),
             groups: BTreeMap::new(),
             artifacts: References::default(),
             origins: BTreeMap::new(),
+            lost,
+            base: None,
         }
     }
 
@@ -47,7 +53,9 @@ impl<'a> BackupWriter<'a> {
             self.copy_with_children(source, missing).await?;
             let catalog = self.copy_group(source, CONTROL).await?;
             let current = catalog.groups.iter().copied();
-            missing = current.filter(|group| !self.groups.contains_key(group)).collect();
+            missing = current
+                .filter(|group| !self.groups.contains_key(group) && !self.lost.contains(group))
+                .collect();
             if missing.is_empty() {
                 return Ok(catalog);
             }
@@ -61,6 +69,9 @@ impl<'a> BackupWriter<'a> {
         mut missing: BTreeSet<u64>,
     ) -> Result<(), CreateError> {
         while let Some(group) = missing.pop_first() {
+            if self.lost.contains(&group) {
+                continue;
+            }
             let end = self.copy_group(source, group).await?;
             self.origins.extend(end.origin_index.map(|index| (group, index)));
             let children = end.groups.into_iter();
@@ -71,8 +82,38 @@ impl<'a> BackupWriter<'a> {
 
     /// Copies a group, replacing any earlier copy.
     async fn copy_group(&mut self, source: &impl Source, group: u64) -> Result<v1::BackupEnd, CreateError> {
+        if let Some(earlier) = self.reusable(group) {
+            let reuse_from = earlier.increment.as_ref().map(|it| it.since_index);
+            let end = self
+                .export(source, v1::BackupGroupRequest { group, reuse_from })
+                .await?;
+            if !end.omitted {
+                return Ok(end);
+            }
+            if let Some(copy) = self.extend(source, (group, earlier), end.index).await? {
+                self.groups.insert(group, copy);
+                return Ok(end);
+            }
+        }
+        self.export(
+            source,
+            v1::BackupGroupRequest {
+                group,
+                reuse_from: None,
+            },
+        )
+        .await
+    }
+
+    /// Stores the files that a group exports, and notes its artifacts.
+    async fn export(
+        &mut self,
+        source: &impl Source,
+        request: v1::BackupGroupRequest,
+    ) -> Result<v1::BackupEnd, CreateError> {
+        let group = request.group;
         let operation = format!("copying group g{group}");
-        let mut parts = source.export(group).await?;
+        let mut parts = source.export(request).await?;
         let (mut files, mut open) = (Vec::new(), None::<IncomingGroupFile<'_>>);
         loop {
             let part = parts.next().await.transpose();

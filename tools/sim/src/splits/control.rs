@@ -67,7 +67,7 @@ impl SplitControl {
     }
 
     /// A request with a new ID.
-    pub(super) fn request(&self, command: Command) -> Request {
+    pub(crate) fn request(&self, command: Command) -> Request {
         let mut state = self.lock();
         state.requests += 1;
         Request {

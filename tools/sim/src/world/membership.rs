@@ -41,6 +41,8 @@ pub(super) struct Membership {
     decisions: Decisions,
     /// Nodes that must give up their replicas.
     pub(super) leaving: BTreeSet<NodeId>,
+    /// Nodes that a recovery has removed.
+    pub(super) removed: BTreeSet<NodeId>,
     /// When each node was last seen running.
     last_seen: BTreeMap<NodeId, SimTime>,
     /// The last incarnation of each node whose passes were started.
@@ -62,6 +64,7 @@ impl Membership {
             replication,
             decisions: Decisions::new(placement),
             leaving: BTreeSet::new(),
+            removed: BTreeSet::new(),
             last_seen: BTreeMap::new(),
             started_incarnations: BTreeMap::new(),
             setup_sent: false,
@@ -71,6 +74,12 @@ impl Membership {
     /// The planned placement of each published group.
     pub(super) fn placements(&self) -> BTreeMap<GroupId, Placement> {
         self.decisions.lock().placements.clone()
+    }
+
+    /// The membership of a running node, once its passes have started.
+    pub(super) fn of(&self, node: &Node) -> Option<covey_cluster::Membership<SimPeerCalls>> {
+        let is_started = node.is_up() && self.started_incarnations.get(&node.id) == Some(&node.incarnation());
+        self.decisions.members_of(node.id).filter(|_| is_started)
     }
 
     /// Whether no replica is waiting to be rebuilt.
@@ -140,7 +149,9 @@ impl Membership {
             region: String::new(),
             zone: node.to_string(),
             binary: String::new(),
-            state: if self.leaving.contains(&node) {
+            state: if self.removed.contains(&node) {
+                NodeState::Removed
+            } else if self.leaving.contains(&node) {
                 NodeState::Decommissioning
             } else {
                 NodeState::Active
@@ -250,7 +261,7 @@ impl Simulation {
             table,
         };
         for node in &self.nodes {
-            if self.rng.gen_bool(PROPAGATION_PROBABILITY) {
+            if self.rng.gen_bool(PROPAGATION_PROBABILITY) && !self.membership.removed.contains(&node.id) {
                 decisions.node_views.insert(node.id, view.clone());
             }
         }

@@ -189,7 +189,7 @@ impl Tally {
         self.present += reply.present;
         self.compared = reply.compared;
         self.views.add(reply.views);
-        for v1::LogPosition { group, index } in reply.positions {
+        for v1::LogPosition { group, index, .. } in reply.positions {
             let last = self.positions.entry(group).or_insert(index);
             *last = index.max(*last);
         }

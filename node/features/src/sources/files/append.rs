@@ -225,7 +225,7 @@ async fn skip_rewrites(marks: &mut FileMarks<'_>, commits: &[Commit]) -> Result<
             &commit.removed
         };
         match inputs.iter().all(|file| marks.is_stored(file)) {
-            true => marks.assume_read(&commit.added).await?,
+            true => marks.assume_read(&commit.added, inputs).await?,
             false => are_covered = false,
         }
     }

@@ -1,6 +1,6 @@
 //! Ingests files one at a time, with a checkpoint for each. An unreadable file does not block the others.
 //!
-//! Only rows that the view lacks are stored, so a file can be reread from the start at any time.
+//! Only rows that the view lacks are stored, so a file can be reread from the start while the settings stay the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::cursor::CURSOR;
 use super::gathered::GatheredRows;
+use super::provenance::{Inherited, Provenance};
 use super::rows::FileRows;
 use crate::push::PushId;
 use crate::sources::session::{Delivery, IngestSession, Origin};
@@ -63,6 +64,7 @@ pub(super) enum Counting<'a> {
 pub(super) struct FileMarks<'a> {
     session: &'a IngestSession,
     settings: String,
+    provenance: Provenance<'a>,
     /// The stored checkpoints among those that were loaded.
     marks: BTreeMap<String, Mark>,
     issues: &'a mut Issues,
@@ -88,6 +90,7 @@ impl<'a> FileMarks<'a> {
         Self {
             session,
             settings: super::settings(session),
+            provenance: Provenance::new(session),
             marks: BTreeMap::new(),
             issues,
         }
@@ -96,7 +99,7 @@ impl<'a> FileMarks<'a> {
     pub(super) async fn load_all(&mut self) -> Result<(), Failure> {
         self.marks = self.session.all_marks().await?;
         self.marks.remove(CURSOR);
-        Ok(())
+        self.adopt_inherited().await
     }
 
     pub(super) async fn load(&mut self, paths: BTreeSet<String>) -> Result<(), Failure> {
@@ -107,12 +110,35 @@ impl<'a> FileMarks<'a> {
                 self.marks.extend(mark.map(|mark| (path.clone(), mark)));
             }
         }
-        Ok(())
+        self.adopt_inherited().await
+    }
+
+    /// Takes over the checkpoints from before a restore or a recovery, except for those of the files to read again.
+    async fn adopt_inherited(&mut self) -> Result<(), Failure> {
+        let is_inherited = |mark: &Mark| mark.cluster != self.session.cluster && mark.issue.is_none();
+        let (mut adopted, mut doubtful) = (Vec::new(), Vec::new());
+        for (path, mark) in self.marks.iter().filter(|(_, mark)| is_inherited(mark)) {
+            match self.provenance.decide(mark) {
+                Inherited::Keep => {}
+                Inherited::Reread => continue,
+                Inherited::KeepAndWarn => doubtful.push(path),
+            }
+            adopted.push((path.clone(), Some(self.provenance.adopt(mark))));
+        }
+        if let Some(first) = doubtful.first() {
+            self.session.warnings.add(&format!(
+                "files that were read near or after the restore point, with other settings or columns, are not read again and may \
+                 lack rows ({}); the first is `{first}`",
+                doubtful.len()
+            ));
+        }
+        self.store(adopted, Counts::default()).await
     }
 
     /// Whether the file's rows were read and none awaits other settings.
     pub(super) fn is_stored(&self, file: &DataFile) -> bool {
-        self.mark_of(file).is_some_and(|mark| mark.data.is_empty())
+        self.mark_of(file)
+            .is_some_and(|mark| !mark.data.contains_key(REJECTED_UNDER))
     }
 
     /// Whether reading the file again would store nothing.
@@ -184,9 +210,7 @@ impl<'a> FileMarks<'a> {
         };
         let reason = match read_file(self.session, file, fetched).await {
             Ok(Outcome::Read { mut counts, present }) => {
-                let mut mark = self
-                    .session
-                    .checkpoint(IngestPosition::File(file.version.clone()));
+                let mut mark = self.provenance.read(&file.version);
                 if counts.stored == 0 && counts.dead_lettered > 0 && self.session.has_details() {
                     mark.data.insert(REJECTED_UNDER.to_owned(), self.settings.clone());
                 }
@@ -237,13 +261,18 @@ impl<'a> FileMarks<'a> {
         self.session.has_details().then(|| (path.to_owned(), Some(mark)))
     }
 
-    /// Records files as read, because their rows come from files that were.
-    pub(super) async fn assume_read(&mut self, files: &[DataFile]) -> Result<(), Failure> {
+    /// Records files as read, because their rows come from `inputs`, which were.
+    pub(super) async fn assume_read(
+        &mut self,
+        files: &[DataFile],
+        inputs: &[DataFile],
+    ) -> Result<(), Failure> {
+        let inputs: Vec<&Mark> = inputs.iter().filter_map(|file| self.mark_of(file)).collect();
         let mark = |file: &DataFile| {
-            let mark = self
-                .session
-                .checkpoint(IngestPosition::File(file.version.clone()));
-            (file.path.clone(), Some(mark))
+            (
+                file.path.clone(),
+                Some(self.provenance.derived(&file.version, &inputs)),
+            )
         };
         let marks = files
             .iter()

@@ -70,8 +70,10 @@ pub(super) struct Observed {
     pub(super) start: Option<i64>,
     /// The message at the offset of [`Checkpoint::last`], unless it has been deleted.
     pub(super) last: Option<Fingerprint>,
-    /// The cluster that this one was restored from, and a time by its readers' clocks up to which no write is missing.
-    pub(super) restored_from: Option<(u128, Timestamp)>,
+    /// For an inherited checkpoint, the time by its reader's clock up to which no write is missing.
+    pub(super) complete_until: Option<Timestamp>,
+    /// Whether the view tells equal events apart. If not, its rows are compared by their number since the first message.
+    pub(super) has_event_key: bool,
 }
 
 /// Why reading cannot resume.
@@ -278,12 +280,14 @@ impl Checkpoint {
 
     /// Moves back to the newest offset that every restored group is known to have. The groups are from different points in time.
     fn rewind(&mut self, now: &Observed) {
-        // The time says nothing about a mark that the former cluster had itself inherited.
-        let restored = now.restored_from.filter(|(former, _)| *former == self.cluster);
-        let (offset, clock) = self
-            .history
-            .rewind(restored.map(|(_, at)| at))
-            .unwrap_or_default();
+        let (offset, clock) = match self.history.rewind(now.complete_until).unwrap_or_default() {
+            certain if now.has_event_key => certain,
+            // The earlier messages are stored, and their rows cannot be recognized.
+            (offset, _) if self.settings_since > 0 && offset >= self.settings_since => {
+                (self.settings_since, ChangeClock::default())
+            }
+            _ => self.history.rewind(None).unwrap_or_default(),
+        };
         self.counted = self.counted.max(self.offsets.next);
         self.move_to(offset.max(self.start).max(now.offsets.start), now.offsets.end);
         self.clock = clock;
@@ -368,7 +372,8 @@ mod tests {
             offsets,
             start: None,
             last: None,
-            restored_from: None,
+            complete_until: None,
+            has_event_key: true,
         }
     }
 
@@ -420,7 +425,7 @@ mod tests {
     fn restored_checkpoint_compares_only_the_uncertain_tail() {
         let hour = |number: i64| Timestamp::from_micros(number * 3_600_000_000);
         let restored = |former: u128, at: i64| Observed {
-            restored_from: Some((former, hour(at))),
+            complete_until: (former == 1).then(|| hour(at)),
             ..observed(5..30)
         };
         let (mut source, mut checkpoint) = (source(false, None), released(1, 20..20));
@@ -436,6 +441,11 @@ mod tests {
         let (catching_up, _) = checkpoint.resume((&source, CLUSTER), &restored(1, 2)).unwrap();
         source.rename.insert("amt".to_owned(), "amount".to_owned());
         assert_eq!(resume(&checkpoint, &source, &restored(1, 3)), Ok((20, 30, 0)));
+        let without_key = Observed {
+            has_event_key: false,
+            ..restored(1, 3)
+        };
+        assert_eq!(resume(&checkpoint, &source, &without_key), Ok((20, 30, 0)));
         for checkpoint in [&checkpoint, &catching_up] {
             source.skip_lost = false;
             assert_eq!(

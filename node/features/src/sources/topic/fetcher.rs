@@ -11,7 +11,6 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::VALUE_BYTES;
 use covey_sources::kafka::{BatchLimit, Consumer, Decoder, Draft, FetchError, MissingSchema, Partition};
-use covey_state::Timestamp;
 use covey_state::dead_letter::RawMessage;
 use covey_state::source::{Source, StartPosition};
 use tokio::sync::{mpsc, oneshot};
@@ -120,17 +119,6 @@ impl FetchContext {
         })
     }
 
-    /// See [`Observed::restored_from`]. A reader's clock and a leader's may each be off by the allowed skew.
-    fn restored_from(&self) -> Option<(u128, Timestamp)> {
-        let catalog = self.context.control.current();
-        let (former, as_of) = *catalog.cluster.as_ref()?.restored_from.as_deref()?;
-        let margin = i64::try_from(2 * self.context.config.max_clock_skew.as_micros()).ok()?;
-        Some((
-            former,
-            Timestamp::from_micros(as_of.micros().saturating_sub(margin)),
-        ))
-    }
-
     fn row_bytes(&self) -> u64 {
         MESSAGE_BYTES + VALUE_BYTES * self.decoder.config().selection.types.len() as u64
     }
@@ -206,7 +194,8 @@ impl Fetch {
             topic_id: metadata.id,
             start: self.start(&checkpoint, &offsets).await?,
             last: self.probe(checkpoint.last, &offsets).await?,
-            restored_from: shared.restored_from().filter(|_| shared.has_event_key),
+            complete_until: crate::sources::session::complete_until(&shared.context, checkpoint.cluster),
+            has_event_key: shared.has_event_key,
             offsets,
         };
         let resumed = checkpoint.resume((&shared.source, shared.cluster), &observed);

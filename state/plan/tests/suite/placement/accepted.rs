@@ -32,6 +32,7 @@ fn control(problem: &Problem, before: &Placements) -> TestGroup {
         mirror_as_of: None,
         restored_from: None,
         backup_schedules: std::collections::BTreeMap::new(),
+        recoveries: Box::default(),
     };
     let nodes = problem.nodes.iter();
     let nodes = nodes.map(|node| (Key::Node(node.id), Record::from(node.clone())));

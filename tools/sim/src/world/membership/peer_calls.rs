@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
+use covey_cluster::survey::ReplicaSurvey;
 use covey_cluster::{Membership, Peer, PeerCalls, Probation, Step};
 use covey_state::split::SlotTable;
 use covey_state::topology::Placement;
@@ -63,14 +64,14 @@ impl Decisions {
         table.unwrap_or_default()
     }
 
-    fn members_of(&self, node: NodeId) -> Option<Membership<SimPeerCalls>> {
+    pub(super) fn members_of(&self, node: NodeId) -> Option<Membership<SimPeerCalls>> {
         self.lock().members.get(&node).cloned()
     }
 }
 
 /// One node's client for membership RPCs.
 #[derive(Clone)]
-pub(super) struct SimPeerCalls {
+pub(in crate::world) struct SimPeerCalls {
     local: Peer,
     decisions: Decisions,
     network: Network,
@@ -154,6 +155,11 @@ impl PeerCalls for SimPeerCalls {
 
     async fn report(&self, node: NodeId, limit: Duration) -> Option<PeerReport> {
         let call = self.call_peer(node, async |members| members.local_report());
+        timeout(limit, call).await.ok()?
+    }
+
+    async fn survey(&self, node: NodeId, limit: Duration) -> Option<BTreeMap<GroupId, ReplicaSurvey>> {
+        let call = self.call_peer(node, async |members| members.survey());
         timeout(limit, call).await.ok()?
     }
 

@@ -1,0 +1,363 @@
+//! Restores one view or project of a backup into a running cluster, under a new name (ADR 0078).
+//!
+//! Everything is written through the public API, so the caller's permissions, quotas and placement rules apply.
+//!
+//! Invariants: no existing object changes; erased entities do not return; after an error, what was created is deleted.
+
+mod models;
+mod rows;
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, anyhow, ensure};
+use covey_backup::RestorePoint;
+use covey_client::Client;
+use covey_proto::v1;
+use covey_runtime::control::ControlState;
+use covey_state::catalog::InstalledView;
+use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
+use covey_state::suppression::ListFile;
+use covey_state::{GroupId, Key, ViewId};
+use covey_storage::GroupState;
+
+use self::target::Target;
+use super::scratch::{Scratch, erase_listed, scan_kind, unapplied};
+use super::{Erasures, RegionCheck, recover_groups, restore_suppression};
+
+/// A part of a backup, by its stored name.
+pub(crate) enum Object {
+    View(String),
+    Project(String),
+}
+
+/// What to restore.
+pub(crate) struct Selection {
+    pub(crate) object: Object,
+    pub(crate) new_name: String,
+    /// The erasures to apply besides those of the running cluster.
+    pub(crate) erasures: Erasures,
+    pub(crate) regions: RegionCheck,
+}
+
+/// The result.
+#[derive(Default)]
+pub(crate) struct Report {
+    pub(crate) restored: Vec<Restored>,
+    /// Descriptions of what the backup has and the restored object lacks.
+    pub(crate) left_out: Vec<String>,
+    /// Messages for the operator.
+    pub(crate) notices: Vec<String>,
+}
+
+/// A new object.
+pub(crate) struct Restored {
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    /// Its rows or versions.
+    pub(crate) count: Option<u64>,
+    /// The entities that were erased since the backup.
+    pub(crate) erased: Option<u64>,
+}
+
+/// The backup's side of a restore.
+struct Origin<'a> {
+    point: &'a RestorePoint,
+    catalog: ControlState,
+    /// The project that is restored, or that has the view.
+    scope: Scope,
+    /// The erasures that the backup lacks.
+    list: ListFile,
+}
+
+/// Restores a part of a backup. The first client covers all projects, and the second is in that of the new objects.
+pub(crate) async fn restore(
+    (cluster, client): (&Client, &Client),
+    point: &RestorePoint,
+    mut selection: Selection,
+) -> anyhow::Result<Report> {
+    super::restore::check_version(point)?;
+    let (mut report, (catalog, applied)) = (Report::default(), Scratch::new()?.catalog(point)?);
+    let mut list = std::mem::take(&mut selection.erasures.list);
+    list.merge(
+        recover_groups::suppression_list(cluster)
+            .await
+            .context("reading the cluster's erasures")?,
+    );
+    if selection.erasures.follows_newer_backups {
+        report.notices = restore_suppression::add_newer_backup(point, &mut list);
+    }
+    let project = match &selection.object {
+        Object::View(name) => project_of(name),
+        Object::Project(name) => name,
+    };
+    let origin = Origin {
+        point,
+        scope: Scope::new(project),
+        list: unapplied(list, &applied),
+        catalog,
+    };
+    let mut target = Target::open((cluster, client), selection.regions).await?;
+    let work = async {
+        match &selection.object {
+            Object::View(name) => {
+                origin
+                    .restore_view(&mut target, (name, &selection.new_name), &mut report)
+                    .await
+            }
+            Object::Project(name) => {
+                origin
+                    .restore_project(&mut target, (name, &selection.new_name), &mut report)
+                    .await
+            }
+        }
+    };
+    let result = tokio::select! {
+        result = work => result,
+        _ = tokio::signal::ctrl_c() => Err(anyhow!("the restore was interrupted")),
+    };
+    if result.is_err() {
+        target.undo().await;
+    }
+    result.map(|()| report)
+}
+
+impl Origin<'_> {
+    async fn restore_view(
+        &self,
+        target: &mut Target<'_>,
+        (name, new_name): (&str, &str),
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let view = self
+            .catalog
+            .views
+            .get(name)
+            .ok_or_else(|| self.lacks("view", name))?;
+        target.load_catalog().await?;
+        self.copy_views(target, &[(view, new_name.to_owned())], report)
+            .await
+    }
+
+    async fn restore_project(
+        &self,
+        target: &mut Target<'_>,
+        (name, new_name): (&str, &str),
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let stored = self
+            .catalog
+            .access
+            .rules
+            .project(name)
+            .cloned()
+            .map(v1::Project::from);
+        let project = stored.or((name == DEFAULT_PROJECT).then(v1::Project::default));
+        let project = project.ok_or_else(|| self.lacks("project", name))?;
+        target.check_regions(&self.catalog, &project.namespace, &project.namespace)?;
+        let project = v1::Project {
+            name: new_name.to_owned(),
+            ..project
+        };
+        target.create_project(project.clone()).await?;
+        let is_own = |stored: &str| project_of(stored) == name;
+        for entity in self.catalog.entities.keys().filter(|it| is_own(it)) {
+            self.ensure_entity(target, entity).await?;
+        }
+        let views = self.catalog.views.iter().filter(|(stored, _)| is_own(stored));
+        let views: Vec<_> = views.map(|(stored, view)| (view, self.local(stored))).collect();
+        self.copy_views(target, &views, report).await?;
+        for (stored, service) in self.catalog.services.iter().filter(|(stored, _)| is_own(stored)) {
+            let mut service = v1::FeatureService {
+                name: self.local(stored),
+                ..service.clone().into()
+            };
+            service
+                .views
+                .iter_mut()
+                .for_each(|it| it.view = self.local(&it.view));
+            match target.create_service(service).await? {
+                Ok(()) => report.add("service", self.local(stored), None),
+                Err(reason) => report
+                    .left_out
+                    .push(format!("service `{}`: {reason}", self.local(stored))),
+            }
+        }
+        let home = self
+            .catalog
+            .home_of(&covey_state::project::qualify(name, ""))
+            .context("the project has no namespace")?;
+        let mut others = self.others_in_catalog();
+        for group in home.span.roots() {
+            let scratch = Scratch::new()?;
+            let state = scratch.restore(self.point, group, &self.catalog.slots)?;
+            models::copy(self, target, &state, report).await?;
+            self.add_others(&state, &mut others)?;
+        }
+        for (kind, names) in others.into_iter().filter(|(_, names)| !names.is_empty()) {
+            report
+                .left_out
+                .push(format!("{kind}: {}", Vec::from_iter(names).join(", ")));
+        }
+        report.left_out.push(
+            "role bindings, shares, alert rules, experiments, jobs, dead letters and prediction logs"
+                .to_owned(),
+        );
+        target.finish_project(project).await
+    }
+
+    /// Creates views under these local names, and copies their rows one group at a time.
+    async fn copy_views(
+        &self,
+        target: &mut Target<'_>,
+        views: &[(&InstalledView, String)],
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let (mut groups, mut definitions) = (BTreeSet::<GroupId>::new(), Vec::new());
+        for (view, name) in views {
+            let entity = self.ensure_entity(target, &view.definition.entity).await?;
+            let mut definition = v1::FeatureView {
+                name: name.clone(),
+                entity,
+                ..view.definition.clone().into()
+            };
+            definition
+                .columns
+                .iter_mut()
+                .for_each(|column| column.renamed_from.clear());
+            if matches!(views, [(view, _)] if self.local(&view.definition.name) != *name)
+                && !definition.stream.is_empty()
+            {
+                report.left_out.push(format!(
+                    "its membership in stream `{}`",
+                    self.local(&std::mem::take(&mut definition.stream))
+                ));
+            }
+            definition.stream = self.local(&definition.stream);
+            target.create_view(&definition).await?;
+            groups.extend(self.catalog.slots.groups(view.span));
+            definitions.push(definition);
+        }
+        let (mut rows, mut erased) = (BTreeMap::<ViewId, u64>::new(), BTreeMap::<ViewId, u64>::new());
+        for group in groups {
+            let scratch = Scratch::new()?;
+            let state = scratch.restore(self.point, group, &self.catalog.slots)?;
+            erase_listed(&state, &self.list)?
+                .into_iter()
+                .for_each(|(id, count)| *erased.entry(id).or_default() += count);
+            for (view, name) in views {
+                let copied = rows::copy(
+                    target.client,
+                    &state.read(),
+                    (view, name),
+                    self.point.complete_until(),
+                )
+                .await;
+                *rows.entry(view.id).or_default() +=
+                    copied.with_context(|| format!("copying the rows of view `{name}`"))?;
+            }
+        }
+        for ((view, name), definition) in views.iter().zip(definitions) {
+            target.finish_view(definition).await?;
+            report.restored.push(Restored {
+                kind: "view",
+                name: name.clone(),
+                count: rows.get(&view.id).copied(),
+                erased: Some(erased.get(&view.id).copied().unwrap_or(0)),
+            });
+        }
+        Ok(())
+    }
+
+    /// Creates an entity unless the target has it, and returns its local name.
+    async fn ensure_entity(&self, target: &mut Target<'_>, stored: &str) -> anyhow::Result<String> {
+        let entity = self
+            .catalog
+            .entities
+            .get(stored)
+            .ok_or_else(|| self.lacks("entity", stored))?;
+        let entity = v1::Entity {
+            name: self.local(stored),
+            ..entity.clone().into()
+        };
+        let Some(existing) = target.entity(&entity.name) else {
+            target.check_regions(&self.catalog, &entity.namespace, &entity.namespace)?;
+            target.create_entity(entity.clone()).await?;
+            return Ok(entity.name);
+        };
+        ensure!(
+            existing.join_keys == entity.join_keys,
+            "entity `{}` has other join keys than in the backup",
+            entity.name
+        );
+        target.check_regions(&self.catalog, &entity.namespace, &existing.namespace)?;
+        Ok(entity.name)
+    }
+
+    /// The project's objects in the control group that would act on their own, by kind.
+    fn others_in_catalog(&self) -> BTreeMap<&'static str, BTreeSet<String>> {
+        let own = |names: Vec<&String>| {
+            names
+                .into_iter()
+                .filter(|it| self.owns(it))
+                .map(|it| self.local(it))
+                .collect()
+        };
+        BTreeMap::from([
+            ("deployments", own(self.catalog.deployments.keys().collect())),
+            ("monitors", own(self.catalog.monitors.keys().collect())),
+            ("pipelines", own(self.catalog.pipelines.keys().collect())),
+        ])
+    }
+
+    /// Adds the project's sources and training sets in a group.
+    fn add_others(
+        &self,
+        state: &GroupState,
+        others: &mut BTreeMap<&'static str, BTreeSet<String>>,
+    ) -> anyhow::Result<()> {
+        for (kind, from) in [
+            ("sources", Key::Source(String::new())),
+            ("training sets", Key::Dataset(String::new(), 0)),
+        ] {
+            scan_kind(&state.read(), &from, &mut |key, _| {
+                others
+                    .entry(kind)
+                    .or_default()
+                    .extend(key.name().filter(|it| self.owns(it)).map(|it| self.local(it)));
+            })?;
+        }
+        Ok(())
+    }
+
+    fn owns(&self, stored: &str) -> bool {
+        project_of(stored) == self.scope.project()
+    }
+
+    /// The name by which the project refers to an object.
+    fn local(&self, stored: &str) -> String {
+        match stored {
+            "" => String::new(),
+            _ => self.scope.display(stored).into_owned(),
+        }
+    }
+
+    fn lacks(&self, kind: &str, name: &str) -> anyhow::Error {
+        let (backup, at) = (
+            &self.point.base.name,
+            covey_files::format_timestamp(self.point.complete_until().micros()),
+        );
+        anyhow!("backup `{backup}` has no {kind} `{name}` as of {at}; choose another backup or --as-of")
+    }
+}
+
+impl Report {
+    fn add(&mut self, kind: &'static str, name: String, count: Option<u64>) {
+        self.restored.push(Restored {
+            kind,
+            name,
+            count,
+            erased: None,
+        });
+    }
+}

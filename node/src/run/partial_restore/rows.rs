@@ -1,0 +1,298 @@
+//! Pushes the stored rows of a view to another view, so that both give the same values as of any time.
+//!
+//! Invariant: rows whose order matters are pushed in that order: the versions of an event, and rows with equal times.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use anyhow::{Context as _, bail, ensure};
+use covey_client::Client;
+use covey_proto::v1;
+use covey_runtime::group_client::{collect, same_kind};
+use covey_runtime::rows::TableRows;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::event::Event;
+use covey_state::partial::Partial;
+use covey_state::row::{Columns, Row, RowVersion};
+use covey_state::{Key, StateReader, Timestamp, Value, history};
+use covey_storage::GroupView;
+use uuid::Uuid;
+
+/// The number of keys that are read at a time.
+const PAGE_KEYS: usize = 4_096;
+/// The rows and the bytes in memory at which they are pushed.
+const PUSH_ROWS: usize = 10_000;
+const PUSH_BYTES: usize = 2 << 20;
+
+/// Copies a group's rows of a view to the view `name`, without those that had expired at `at`. Returns their number.
+pub(super) async fn copy(
+    client: &Client,
+    group: &GroupView,
+    (view, name): (&InstalledView, &str),
+    at: Timestamp,
+) -> anyhow::Result<u64> {
+    let mut pusher = Pusher {
+        client,
+        view,
+        name,
+        pending: BTreeMap::new(),
+        size: (0, 0),
+        last: None,
+        pushed: 0,
+    };
+    let (empty, oldest) = (|| EntityKey(Vec::new()), view.stored_since(at));
+    let mut from = match view.definition.event_key.is_empty() {
+        true => Key::Latest(empty(), view.id),
+        false => Key::Event(empty(), view.id, empty()),
+    };
+    loop {
+        let mut page = collect(group, &from, same_kind, PAGE_KEYS + 1)?;
+        let next = (page.len() > PAGE_KEYS).then(|| page.pop()).flatten();
+        for (key, record) in page {
+            match key {
+                Key::Latest(entity, id) if id == view.id => {
+                    pusher
+                        .add_rows(group, &entity, &record.try_into()?, oldest)
+                        .await?
+                }
+                Key::Event(entity, id, event) if id == view.id => {
+                    pusher
+                        .add_event(group, (&entity, &event), &record.try_into()?, oldest)
+                        .await?;
+                }
+                _ => {}
+            }
+        }
+        match (next, &from) {
+            (Some((key, _)), _) => from = key,
+            (None, Key::Event(..)) => break pusher.add_expired_events(group, oldest).await?,
+            (None, _) => break,
+        }
+    }
+    pusher.flush().await?;
+    Ok(pusher.pushed)
+}
+
+/// The positions of the stored columns that a row writes; `None` for all.
+type Written = Option<Vec<usize>>;
+
+/// Collects rows, and pushes them.
+struct Pusher<'a> {
+    client: &'a Client,
+    view: &'a InstalledView,
+    name: &'a str,
+    /// The table of each kind of row.
+    pending: BTreeMap<Written, Vec<Vec<Value>>>,
+    /// Their rows and bytes.
+    size: (usize, usize),
+    /// The times and the kind of the last row.
+    last: Option<(Timestamp, Timestamp, Written)>,
+    pushed: u64,
+}
+
+impl Pusher<'_> {
+    /// Adds the history of an entity in a view without an event key, oldest first.
+    async fn add_rows(
+        &mut self,
+        group: &GroupView,
+        entity: &EntityKey,
+        latest: &Row,
+        oldest: Timestamp,
+    ) -> anyhow::Result<()> {
+        let mut rows = Vec::new();
+        let newest = RowVersion::newest_at(Timestamp::MAX);
+        history::rows(group, (entity, self.view.id), newest, Columns::All, &mut |row| {
+            if row.event_time < oldest {
+                return ControlFlow::Break(());
+            }
+            rows.push(row.clone());
+            ControlFlow::Continue(())
+        })?;
+        // The current row never expires, nor do the values that it keeps from earlier rows.
+        let own = (latest.version(), latest.sparse().map(|it| it.written.clone()));
+        let kept = latest
+            .sparse()
+            .into_iter()
+            .flat_map(|it| &it.kept)
+            .map(|it| (it.version, it.columns.clone()));
+        for (version, columns) in [own]
+            .into_iter()
+            .chain(kept)
+            .filter(|(it, _)| it.event_time < oldest)
+        {
+            let partial = columns.map(|written| {
+                Box::new(Partial {
+                    written,
+                    is_sparse: true,
+                    kept: Vec::new(),
+                })
+            });
+            let (event_time, created_time) = (version.event_time, version.created_time);
+            rows.push(Row {
+                event_time,
+                created_time,
+                partial,
+                ..latest.clone()
+            });
+        }
+        for row in rows.iter().rev() {
+            self.add(entity, row, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the versions of an event, oldest first.
+    async fn add_event(
+        &mut self,
+        group: &GroupView,
+        (entity, key): (&EntityKey, &EntityKey),
+        event: &Event,
+        oldest: Timestamp,
+    ) -> anyhow::Result<()> {
+        let (id, versions, mut was_deleted) = (self.view.id, event.versions(), false);
+        if !event.is_retained(oldest) {
+            return Ok(());
+        }
+        for (position, version) in versions.iter().enumerate() {
+            let next = versions.get(position + 1);
+            // No read sees a version that was replaced at the same created time.
+            if next.is_some_and(|it| it.row.created_time == version.row.created_time)
+                || (was_deleted && version.deleted)
+            {
+                continue;
+            }
+            let row = match (version.deleted, next) {
+                (true, _) => Some(self.deletion(key, version.row)),
+                (false, Some(_)) => group
+                    .get(&Key::Replaced(entity.clone(), id, Reverse(version.row)))?
+                    .map(Row::try_from)
+                    .transpose()?,
+                (false, None) => history::find(group, (entity, id), version.row)?,
+            };
+            let is_expired = version.row.event_time < oldest;
+            match row {
+                Some(row) => self.add(entity, &row, version.deleted).await?,
+                // The event has moved to a time that is no longer stored.
+                None if is_expired && !was_deleted => {
+                    self.add(entity, &self.deletion(key, version.row), true).await?
+                }
+                None => ensure!(is_expired, "the backup lacks a version of an event"),
+            }
+            was_deleted = version.deleted;
+        }
+        Ok(())
+    }
+
+    /// Adds the current rows whose events have expired.
+    async fn add_expired_events(&mut self, group: &GroupView, oldest: Timestamp) -> anyhow::Result<()> {
+        let (id, positions) = (self.view.id, self.view.stored().event_positions());
+        let mut from = (oldest > Timestamp::MIN).then(|| Key::Latest(EntityKey(Vec::new()), id));
+        while let Some(first) = from {
+            let mut page = collect(group, &first, same_kind, PAGE_KEYS + 1)?;
+            from = (page.len() > PAGE_KEYS)
+                .then(|| page.pop())
+                .flatten()
+                .map(|(key, _)| key);
+            for (key, record) in page {
+                let (Key::Latest(entity, view), row) = (key, Row::try_from(record)?) else {
+                    continue;
+                };
+                if view != id || row.event_time >= oldest {
+                    continue;
+                }
+                let event =
+                    covey_state::read::event_of(&row, &positions).context("a row has no event key")?;
+                let stored = group
+                    .get(&Key::Event(entity.clone(), id, event))?
+                    .map(Event::try_from)
+                    .transpose()?;
+                if stored.is_none_or(|event| !event.is_retained(oldest)) {
+                    self.add(&entity, &row, false).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The row that deletes an event.
+    fn deletion(&self, event: &EntityKey, version: RowVersion) -> Row {
+        let mut row = Row {
+            event_time: version.event_time,
+            created_time: version.created_time,
+            ..Row::default()
+        };
+        for (position, part) in self.view.stored().event_positions().into_iter().zip(&event.0) {
+            row.set_value(position, part.into());
+        }
+        row
+    }
+
+    async fn add(&mut self, entity: &EntityKey, row: &Row, is_deletion: bool) -> anyhow::Result<()> {
+        let columns = || {
+            self.view
+                .columns()
+                .filter(|(position, _)| row.sparse().is_none() || row.writes(*position))
+        };
+        let written: Written = row
+            .sparse()
+            .map(|_| columns().map(|(position, _)| position).collect());
+        let last = self
+            .last
+            .replace((row.event_time, row.created_time, written.clone()));
+        let is_tied =
+            last.is_some_and(|it| (it.0, it.1) == (row.event_time, row.created_time) && it.2 != written);
+        if is_tied || self.size.0 >= PUSH_ROWS || self.size.1 >= PUSH_BYTES {
+            self.flush().await?;
+        }
+        let mut values: Vec<Value> = entity.0.iter().map(Value::from).collect();
+        values.extend([row.event_time, row.created_time].map(Value::Timestamp));
+        values.extend((!self.view.definition.event_key.is_empty()).then_some(Value::Bool(is_deletion)));
+        values.extend(
+            columns().map(|(position, column)| row.value(position).clone().read_as(column.data_type)),
+        );
+        let table = self
+            .pending
+            .entry(written)
+            .or_insert_with(|| vec![Vec::new(); values.len()]);
+        table
+            .iter_mut()
+            .zip(values)
+            .for_each(|(column, value)| column.push(value));
+        self.size = (self.size.0 + 1, self.size.1 + row.bytes());
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> anyhow::Result<()> {
+        self.size = (0, 0);
+        for (written, table) in std::mem::take(&mut self.pending) {
+            let mut names: Vec<String> = self.view.join_keys.iter().map(|key| key.name.clone()).collect();
+            names.extend(["event_time", "created_time"].map(str::to_owned));
+            names.extend((!self.view.definition.event_key.is_empty()).then(|| "deleted".to_owned()));
+            let positions: Option<BTreeSet<usize>> = written.map(BTreeSet::from_iter);
+            let columns = self
+                .view
+                .columns()
+                .filter(|(it, _)| positions.as_ref().is_none_or(|all| all.contains(it)));
+            names.extend(columns.map(|(_, column)| column.name.clone()));
+            let request = v1::PushRequest {
+                view: self.name.to_owned(),
+                rows: Some(TableRows::new("rows", names, table)?.into_wire()),
+                request_id: Uuid::new_v4().as_bytes().to_vec().into(),
+                partial: positions.is_some(),
+                ..v1::PushRequest::default()
+            };
+            let reply = self.client.features().push(request).await?.into_inner();
+            if let Some(rejected) = reply.refused.first() {
+                bail!("the cluster rejected a row: {}", rejected.reason);
+            }
+            ensure!(
+                reply.present == 0,
+                "the cluster took a version of an event for a repetition of an earlier one"
+            );
+            self.pushed += reply.accepted;
+        }
+        Ok(())
+    }
+}
