@@ -12,6 +12,7 @@ serviceMonitor: {enabled: false, interval: 30s, labels: {}, tokenSecret: ""}
 oidc: {issuers: [], caConfigMap: ""}
 alertReceiversSecret: ""
 backup: {allow: [], keySecret: ""}
+restore: {from: "", catalogOnly: false, extraArgs: []}
 serving:
   nodes: 0
   storage: {size: 10Gi, className: ""}

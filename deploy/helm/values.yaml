@@ -81,6 +81,16 @@ backup:
   # The Secret whose key `backup.key` encrypts the backups.
   keySecret: ""
 
+# Creates the cluster from a backup, instead of `init`. See docs/operations/kubernetes-runbooks.md.
+restore:
+  # The backup, or directory of backups, that the first pod restores if its volume has no node: s3://BUCKET/PREFIX or a mount path.
+  # `backup.keySecret` decrypts it. Remove it once the cluster is running, for the same reason as `init`.
+  from: ""
+  # Restores only the control group. `covey recover groups` then loads the data groups onto all nodes.
+  catalogOnly: false
+  # Further arguments of `covey restore`, such as --as-of=2026-12-20T14:05:00Z.
+  extraArgs: []
+
 # Serve-only nodes, which hold model replicas but no feature data. Their pods are named covey-serving-0 and so on.
 serving:
   nodes: 0

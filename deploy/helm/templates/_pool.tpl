@@ -1,8 +1,6 @@
 {{/* The StatefulSet of a pool. `.pool` has its size, storage, resources and scheduling; `.suffix` is as in covey.selector. */}}
 {{- define "covey.pool" -}}
 {{- $name := printf "%s%s" .Release.Name .suffix }}
-{{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
-{{- $seeds := printf "%s-nodes.%s.svc" .Release.Name .Release.Namespace }}
 {{- $oidc := .Values.oidc }}
 {{- $scheme := ternary "HTTP" "HTTPS" .Values.insecure -}}
 apiVersion: apps/v1
@@ -55,58 +53,41 @@ spec:
           labelSelector:
             matchLabels: {{- include "covey.selector" $ | nindent 14 }}
         {{- end }}
+      {{- $restore := .Values.restore | default dict }}
+      {{- if and $restore.from (not .suffix) }}
+      # Not part of the node's command, because the startup probe would limit its duration.
+      initContainers:
+        - name: restore
+          command:
+            - sh
+            - -ec
+            - |
+              if [ "$POD" != {{ .Release.Name }}-0 ]; then exit; fi
+              if [ -e "$COVEY_DATA_DIR/identity.json" ] && [ ! -e "$COVEY_DATA_DIR/restoring" ]; then
+                echo "the volume already has a node, so nothing is restored"
+                exit
+              fi
+              exec covey restore --zone "${ZONE:-a}" "$@"
+            - restore
+          args:
+            - {{ $restore.from | quote }}
+            {{- if $restore.catalogOnly }}
+            - --catalog-only
+            {{- end }}
+            {{- range $restore.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          {{- include "covey.container" . | nindent 10 }}
+      {{- end }}
       containers:
         - name: covey
-          image: {{ required "set image.repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
           command:
             - sh
             - -ec
             - |
               if [ -n "$INIT" ] && [ "$POD" = {{ .Release.Name }}-0 ]; then set -- --init "$INIT"; else set -- --join "$JOIN"; fi
               exec covey start --zone "${ZONE:-a}" "$@"
-          env:
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
-            - {name: INIT, value: {{ .Values.init | quote }}}
-            # Always the first three nodes, so that scaling up does not restart running pods.
-            - name: JOIN
-              value: {{ range $number := until 3 }}{{ if $number }},{{ end }}{{ $.Release.Name }}-{{ $number }}.{{ $seeds }}:7400{{ end }}
-            - {name: COVEY_DATA_DIR, value: /var/lib/covey/node}
-            - {name: COVEY_API_LISTEN, value: "0.0.0.0:7400"}
-            - {name: COVEY_PEER_LISTEN, value: "0.0.0.0:7401"}
-            - {name: COVEY_API_ADVERTISE, value: "$(POD).{{ $domain }}:7400"}
-            - {name: COVEY_PEER_ADVERTISE, value: "$(POD).{{ $domain }}:7401"}
-            - {name: COVEY_REGION, value: {{ .Values.region | quote }}}
-            - {name: COVEY_LOG_FORMAT, value: json}
-            {{- if .suffix }}
-            - {name: COVEY_SERVE_ONLY, value: "true"}
-            {{- else if .Values.init }}
-            - {name: COVEY_INIT_GROUPS, value: {{ .Values.groups | int | quote }}}
-            - {name: COVEY_INIT_REPLICATION_FACTOR, value: {{ .Values.replicationFactor | int | quote }}}
-            {{- end }}
-            {{- with .Values.backup.allow }}
-            - {name: COVEY_ALLOW_BACKUP, value: {{ join " " . | quote }}}
-            {{- end }}
-            {{- if .Values.backup.keySecret }}
-            - {name: COVEY_BACKUP_KEY_FILE, value: /etc/covey/backup/backup.key}
-            {{- end }}
-            {{- if .Values.alertReceiversSecret }}
-            - {name: COVEY_ALERT_RECEIVERS, value: /etc/covey/alerts/receivers.yaml}
-            {{- end }}
-            {{- with $oidc.issuers }}
-            - {name: COVEY_OIDC_ISSUERS, value: {{ toJson . | quote }}}
-            {{- end }}
-            {{- if .Values.insecure }}
-            - {name: COVEY_INSECURE, value: "true"}
-            {{- else }}
-            - {name: COVEY_TLS_CA, value: /etc/covey/tls/ca.crt}
-            - {name: COVEY_TLS_CERT, value: /etc/covey/tls/$(POD).crt}
-            - {name: COVEY_TLS_KEY, value: /etc/covey/tls/$(POD).key}
-            {{- end }}
-            {{- range .Values.env }}
-            - {{ toJson . }}
-            {{- end }}
-          envFrom: {{ toJson .Values.envFrom }}
           ports:
             - {name: api, containerPort: 7400}
             - {name: peers, containerPort: 7401}
@@ -123,29 +104,7 @@ spec:
             httpGet: {path: /v2/health/ready, port: api, scheme: {{ $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
-          resources: {{ toJson .pool.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/covey}
-            - {name: tmp, mountPath: /tmp}
-            {{- if .Values.tlsSecret }}
-            - {name: tls, mountPath: /etc/covey/tls, readOnly: true}
-            {{- end }}
-            {{- if .Values.backup.keySecret }}
-            - {name: backup-key, mountPath: /etc/covey/backup, readOnly: true}
-            {{- end }}
-            {{- if .Values.alertReceiversSecret }}
-            - {name: alert-receivers, mountPath: /etc/covey/alerts, readOnly: true}
-            {{- end }}
-            {{- if $oidc.caConfigMap }}
-            - {name: oidc-ca, mountPath: /etc/covey/oidc, readOnly: true}
-            {{- end }}
-            {{- range .Values.extraVolumeMounts }}
-            - {{ toJson . }}
-            {{- end }}
+          {{- include "covey.container" . | nindent 10 }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- with .Values.tlsSecret }}

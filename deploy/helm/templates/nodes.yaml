@@ -2,6 +2,9 @@
 {{- if eq (not .Values.tlsSecret) (not .Values.insecure) }}
 {{- fail "set either tlsSecret, or insecure=true to run without TLS" }}
 {{- end }}
+{{- if and .Values.init (.Values.restore | default dict).from }}
+{{- fail "set either init to create an empty cluster, or restore.from to restore one" }}
+{{- end }}
 {{- /* A smaller cluster may have the default factor, and reaches it as nodes are added. */}}
 {{- if and .Values.init (gt (int .Values.replicationFactor) (max 3 .Values.nodes)) }}
 {{- fail (printf "replicationFactor=%v exceeds nodes=%v: lower it, or add nodes" .Values.replicationFactor .Values.nodes) }}
