@@ -58,8 +58,8 @@ test-unit: nextest ## run only the unit tests of the core build, which need no P
 	@cargo nextest run $(CORE_BUILD) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Debezium, Spark, text and vector tests, fuzzing, lifecycle, table and large training set tests and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test debezium-test spark-test text-test native-test jepsen-splits jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, Kafka, Debezium, Kubernetes, MinIO, Spark, text and vector tests, fuzzing, lifecycle, table and large training set tests and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle large-test lake-test kafka-test debezium-test kubernetes-test minio-test spark-test text-test native-test jepsen-splits jepsen-long
 
 .PHONY: native-test
 native-test: release python-environment ## test vector search and storage with the release build's NumKong and RocksDB
@@ -278,6 +278,20 @@ debezium-test: build python-environment ## follow PostgreSQL tables through Debe
 	@$(MAKE) --no-print-directory python-install
 	@cd python && PYTHONPATH=$(DEBEZIUM) COVEY_DEBEZIUM_ROUNDS=$(DEBEZIUM_ROUNDS) COVEY_DEBEZIUM_SEED=$(FIRST) \
 		$(PYTHON)/environment/bin/python -m pytest tests/debezium_postgres.py
+
+# The tests mostly wait for rollouts, so two run at once.
+.PHONY: kubernetes-test
+kubernetes-test: build python-environment ## install and upgrade the Helm chart and follow the runbooks on a Kubernetes control plane; needs root
+	@deploy/prerequisites.sh --kubernetes --minio
+	@$(MAKE) --no-print-directory python-install
+	@cd python && PATH="$(CACHE)/kubernetes/bin:$(CACHE)/minio/bin:$$PATH" \
+		$(PYTHON)/environment/bin/python -m pytest --numprocesses 2 tests/kubernetes_runbooks.py
+
+.PHONY: minio-test
+minio-test: build python-environment ## test backups and restores against a MinIO server
+	@deploy/prerequisites.sh --minio
+	@$(MAKE) --no-print-directory python-install
+	@cd python && PATH="$(CACHE)/minio/bin:$$PATH" $(PYTHON)/environment/bin/python -m pytest tests/minio_backups.py
 
 # PySpark is large, so it has a directory of its own. The other packages come from the tests' environment.
 SPARK = $(PYTHON)/spark

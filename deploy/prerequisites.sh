@@ -11,6 +11,8 @@
 #   --browser  Chromium
 #   --node     Node.js
 #   --helm     Helm, if conda-forge is available
+#   --kubernetes the Kubernetes control plane, kubectl, etcd and Helm from conda-forge, and iproute2
+#   --minio    the MinIO server and client, from conda-forge
 #   --java     Java 17 or newer, for Spark and Debezium
 #   --postgres the PostgreSQL server, which the tests start themselves
 #   --tansu    the Tansu broker, built with Cargo
@@ -22,6 +24,8 @@ rust_wanted="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$here/Cargo.toml")"
 rustup_url="https://static.rust-lang.org/rustup/rustup-init.sh"
 export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 helm_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/helm"
+kubernetes_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/kubernetes"
+minio_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/minio"
 nextest_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/nextest"
 tansu_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/tansu"
 tansu_wanted=0.6.0
@@ -81,6 +85,7 @@ missing_packages() {
     if wants --python; then has_venv || echo python3-venv; fi
     if wants --java; then has_java || echo default-jre-headless; fi
     if wants --postgres; then has_postgres || echo postgresql; fi
+    if wants --kubernetes; then has ip || echo iproute2; fi
     if wants --bench; then
         has etcd || echo etcd-server
         has redis-server || echo redis-server
@@ -139,13 +144,13 @@ install_rust() {
     rust_is_ready || stop_and_name_what_is_missing
 }
 
-# Installs the conda-forge package $2 in the prefix $1. Fails, leaving nothing behind, if there is no installer or no such package.
+# Installs conda-forge packages in the prefix $1. Fails, leaving nothing behind, if there is no installer or no such package.
 install_from_conda() {
     local installer
     installer="$(command -v micromamba || command -v mamba || command -v conda)" || return 1
-    say "installing $2 in $1"
+    say "installing ${*:2} in $1"
     rm -rf "$1"
-    "$installer" create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "$2" </dev/null >&2 && return 0
+    "$installer" create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}" </dev/null >&2 && return 0
     rm -rf "$1"
     return 1
 }
@@ -166,6 +171,25 @@ install_helm() {
     if has helm || [ -x "$helm_prefix/bin/helm" ]; then return 0; fi
     install_from_conda "$helm_prefix" kubernetes-helm=4 || say "The Helm chart tests are skipped without Helm."
 }
+
+# Installs the conda-forge packages $3... in the prefix $1, unless it or the PATH has all the commands in $2. Exits if that fails.
+require_from_conda() {
+    local name missing=()
+    for name in $2; do PATH="$1/bin:$PATH" has "$name" || missing+=("$name"); done
+    if [ "${#missing[@]}" -eq 0 ] || install_from_conda "$1" "${@:3}"; then return 0; fi
+    say "These commands are missing: ${missing[*]}"
+    say "Put them on the PATH, or install micromamba, mamba or conda, which gets them from conda-forge: ${*:3}"
+    exit 1
+}
+
+# Debian 12 has neither a Kubernetes control plane nor MinIO. The Makefile adds these prefixes to the PATH of their tests.
+install_kubernetes() {
+    require_from_conda "$kubernetes_prefix" "kube-apiserver kube-controller-manager kube-scheduler kubectl etcd" \
+        kubernetes-server=1.34 kubernetes-client=1.34 etcd
+    require_from_conda "$helm_prefix" helm kubernetes-helm=4
+}
+
+install_minio() { require_from_conda "$minio_prefix" "minio mc" minio-server minio-client; }
 
 # Debian 12 has no nextest package. The Makefile adds this prefix to the PATH.
 install_nextest() {
@@ -238,6 +262,8 @@ main() {
     if lacks_node; then say "The single sign-on tests are skipped without Node.js. As root: apt-get install -y nodejs npm"; fi
     if wants --rocksdb; then install_rocksdb; fi
     if wants --helm; then install_helm; fi
+    if wants --kubernetes; then install_kubernetes; fi
+    if wants --minio; then install_minio; fi
     if wants --nextest; then install_nextest; fi
     if wants --tansu; then install_tansu; fi
     if wants --bench; then

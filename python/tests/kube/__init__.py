@@ -1,0 +1,1 @@
+"""A Kubernetes control plane in private namespaces, whose pods run as local processes."""
