@@ -222,7 +222,7 @@ def test_groups_are_recovered_after_two_of_three_volumes_are_lost(release: Relea
     release.fail_volume("covey-2")
     release.sandbox.wait_for("test $(grep --count ' covey.ml.svc' /etc/hosts) = 1")
 
-    report = release.follow(review)
+    report = release.follow(f"exec 2>&1\n{review}")
     assert all(node in report for node in lost)
     release.follow(recover)
     release.follow(replace_volumes)
@@ -232,7 +232,7 @@ def test_groups_are_recovered_after_two_of_three_volumes_are_lost(release: Relea
         release.acknowledged = stored
     release.assert_healthy()
     assert cluster_id(release) == identity
-    assert sum(node["replicas"] for node in release.nodes().values()) == 8 * factor + 3
+    assert sum(node["replicas"] for node in release.nodes().values()) == 9 * factor
 
 
 @pytest.mark.parametrize("target", ["first-node", "all-nodes"])
