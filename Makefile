@@ -337,6 +337,11 @@ sources-bench: release python-environment ## benchmark a Kafka source and table 
 	@python=$$(cd python/tests && $(PYTHON)/environment/bin/python -c 'import test_sources; print(test_sources.python())') && \
 		$$python python/benchmarks/sources.py $(RELEASE) $(if $(BROKERS),--brokers $(BROKERS)) --output bench-results/sources.json
 
+.PHONY: backup-bench
+backup-bench: release python-environment ## benchmark backups and restores, and the size of an incremental backup
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@$(PYTHON)/environment/bin/python python/benchmarks/backups.py $(RELEASE)
+
 .PHONY: zoo
 zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)

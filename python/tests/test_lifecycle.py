@@ -113,6 +113,29 @@ def test_offset_and_lifetime_windows_survive_bursts_and_corrections(cluster: Clu
     assert run.steps == steps
 
 
+def test_a_restored_view_reads_like_the_original(cluster: Cluster) -> None:
+    edits = [Step("burst", 1), Step("correct", 50), Step("add_column"), Step("re_push"), Step("restore_view")]
+    steps = [
+        DECLARE_WITH_RETENTION,
+        Step("push"),
+        *edits,
+        Step("backfill_window"),
+        Step("restore_view"),
+        Step("delete_all"),
+    ]
+    run = replay(cluster, steps)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
+def test_a_restored_source_does_not_read_files_again_with_new_settings(cluster: Cluster) -> None:
+    names = "add_source_file change_source add_source_file back_up_and_restore add_source_file delete_all"
+    steps = [*PUSHED, *map(Step, names.split())]
+    run = replay(cluster, steps)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
 def test_random_sequences_match_the_reference(cluster: Cluster) -> None:
     for batch in explore(cluster, range(SEED, SEED + SEQUENCES)):
         if failed := {seed: run for seed, run in batch.items() if run.violation}:

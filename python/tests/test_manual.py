@@ -28,6 +28,8 @@ OPERATIONS = [
 SKIPPED = {
     r"^(systemctl|sysctl) ": "it changes the machine",
     r"^covey backup schedule ": "`test_scheduled_backups.py` runs it",
+    r"^covey recover groups|--catalog-only": "`test_recovery.py` runs it",
+    r"^covey reclaim|^covey restore .* --only ": "`test_partial_restore.py` runs it",
     r"^docker |--image ": "it needs containers: `make containers` and `node/tests/clients`",
     r"^(for pod|helm|kubectl) ": "it needs Kubernetes: `test_deploy.py` does what can be done without",
     r"^(make|pip|export PATH=|covey bench)": "it builds or measures",

@@ -1,5 +1,5 @@
 //! Returns the disk space of deleted data, which stays in a group's files until they are compacted and in its log until that is
-//! purged (ADR 0078).
+//! purged (ADR 0076).
 //!
 //! Invariant: unless the disk is full or an operator requests it, a log keeps the entries that the next backup or a mirror needs.
 
@@ -100,7 +100,7 @@ async fn reclaim_state(context: &Context, group: GroupId) -> Result<(), Failure>
             "group",
             &group.to_string(),
             &state,
-            &format!("make {needed} bytes free"),
+            format!("make {needed} bytes free"),
         )
         .into());
     }

@@ -13,7 +13,7 @@ use covey_files::{format_timestamp, parse_timestamp};
 use covey_runtime::config::{Config, Options};
 use covey_state::Timestamp;
 
-use super::restore_only::Only;
+use super::restore_only::Part;
 use crate::run::{self, Extent};
 
 /// Options of `covey restore`.
@@ -34,7 +34,7 @@ pub(super) struct Restore {
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     as_of: Option<Timestamp>,
     #[command(flatten)]
-    only: Only,
+    part: Part,
     /// Restore no data groups. Let more nodes join, then load the groups onto them with `covey recover groups --from-backup`
     #[arg(long, conflicts_with = "only")]
     catalog_only: bool,
@@ -63,8 +63,8 @@ impl Restore {
             list: self.lists.read()?,
             follows_newer_backups: !self.ignore_newer_erasures,
         };
-        if self.only.is_set() {
-            return self.only.run(access, &point, erasures, self.regions).await;
+        if self.part.is_set() {
+            return self.part.run(access, &point, erasures, self.regions).await;
         }
         if config.key.is_none() && point.backups().any(|backup| backup.manifest.key.is_some()) {
             clear_text::warn_about("the backup is encrypted", "the restored data", ENCRYPT_DIRECTORY);

@@ -13,10 +13,10 @@ use crate::run::{Erasures, RegionCheck};
 
 /// The options that select a part of a backup.
 #[derive(Debug, clap::Args)]
-pub(super) struct Only {
+pub(super) struct Part {
     /// Restore only view/NAME or project/NAME, into the running cluster
-    #[arg(long, value_name = "KIND/NAME", value_parser = parse, requires = "new_name", id = "only")]
-    object: Option<(Kind, String)>,
+    #[arg(long, value_name = "KIND/NAME", value_parser = parse, requires = "new_name")]
+    only: Option<(Kind, String)>,
     /// Name of the restored view or project, which must not exist
     #[arg(long = "as", value_name = "NAME", requires = "only")]
     new_name: Option<String>,
@@ -36,9 +36,9 @@ fn parse(text: &str) -> Result<(Kind, String), String> {
     }
 }
 
-impl Only {
+impl Part {
     pub(super) const fn is_set(&self) -> bool {
-        self.object.is_some()
+        self.only.is_some()
     }
 
     pub(super) async fn run(
@@ -48,7 +48,7 @@ impl Only {
         erasures: Erasures,
         regions: RegionCheck,
     ) -> Result<(), CliError> {
-        let Some(((kind, name), new_name)) = self.object.zip(self.new_name) else {
+        let Some(((kind, name), new_name)) = self.only.zip(self.new_name) else {
             return Ok(());
         };
         let own = access.selected_project().unwrap_or(DEFAULT_PROJECT);

@@ -1,4 +1,4 @@
-//! Restores one view or project of a backup into a running cluster, under a new name (ADR 0078).
+//! Restores one view or project of a backup into a running cluster, under a new name (ADR 0076).
 //!
 //! Everything is written through the public API, so the caller's permissions, quotas and placement rules apply.
 //!
@@ -234,7 +234,7 @@ impl Origin<'_> {
                 ));
             }
             definition.stream = self.local(&definition.stream);
-            target.create_view(&definition).await?;
+            target.create_view(&definition, view.kept_since).await?;
             groups.extend(self.catalog.slots.groups(view.span));
             definitions.push(definition);
         }

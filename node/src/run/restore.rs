@@ -30,7 +30,7 @@ use covey_runtime::metrics::Metrics;
 use covey_state::audit::{Operation, recordable};
 use covey_state::recovery::{Loss, RecoveryCommand};
 use covey_state::restore;
-use covey_state::{ClusterVersion, Command, GroupId, Key, Record, StateReader as _, Timestamp};
+use covey_state::{Change, ClusterVersion, Command, GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::artifacts::CHUNK_BYTES;
 use covey_storage::{ArtifactStore, Encryption, GroupState, SnapshotFile, SnapshotManifest};
 use uuid::Uuid;
@@ -293,19 +293,7 @@ pub(super) fn reset_to_single_node(
     if let Some(group) = missing.iter().find(|group| !behind.contains_key(group)) {
         bail!("the data is incomplete: group {group} is missing");
     }
-    let (mut changes, databases) = (Some(reset.changes), (&stores.raftdb, &stores.statedb));
-    for group in groups {
-        let group_changes = changes.take_if(|_| *group == GroupId::CONTROL);
-        let mut group_changes = group_changes.unwrap_or_default();
-        group_changes.extend(restore::lift_fence(&stores.statedb.group(*group).read())?);
-        // No log has more than one entry per microsecond.
-        reinitialize(
-            databases,
-            *group,
-            (&local, event.at.micros().unsigned_abs()),
-            group_changes,
-        )?;
-    }
+    restart_groups(stores, groups, (&local, event.at), reset.changes)?;
     list_behind(
         stores,
         &mut identity,
@@ -314,6 +302,25 @@ pub(super) fn reset_to_single_node(
     )?;
     stores.statedb.flush().context("cannot write the states")?;
     Ok(identity)
+}
+
+/// Makes `local` the only member of each group, lifts its fence, and applies the changes of the control group.
+fn restart_groups(
+    stores: &NodeStores,
+    groups: &BTreeSet<GroupId>,
+    (local, now): (&Peer, Timestamp),
+    control: Vec<Change>,
+) -> anyhow::Result<()> {
+    // No log has more than one entry per microsecond.
+    let (mut control, index) = (Some(control), now.micros().unsigned_abs());
+    for group in groups {
+        let mut changes = control
+            .take_if(|_| *group == GroupId::CONTROL)
+            .unwrap_or_default();
+        changes.extend(restore::lift_fence(&stores.statedb.group(*group).read())?);
+        reinitialize((&stores.raftdb, &stores.statedb), *group, (local, index), changes)?;
+    }
+    Ok(())
 }
 
 /// Lists groups for their repair, which needs cluster version 4. If any is missing, that finalizes the upgrade.

@@ -33,7 +33,9 @@ class Positions(dict[int, int]):
 def to_wire(positions: Mapping[int, int]) -> list[common.LogPosition]:
     """Converts positions to their protobuf messages."""
     cluster = positions.cluster if isinstance(positions, Positions) else 0
-    return [common.LogPosition(cluster=cluster, group=group, index=index) for group, index in positions.items()]
+    return [
+        common.LogPosition(cluster=cluster, group=group, index=index) for group, index in positions.items()
+    ]
 
 
 def consistency(requested: Consistency) -> Plan[common.Consistency]:

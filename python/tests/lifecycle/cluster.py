@@ -77,6 +77,8 @@ class Cluster:
 
     def __init__(self, binary: str, directory: Path, topology: Topology | None = None) -> None:
         self._binary, self._directory, self._topology = binary, directory, topology or Topology()
+        # The nodes may read sources there.
+        self.files = directory / "files"
         self.nodes: list[Node] = []
         self._numbers = itertools.count(1)
         self._clients = ExitStack()
@@ -161,7 +163,8 @@ class Cluster:
 
     def _new_node(self) -> Node:
         directory = self._directory / f"node{next(self._numbers)}"
-        self.nodes.append(Node(self._binary, directory, self._topology.options))
+        options = (*self._topology.options, f"--allow-source={self.files}")
+        self.nodes.append(Node(self._binary, directory, options))
         return self.nodes[-1]
 
     def _join(self) -> None:

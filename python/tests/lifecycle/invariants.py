@@ -10,14 +10,16 @@ from covey.serving import Predictions
 from covey.v1 import registry_pb2, serving_pb2
 
 from .checks import Invariant, equal, eventually, require, succeeds
-from .project import KEYS, Point, Project
-from .reference import Deployment
+from .project import FEED_KEY, KEYS, Point, Project
+from .reference import Deployment, Feed
 
 
 def check(project: Project) -> None:
     state = project.state
     if state.is_declared:
-        _check_features(project)
+        check_features(project)
+    if state.feed:
+        check_feed(project, state.feed)
     with succeeds(Invariant.ARTIFACTS):
         if state.datasets or state.erased:
             _check_datasets(project)
@@ -40,7 +42,7 @@ def _rows(project: Project, points: list[Point]) -> pa.Table:
     return pa.table({project.key: pa.array([key for key, _ in points], pa.int64()), "at": times})
 
 
-def _check_features(project: Project) -> None:
+def check_features(project: Project) -> None:
     state, definitions = project.state, project.state.definitions
     points = project.probes(definitions)
     with succeeds(Invariant.READABLE):
@@ -55,6 +57,13 @@ def _check_features(project: Project) -> None:
         )
         reported = {name for name, status in statuses.items() if status == "incomplete history"}
         equal(Invariant.RECOUNT, reported, incomplete, "features with incomplete history")
+
+
+def check_feed(project: Project, feed: Feed) -> None:
+    rows = _rows(project, [(FEED_KEY, project.origin)])
+    with succeeds(Invariant.READABLE):
+        (read,) = project.client.features(project.feed, rows, as_of="at", consistency="linearizable")
+    equal(Invariant.RECOUNT, read[f"{project.feed}__total"], feed.total, "the sum of a source's rows")
 
 
 def _check_datasets(project: Project) -> None:

@@ -11,11 +11,14 @@ from typing import Any, cast
 
 import covey
 from covey.definitions.catalog import Function
+from covey.v1 import features_pb2
 
 from .cluster import Cluster
 from .reference import DAY, HOUR, LIFETIME, TICK, Definitions, Deployment, Event, State, Vector
 
 KEYS = (1, 2, 3)
+# The entity of a source's rows, which is never erased.
+FEED_KEY = 9
 ALIAS = "champion"
 # An entity key and a read time.
 Point = tuple[int, float]
@@ -31,6 +34,8 @@ class Project:
         self.entity, self.view, self.labels = f"{name}_entity", f"{name}_view", f"{name}_labels"
         self.service, self.dataset = f"{name}_service", f"{name}_dataset"
         self.model, self.deployment = f"{name}_model", f"{name}-deployment"
+        # The name of a source, and of its view and service.
+        self.feed = f"{name}_feed"
         # An erasure applies to all entities with the same join keys.
         self.key = f"{name}_key"
         self.state = State()
@@ -101,6 +106,11 @@ class Project:
             log_retention="3d",
             rollout=rollout if deployment.has_rollout else None,
         )
+
+    def delete_view(self, view: str, service: str) -> None:
+        request = features_pb2.RemoveServiceRequest(name=service)
+        self.cluster.call("Features/RemoveService", request, features_pb2.RemoveServiceReply)
+        self.client.delete("view", view)
 
     def push_labels(self, keys: Sequence[int]) -> None:
         labels = [

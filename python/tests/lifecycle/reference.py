@@ -100,6 +100,14 @@ class Deployment:
 
 
 @dataclass
+class Feed:
+    """A source whose files have a gross and a net amount, of which it stores one."""
+
+    column: str = "gross"
+    total: int = 0
+
+
+@dataclass
 class State:
     is_declared: bool = False
     definitions: Definitions = field(default_factory=Definitions)
@@ -115,6 +123,7 @@ class State:
     models: dict[int, int] = field(default_factory=dict)
     imported: dict[int, Definitions] = field(default_factory=dict)
     deployment: Deployment | None = None
+    feed: Feed | None = None
 
     def pinned(self, version: int) -> Definitions:
         dataset = self.models[version]

@@ -192,8 +192,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::RegisterBuild(command) => job::register_build(draft, command),
         Command::FinishPrediction(command) => job::finish_prediction(draft, command),
         Command::CancelJob { id } => job::cancel(draft, id),
-        Command::FlushDrift { deployment, source, sequence, windows, predictions, served, details } =>
-            drift::flush(draft, deployment, (*source, *sequence), (windows, details), (predictions, served.as_ref())),
+        Command::FlushDrift { deployment, source, sequence, windows, predictions, served, details } => drift::flush(draft, deployment, (*source, *sequence), (windows, details), (predictions, served.as_ref())),
         Command::ReportDrift { deployment, version, window, report, alert } => drift::report(draft, deployment, (*window, version), report, alert.as_ref()),
         Command::SubmitLabels(batch) => drift::submit_labels(draft, batch),
         Command::Log(command) => drift::change_log(draft, command),

@@ -191,8 +191,8 @@ impl Sealer {
                 true => entry.rows()?,
                 false => Vec::new(),
             };
-            let has_changed = rows.iter_mut().fold(false, |any, row| cleared.clear(row) || any);
-            let is_included = is_misshapen || has_changed;
+            let changed: usize = rows.iter_mut().map(|row| usize::from(cleared.clear(row))).sum();
+            let is_included = is_misshapen || changed > 0;
             if is_included && !is_open {
                 rewrites.push(Rewrite::default());
             }

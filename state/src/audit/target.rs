@@ -57,15 +57,12 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
             Key::Dataset(name.clone(), versions.last()?.rewritten?.from)
         }
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
-        Command::Lifecycle(LifecycleCommand::RecordExport(output, _)) => output.key(),
-        Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),
-        Command::Lifecycle(LifecycleCommand::ClearDropped(view)) => Key::View(view.clone()),
+        Command::Lifecycle(command) => return lifecycle_target_key(command),
         Command::Owner(command) => return command.key(),
         Command::Split(_) => Key::SlotTable,
         Command::Project(command) => project_target_key(command),
         Command::Suppress(_) => Key::SuppressionList,
         Command::InstallSchema(_)
-        | Command::Lifecycle(_)
         | Command::Approval(_)
         | Command::PushRows { .. }
         | Command::PushTraced(_)
@@ -82,6 +79,19 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::Fence(_)
         | Command::Erase(_) => return None,
     })
+}
+
+fn lifecycle_target_key(command: &LifecycleCommand) -> Option<Key> {
+    match command {
+        LifecycleCommand::RecordExport(output, _) => Some(output.key()),
+        LifecycleCommand::Delete(object) => object.key(),
+        LifecycleCommand::ClearDropped(view) => Some(Key::View(view.clone())),
+        LifecycleCommand::Pin(_)
+        | LifecycleCommand::Apply(_)
+        | LifecycleCommand::Backfill(..)
+        | LifecycleCommand::ReportBackfill { .. }
+        | LifecycleCommand::Purged(_) => None,
+    }
 }
 
 const fn removed_key(kind: Removable, name: String) -> Key {

@@ -67,28 +67,8 @@ pub(super) async fn copy(
                     .push(format!("model version `{name}@{old}`: {reason}")),
             }
         }
-        for (key, record) in aliases.iter().filter(|(key, _)| key.name() == Some(&model.name)) {
-            let (Key::Alias(_, alias), Some(old)) = (key, AliasMove::try_from(record.clone())?.version)
-            else {
-                continue;
-            };
-            let Some(version) = numbers.get(&old).copied() else {
-                report.left_out.push(format!("alias `{name}@{alias}`"));
-                continue;
-            };
-            let reason = format!("restored from backup {}", origin.point.base.name);
-            let request = v1::SetAliasRequest {
-                model: name.clone(),
-                alias: alias.clone(),
-                version,
-                reason,
-                ..Default::default()
-            };
-            registry
-                .set_alias(request)
-                .await
-                .with_context(|| format!("setting alias `{name}@{alias}`"))?;
-        }
+        let own = aliases.iter().filter(|(key, _)| key.name() == Some(&model.name));
+        copy_aliases(origin, target, (&name, &numbers), own, report).await?;
         report.left_out.extend(
             model
                 .protected
@@ -96,6 +76,35 @@ pub(super) async fn copy(
                 .map(|alias| format!("the protection of alias `{name}@{alias}`")),
         );
         report.add("model", name, Some(numbers.len() as u64));
+    }
+    Ok(())
+}
+
+/// Points the aliases at the new numbers of their versions.
+async fn copy_aliases(
+    origin: &Origin<'_>,
+    target: &Target<'_>,
+    (model, numbers): (&str, &BTreeMap<u64, u64>),
+    aliases: impl Iterator<Item = &(Key, Record)>,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    for (key, record) in aliases {
+        let (Key::Alias(_, alias), Some(old)) = (key, AliasMove::try_from(record.clone())?.version) else {
+            continue;
+        };
+        let Some(version) = numbers.get(&old).copied() else {
+            report.left_out.push(format!("alias `{model}@{alias}`"));
+            continue;
+        };
+        let request = v1::SetAliasRequest {
+            model: model.to_owned(),
+            alias: alias.clone(),
+            version,
+            reason: format!("restored from backup {}", origin.point.base.name),
+            ..Default::default()
+        };
+        let set = target.client.registry().set_alias(request).await;
+        set.with_context(|| format!("setting alias `{model}@{alias}`"))?;
     }
     Ok(())
 }

@@ -5,7 +5,9 @@ use covey_cli_core::output::warn;
 use covey_client::Client;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
+use covey_state::Timestamp;
 use covey_state::namespace::DEFAULT_NAMESPACE;
+use covey_state::window::SECOND;
 use tonic::{Code, Status};
 
 use crate::run::RegionCheck;
@@ -134,8 +136,13 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Creates a view that accepts every row that was once stored, also under earlier rules.
-    pub(super) async fn create_view(&mut self, view: &v1::FeatureView) -> anyhow::Result<()> {
+    /// Creates a view that accepts every row that was once stored, also under earlier rules. It reports incomplete history before
+    /// `kept_since`.
+    pub(super) async fn create_view(
+        &mut self,
+        view: &v1::FeatureView,
+        kept_since: Option<Timestamp>,
+    ) -> anyhow::Result<()> {
         let name = &view.name;
         let mut existing = self.catalog.views.iter().filter_map(|it| it.definition.as_ref());
         ensure!(
@@ -152,9 +159,21 @@ impl<'a> Target<'a> {
         for column in &mut lenient.columns {
             (column.nullable, column.rules) = (!view.event_key.contains(&column.name), Vec::new());
         }
-        self.finish_view(lenient).await?;
+        // A view remembers the start of an earlier retention.
+        let short = kept_since.map(|since| v1::FeatureView {
+            aggregates: Vec::new(),
+            ttl_micros: SECOND,
+            retention_micros: (covey_cli_core::clock::now().micros() - since.micros()).max(SECOND),
+            ..lenient.clone()
+        });
+        let mut steps = short.into_iter().chain([lenient]);
+        self.finish_view(steps.next().expect("there is a lenient view"))
+            .await?;
         self.created.push(Created::View(name.clone()));
-        Ok(())
+        match steps.next() {
+            Some(lenient) => self.finish_view(lenient).await,
+            None => Ok(()),
+        }
     }
 
     pub(super) async fn finish_view(&self, view: v1::FeatureView) -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
 """Importing this package registers all operations."""
 
-from . import catalog, deletion, rows, serving, training
+from . import catalog, deletion, recovery, rows, serving, training
 
-__all__ = ["catalog", "deletion", "rows", "serving", "training"]
+__all__ = ["catalog", "deletion", "recovery", "rows", "serving", "training"]

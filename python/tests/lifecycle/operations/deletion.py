@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from covey.v1 import features_pb2
-
 from ..checks import Invariant, equal, rejected
 from ..project import ALIAS, KEYS, Project
 from ..reference import State
@@ -67,9 +65,10 @@ def delete_all(project: Project, _choice: int) -> None:
         client.delete("model", project.model)
     if state.datasets or state.erased:
         client.delete("dataset", project.dataset)
-    request = features_pb2.RemoveServiceRequest(name=project.service)
-    project.cluster.call("Features/RemoveService", request, features_pb2.RemoveServiceReply)
-    client.delete("view", project.view)
+    if state.feed:
+        project.cluster.cli("source", "remove", project.feed)
+        project.delete_view(project.feed, project.feed)
+    project.delete_view(project.view, project.service)
     client.delete("view", project.labels)
     client.delete("entity", project.entity)
     names = (project.entity, project.view, project.service, project.dataset, project.model)

@@ -1,0 +1,187 @@
+"""Restores of one view or project into the running cluster, incremental backups, and `covey reclaim`."""
+
+from __future__ import annotations
+
+import base64
+import json
+import random
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+import pytest
+from manual import Shell
+from sklearn.linear_model import LinearRegression
+
+import covey
+
+pytestmark = pytest.mark.long
+
+START = datetime(2026, 1, 1, tzinfo=timezone.utc)
+CARD = covey.Entity(name="card", join_keys={"card_id": "int64"})
+TOTAL = covey.Aggregate("amount", "sum", "30d", name="total")
+AMOUNT, NOTE = covey.Column("amount", "int64", nullable=True), covey.Column("note", "string", nullable=True)
+PAYMENTS = covey.FeatureView(name="payments", entity="card", columns=[AMOUNT, NOTE], aggregates=[TOTAL])
+
+
+@pytest.fixture
+def client(shell: Shell) -> Iterator[covey.Client]:
+    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
+    shell.run(f"covey start --data-dir data --init cards --init-groups 2 {listen} --memory 1GiB &")
+    with covey.connect(shell.environment["COVEY_ENDPOINT"], timeout=60) as client:
+        yield client
+
+
+def day(number: float) -> datetime:
+    return START + timedelta(days=number)
+
+
+def row(card: int, time: float, **values: Any) -> dict[str, Any]:
+    return {"card_id": card, "event_time": day(time), **values}
+
+
+def read(client: covey.Client, view: str, card: int, *days: float) -> list[tuple[Any, ...]]:
+    """The amount, the note and the total as of each day."""
+    client.apply(covey.FeatureService(name=view, views=[covey.Selection(view, ["amount", "note", "total"])]))
+    rows = client.features(
+        view, [{"card_id": card, "at": day(each)} for each in days], as_of="at", consistency="linearizable"
+    )
+    return [tuple(each[f"{view}__{name}"] for name in ("amount", "note", "total")) for each in rows]
+
+
+def now() -> str:
+    return datetime.now(timezone.utc).isoformat()
+
+
+def back_up(shell: Shell) -> Any:
+    """Creates a backup. Each second can have only one."""
+    shell.wait_for("covey backup create backups --output json > backup.json && echo done || true", "done")
+    return json.loads((shell.directory / "backup.json").read_text())
+
+
+def is_stored(text: str, directory: Path) -> bool:
+    return any(text.encode() in path.read_bytes() for path in directory.rglob("*") if path.is_file())
+
+
+def test_a_deleted_view_returns_as_of_a_time_without_erased_entities(
+    shell: Shell, client: covey.Client
+) -> None:
+    client.apply(CARD, PAYMENTS)
+    client.push("payments", [row(card, 1, amount=1, note="first") for card in (1, 2)])
+    shell.run("covey backup create backups")
+    client.push("payments", [row(1, 2, amount=10)], partial=True)
+    before = now()
+    client.push("payments", [row(1, 3, amount=100, note="mistake")])
+    client.delete("view", "payments")
+    back_up(shell)
+    shell.run("covey feature erase --entity card_id=2")
+
+    assert "has no view `payments`" in shell.run(
+        "covey restore backups --only view/payments --as copy", code=1
+    )
+    restore = f"covey restore backups --as-of {before} --only view/payments --as copy"
+    assert shell.json(restore)["restored"] == [
+        {"kind": "view", "name": "copy", "count": 2, "erased_entities": 1}
+    ]
+    assert read(client, "copy", 1, 1.5, 4) == [(1, "first", 1), (10, "first", 11)]
+    assert read(client, "copy", 2, 4) == [(None, None, 0)]
+    assert "view `copy` exists" in shell.run(restore, code=1)
+    assert read(client, "copy", 1, 4) == [(10, "first", 11)]
+
+
+def test_corrections_deletions_and_rows_from_before_a_rule_are_kept(
+    shell: Shell, client: covey.Client
+) -> None:
+    view = replace(PAYMENTS, columns=[AMOUNT, NOTE, covey.Column("id", "int64")], event_key=["id"])
+    client.apply(CARD, view)
+    client.push("payments", [row(1, 1, id=1, amount=-1, note=None), row(1, 2, id=2, amount=10, note="b")])
+    client.push("payments", [row(1, 1, id=1, amount=5, note="c", created_time=day(3))])
+    client.push("payments", [row(1, 2, id=2, deleted=True, created_time=day(4))])
+    strict = [
+        covey.Column("amount", "int64", nullable=True, min=0),
+        covey.Column("note", "string"),
+        view.columns[2],
+    ]
+    client.apply(replace(view, columns=strict))
+    shell.run("covey backup create backups && covey restore backups --only view/payments --as copy")
+    expected = [(-1, None, -1), (10, "b", 9), (10, "b", 15), (5, "c", 5)]
+    assert read(client, "copy", 1, 1.5, 2.5, 3.5, 4.5) == expected
+    assert client.plan(replace(view, name="copy", columns=strict)).changes == []
+
+
+def test_a_project_returns_with_its_services_and_models(shell: Shell, client: covey.Client) -> None:
+    client.apply(covey.Project(name="risk"))
+    endpoint = shell.environment["COVEY_ENDPOINT"]
+    with covey.connect(endpoint, project="risk", timeout=60) as risk:
+        risk.apply(
+            CARD, PAYMENTS, covey.FeatureService(name="fraud", views=[covey.Selection("payments", ["total"])])
+        )
+        risk.push("payments", [row(1, 1, amount=21, note="a")])
+        example = pd.DataFrame({"payments__total": [1.0, 2.0]})
+        model = LinearRegression().fit(example, [2, 4])
+        risk.log_model(model, name="double", service="fraud", alias="live", example=example)
+    shell.run("covey deploy scores --model double --alias live --project risk && covey backup create backups")
+    report = shell.json("covey restore backups --only project/risk --as again")
+    assert [each["name"] for each in report["restored"]] == ["payments", "fraud", "double"]
+    assert report["left_out"][0] == "deployments: scores"
+    shell.run("covey deploy scores --model double --alias live --project again")
+    with covey.connect(endpoint, project="again", timeout=60) as again:
+        assert again.predict("scores", {"card_id": 1}, as_of=day(2)).to_pandas().prediction[
+            0
+        ] == pytest.approx(42)
+    assert "project `again` exists" in shell.run(
+        "covey restore backups --only project/risk --as again", code=1
+    )
+
+
+def test_an_incremental_backup_holds_only_the_changes_until_an_erasure(
+    shell: Shell, client: covey.Client
+) -> None:
+    client.apply(CARD, PAYMENTS)
+    generator = random.Random(1)  # noqa: S311 (test data)
+
+    def append(count: int) -> None:
+        cards = generator.choices(range(2, 2_000), k=count)
+        client.push(
+            "payments",
+            [row(card, generator.random(), amount=1, note=generator.randbytes(40).hex()) for card in cards],
+        )
+
+    append(20_000)
+    first = back_up(shell)
+    for amount in (1, 2):
+        append(200)
+        client.push("payments", [row(1, amount, amount=amount, note="kept")])
+        assert back_up(shell)["bytes_added"] < first["bytes"] / 20
+    shell.run(f"covey backup remove backups/{first['backup']} && covey backup verify backups")
+    shell.run("covey restore backups --only view/payments --as copy")
+    assert read(client, "copy", 1, 3) == [(2, "kept", 3)]
+
+    shell.run("covey feature erase --entity card_id=1")
+    name = back_up(shell)["backup"]
+    groups = json.loads((shell.directory / "backups" / name / "backup.json").read_text())["groups"]
+    assert sum("increment" in group for group in groups.values()) == 1
+
+
+def test_reclaim_frees_a_dropped_column_that_no_revision_reads(shell: Shell, client: covey.Client) -> None:
+    client.apply(CARD, PAYMENTS)
+    generator = random.Random(1)  # noqa: S311 (test data)
+    notes = [base64.b64encode(generator.randbytes(1_500)).decode() for _ in range(1_000)]
+    client.push(
+        "payments",
+        [row(number % 50, number / 1_000, amount=1, note=note) for number, note in enumerate(notes)],
+    )
+    samples = [note[:24] for note in notes[::50]]
+    assert any(is_stored(sample, shell.directory / "data") for sample in samples)
+    client.apply(replace(PAYMENTS, columns=[AMOUNT]))
+    assert shell.json("covey status")["dropped_features"] == 1
+    assert shell.json("covey reclaim --keep-dropped")["dropped"] == []
+    assert shell.json("covey reclaim")["dropped"] == [{"view": "payments", "features": ["note"]}]
+    assert not any(is_stored(sample, shell.directory / "data") for sample in samples)
+    status = shell.json("covey status")
+    assert (status["dropped_features"], status["reclaimable_bytes"]) == (0, 0)
+    client.apply(PAYMENTS)
+    assert read(client, "payments", 7, 2) == [(1, None, 20)]
