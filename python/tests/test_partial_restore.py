@@ -109,7 +109,7 @@ def test_corrections_deletions_and_rows_from_before_a_rule_are_kept(
     shell.run("covey backup create backups && covey restore backups --only view/payments --as copy")
     expected = [(-1, None, -1), (10, "b", 9), (10, "b", 15), (5, "c", 5)]
     assert read(client, "copy", 1, 1.5, 2.5, 3.5, 4.5) == expected
-    assert client.plan(replace(view, name="copy", columns=strict)).changes == []
+    assert [each.action for each in client.plan(replace(view, name="copy", columns=strict))] == ["unchanged"]
 
 
 def test_a_project_returns_with_its_services_and_models(shell: Shell, client: covey.Client) -> None:

@@ -198,7 +198,7 @@ impl Sealer {
             }
             is_open = is_included;
             if let Some(rewrite) = rewrites.last_mut().filter(|_| is_included) {
-                rewrite.entries.insert((oldest, is_single && !has_changed));
+                rewrite.entries.insert((oldest, is_single && changed == 0));
                 rewrite.add(rows);
             }
             Ok(ControlFlow::Continue(()))
