@@ -76,7 +76,9 @@ class Benchmark:
 
     def _start(self) -> None:
         self._client = covey.start(self._directory / "node", timeout=600)
-        self._relay = Relay(self._client.endpoint)
+        assert self._client.node  # noqa: S101 (for the type checker)
+        self._endpoint = self._client.node.endpoint
+        self._relay = Relay(self._endpoint)
 
     def close(self) -> None:
         """Stops the node."""
@@ -88,7 +90,7 @@ class Benchmark:
             self._binary,
             *arguments,
             "--output=json",
-            f"--endpoint={endpoint or self._client.endpoint}",
+            f"--endpoint={endpoint or self._endpoint}",
         ]
         output = subprocess.run(command, cwd=self._directory, capture_output=True, check=True).stdout  # noqa: S603
         return json.loads(output) if output else None

@@ -116,7 +116,7 @@ def test_lost_groups_are_recovered_from_their_survivors_while_the_others_continu
         assert "erased only in the other groups" in shell.run("covey feature erase --file erased.csv", code=1)
 
         plan = shell.json("covey recover groups")
-        assert (lost_groups(plan).keys(), ",".join(plan["unreachable_nodes"])) == (stranded, names)
+        assert (set(lost_groups(plan)), ",".join(plan["unreachable_nodes"])) == (stranded, names)
         assert "is unreachable" in shell.run(
             f"covey recover groups --lost-nodes n{min(lost)} --accept-loss", code=1
         )
