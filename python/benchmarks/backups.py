@@ -77,7 +77,7 @@ class Benchmark:
     def _start(self) -> None:
         self._client = covey.start(self._directory / "node", timeout=600)
         assert self._client.node  # noqa: S101 (for the type checker)
-        self._endpoint = self._client.node.endpoint
+        self._endpoint = f"http://{self._client.node.endpoint}"
         self._relay = Relay(self._endpoint)
 
     def close(self) -> None:

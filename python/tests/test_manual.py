@@ -31,7 +31,7 @@ SKIPPED = {
     r"^covey recover groups|--catalog-only": "`test_recovery.py` runs it",
     r"^covey reclaim|^covey restore .* --only ": "`test_partial_restore.py` runs it",
     r"^docker |--image ": "it needs containers: `make containers` and `node/tests/clients`",
-    r"^(for pod|helm|kubectl) ": "it needs Kubernetes: `test_deploy.py` does what can be done without",
+    r"^(for pod|helm|kubectl) ": "it needs Kubernetes: see `make kubernetes-test`",
     r"^(make|pip|export PATH=|covey bench)": "it builds or measures",
     r" \.\.\.|/etc/covey": "it is a part of a command",
     r"^covey (cert|login|auth|token create root)|10\.0\.0\.[12]": "`node/tests/access` runs it",

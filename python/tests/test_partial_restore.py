@@ -112,6 +112,27 @@ def test_corrections_deletions_and_rows_from_before_a_rule_are_kept(
     assert [each.action for each in client.plan(replace(view, name="copy", columns=strict))] == ["unchanged"]
 
 
+def test_rows_from_before_a_dropped_column_a_condition_and_a_lower_tolerance_are_kept(
+    shell: Shell, client: covey.Client
+) -> None:
+    view = replace(
+        PAYMENTS, columns=[AMOUNT, NOTE, covey.Column("old", "int64", nullable=True)], future_tolerance="30d"
+    )
+    client.apply(CARD, view)
+    client.push("payments", [row(1, 1, amount=1, note="a", old=1)])
+    client.push("payments", [row(1, 2, amount=10)], partial=True)
+    client.push("payments", [row(1, 3, old=2)], partial=True)
+    ahead = (datetime.now(timezone.utc) - START).days + 20
+    client.push("payments", [row(1, ahead, amount=100, note="b", old=3)])
+    noted = covey.Aggregate("amount", "sum", "30d", where="note = 'a'", name="noted")
+    final = replace(PAYMENTS, aggregates=[TOTAL, noted], future_tolerance="1h")
+    client.apply(final)
+    shell.run("covey backup create backups")
+    assert shell.json("covey restore backups --only view/payments --as copy")["restored"][0]["count"] == 4
+    assert read(client, "copy", 1, 4, ahead + 1) == [(10, "a", 11), (100, "b", 100)]
+    assert [each.action for each in client.plan(replace(final, name="copy"))] == ["unchanged"]
+
+
 def test_a_project_returns_with_its_services_and_models(shell: Shell, client: covey.Client) -> None:
     client.apply(covey.Project(name="risk"))
     endpoint = shell.environment["COVEY_ENDPOINT"]

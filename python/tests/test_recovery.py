@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from manual import Shell
 from sklearn.linear_model import LinearRegression
+from test_changes import wait_until
 from test_partial_restore import back_up
 
 import covey
@@ -24,7 +25,7 @@ TOTAL = covey.Aggregate("amount", "sum", "30d", name="total")
 
 def options(number: int) -> str:
     listen = f"--api-listen 127.0.0.1:74{number - 1}0 --peer-listen 127.0.0.1:74{number - 1}1"
-    return f"--data-dir n{number} {listen} --memory 1GiB"
+    return f"--data-dir n{number} {listen} --memory 1GiB --allow-source $PWD/files"
 
 
 def start(shell: Shell, numbers: Iterable[int], join: int = 1) -> None:
@@ -165,6 +166,47 @@ def test_groups_without_a_survivor_come_from_a_backup_and_catch_up(shell: Shell)
         assert set(read(client, "newer").values()) == {5}
         assert sorted(model["model"] for model in shell.json("covey model list")) == MODELS
         shell.run("covey verify && covey backup create backups && covey backup verify backups")
+
+
+def test_a_source_pauses_if_a_recovery_undoes_its_change_or_removal(shell: Shell) -> None:
+    names = [f"feed{number}" for number in range(16)]
+    changed, removed = set(names[:8]), set(names[8:])
+
+    def apply(client: covey.Client, name: str, column: str) -> None:
+        address, rename = str(shell.directory / "files"), {column: "amount"}
+        client.apply(covey.Source(name=name, view="feed", address=address, rename=rename, every="1s"))
+
+    def paused() -> dict[str, str]:
+        return {
+            each["source"]: each["trouble"] for each in shell.json("covey source list") if each["trouble"]
+        }
+
+    shell.run("mkdir files")
+    with populate(shell, nodes=2, factor=1) as client:
+        declare(client, "feed", TOTAL)
+        for name in names:
+            apply(client, name, "gross")
+        shell.run("covey backup create backups")
+        for name in changed:
+            apply(client, name, "net")
+        shell.run(" && ".join(f"covey source remove {name}" for name in removed))
+        rows = "".join(f"{card},2026-01-01T00:00:00Z,100,7\n" for card in CARDS)
+        shell.write("day.csv", f"card_id,event_time,gross,net\n{rows}")
+        shell.run("mv day.csv files")
+        wait_until(lambda: set(read(client, "feed").values()) == {7})
+    (kept,) = voters(shell)[0]
+    with use(shell, kept) as client:
+        shell.kill(2 - kept)
+        shell.run(f"covey recover groups --lost-nodes n{3 - kept} --accept-loss --from-backup backups")
+        returned = {each["source"] for each in shell.json("covey source list")} & removed
+        reverted = {name for name in changed if "gross" in client.get("source", name)["rename"]}
+        assert returned
+        assert reverted
+        wait_until(lambda: paused().keys() == returned | reverted)
+        assert all(("remove it again" in text) == (name in removed) for name, text in paused().items())
+        for name in reverted:
+            apply(client, name, "net")
+        wait_until(lambda: paused().keys() == returned and set(read(client, "feed").values()) == {7})
 
 
 def test_a_restore_goes_straight_onto_several_nodes(shell: Shell) -> None:

@@ -311,6 +311,12 @@ async fn wait_settled(client: &Client, node: &str, wait: TimeSpan) -> Result<(),
     wait_for(&format!("waiting for node {node}"), wait.duration(), async || {
         let current = status(client).await?;
         let ready = find(&current, node)?;
+        if !ready.reachable && ready.state() == v1::NodeState::Removed {
+            return Err(CliError::rejected(
+                format!("node `{node}` was removed"),
+                "see `covey node list`",
+            ));
+        }
         Ok(match (ready.reachable, current.groups_moving) {
             (true, 0) => PollOutcome::Reached(()),
             (true, _) => move_progress(&current),

@@ -14,6 +14,7 @@ mod session;
 mod share;
 mod status;
 mod topic;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,6 +46,9 @@ enum IngestError {
     /// An error in the source.
     #[error(transparent)]
     External(#[from] FileReadError),
+    /// A recovery has undone a change of the source.
+    #[error(transparent)]
+    Undone(FileReadError),
     /// An error in the cluster.
     #[error("{}", chain(.0))]
     Cluster(Failure),
@@ -81,7 +85,8 @@ pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result
         files::check_table_support("mode")?;
     }
     owner::check_change(context, caller, &source).await?;
-    propose(context, caller, SourceCommand::Put(Box::new(source))).await
+    propose(context, caller, SourceCommand::Put(Box::new(source.clone()))).await?;
+    witness::declare(context, caller, source).await
 }
 
 /// Rejects file options that an older node would not know, or that do not apply to the source or to their column.
@@ -120,6 +125,9 @@ fn check_stream(source: &Source, members: &[Arc<InstalledView>]) -> Result<(), F
 
 /// Removes a source. Its rows and dead letters are retained.
 pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+    if let Some(stored) = find(context, caller, &name).await? {
+        witness::remove(context, caller, stored.source).await?;
+    }
     propose(context, caller, SourceCommand::Remove(name)).await
 }
 
@@ -147,12 +155,14 @@ pub(crate) async fn decode_messages(
         .map(|batch| for_view((source, view), batch))
         .map_err(|error| match error {
             IngestError::Cluster(failure) => failure,
-            IngestError::External(error) => Failure::Rejected(Rejection::WrongState {
-                kind: "source".to_owned(),
-                name: source.name.clone(),
-                state: "unable to decode messages".to_owned(),
-                hint: error.to_string(),
-            }),
+            IngestError::External(error) | IngestError::Undone(error) => {
+                Failure::Rejected(Rejection::WrongState {
+                    kind: "source".to_owned(),
+                    name: source.name.clone(),
+                    state: "unable to decode messages".to_owned(),
+                    hint: error.to_string(),
+                })
+            }
         })
 }
 

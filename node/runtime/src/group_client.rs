@@ -165,7 +165,8 @@ impl GroupClient {
         request: &'a mut Request,
     ) -> BoxFuture<'a, Result<AppliedCommand, Failure>> {
         Box::pin(async move {
-            if let Some(name) = homes::created_object(&request.command) {
+            if let Some(name) = homes::created_object(&request.command).filter(|_| group != GroupId::CONTROL)
+            {
                 self.check_creation(caller, (group, name), &request.command)
                     .boxed()
                     .await?;

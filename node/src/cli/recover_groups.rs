@@ -208,6 +208,9 @@ fn advise(plan: &v1::RecoveryPlan, choices: &[Choice]) {
         "nothing has changed. Each group above loses the writes that were acknowledged after its time and are not in its source: \
          rows of its views, and the models, training sets, jobs and logs that it stores. The other groups lose nothing",
     );
+    print_notice(
+        "sources that were declared since then may be lost, and those that were changed or removed may pause: check them afterwards",
+    );
     if choices.iter().any(|(lost, _)| lost.group == 0) {
         print_notice("g0 holds the definitions and access rules: check your last changes to them afterwards");
     }

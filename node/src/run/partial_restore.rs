@@ -20,10 +20,15 @@ use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
 use covey_state::suppression::ListFile;
 use covey_state::{GroupId, Key, ViewId};
 use covey_storage::GroupState;
+use tokio::signal::unix::{SignalKind, signal};
 
 use self::target::Target;
 use super::scratch::{Scratch, erase_listed, scan_kind, unapplied};
 use super::{Erasures, RegionCheck, recover_groups, restore_suppression};
+
+/// Suppression entries are hashed with their project's name.
+const NOT_SUPPRESSED: &str = "the new project does not inherit the original's suppression entries: \
+    before you declare a source or push old rows, erase those entities in it too";
 
 /// A part of a backup, by its stored name.
 pub(crate) enum Object {
@@ -87,6 +92,11 @@ pub(crate) async fn restore(
     if selection.erasures.follows_newer_backups {
         report.notices = restore_suppression::add_newer_backup(point, &mut list);
     }
+    if matches!(selection.object, Object::Project(_))
+        && !(list.entries.is_empty() && applied.entries.is_empty())
+    {
+        report.notices.push(NOT_SUPPRESSED.to_owned());
+    }
     let project = match &selection.object {
         Object::View(name) => project_of(name),
         Object::Project(name) => name,
@@ -97,6 +107,7 @@ pub(crate) async fn restore(
         list: unapplied(list, &applied),
         catalog,
     };
+    let mut terminate = signal(SignalKind::terminate())?;
     let mut target = Target::open((cluster, client), selection.regions).await?;
     let work = async {
         match &selection.object {
@@ -115,6 +126,7 @@ pub(crate) async fn restore(
     let result = tokio::select! {
         result = work => result,
         _ = tokio::signal::ctrl_c() => Err(anyhow!("the restore was interrupted")),
+        _ = terminate.recv() => Err(anyhow!("the restore was terminated")),
     };
     if result.is_err() {
         target.undo().await;
@@ -234,7 +246,7 @@ impl Origin<'_> {
                 ));
             }
             definition.stream = self.local(&definition.stream);
-            target.create_view(&definition, view.kept_since).await?;
+            target.create_view(&definition, view).await?;
             groups.extend(self.catalog.slots.groups(view.span));
             definitions.push(definition);
         }

@@ -20,13 +20,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use super::session::IngestSession;
 use super::share::{Share, lane_count};
 use super::topic::TopicMemory;
-use super::{IngestError, READER, files, root_cause, topic};
+use super::{IngestError, READER, files, root_cause, topic, witness};
 
 /// How often a node checks which sources to read, and the retry delay after a transient cluster error.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest and the shortest poll of a topic, whose polls follow each other without a pause.
 const TOPIC_POLL_MAX: Duration = Duration::from_secs(10);
 const TOPIC_POLL_MIN: Duration = Duration::from_millis(100);
+/// How soon a source resumes after the change that a recovery has undone is repeated.
+const UNDONE_POLL_MAX: Duration = Duration::from_secs(10);
 
 /// What a reader reads. It is restarted when this changes.
 #[derive(Clone, PartialEq, Eq)]
@@ -159,6 +161,7 @@ async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>
                 let retry = Instant::now() + POLL_INTERVAL;
                 match &trouble {
                     IngestError::Cluster(failure) if is_short_lived(failure) => retry,
+                    IngestError::Undone(_) => started + period.min(UNDONE_POLL_MAX),
                     IngestError::Cluster(_) | IngestError::External(_) => retry.max(started + period),
                 }
             }
@@ -185,7 +188,7 @@ async fn read_new(
     state: &mut ReaderState,
     until: Instant,
 ) -> Result<(), IngestError> {
-    match check(session).inspect_err(|_| state.topic.stop_writers())? {
+    match check(session).await.inspect_err(|_| state.topic.stop_writers())? {
         Address::Directory(directory) => files::read(session, directory, &mut state.files).await,
         Address::Topic(name) => topic::read(session, &name, &mut state.topic, until).await,
         Address::Http(url) => Err(super::not_readable(&url).into()),
@@ -193,9 +196,10 @@ async fn read_new(
 }
 
 /// Checks that the source can still be read, and returns its address.
-fn check(session: &IngestSession) -> Result<Address, IngestError> {
+async fn check(session: &IngestSession) -> Result<Address, IngestError> {
     let source = &session.record.source;
     session.check_owner()?;
+    witness::check(&session.context, &session.record).await?;
     let address = super::check(&session.context, source)?;
     super::check_rename(source, &session.view)?;
     super::check_stream(source, &session.members)?;

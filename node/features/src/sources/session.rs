@@ -97,6 +97,18 @@ impl IngestSession {
             schema: view,
             members,
         } = schema::destination(context, &caller, &record.source.view).await?;
+        // A group under repair may lack the schema, and would reject valid input.
+        let repairs = catalog.cluster.iter().flat_map(|it| it.recoveries.repairs.keys());
+        let groups: Vec<_> = [&view]
+            .into_iter()
+            .chain(&members)
+            .flat_map(|it| catalog.slots.groups(it.span))
+            .collect();
+        if let Some(group) = repairs.copied().find(|it| groups.contains(it)) {
+            return Err(Failure::unavailable(format!(
+                "group {group}, which is being recovered"
+            )));
+        }
         Ok(Self {
             view,
             members,
@@ -138,11 +150,17 @@ impl IngestSession {
             })
         };
         catalog.version() == self.version
-            && catalog.cluster.as_ref().map_or(0, Cluster::history) == self.cluster
+            && self.is_same_history()
             && match self.is_stream() {
                 true => self.members.iter().all(is_same) && self.check_members().is_ok(),
                 false => is_same(&self.view),
             }
+    }
+
+    /// Whether no group has been recovered since the poll began.
+    pub(super) fn is_same_history(&self) -> bool {
+        let catalog = self.context.control.current();
+        catalog.cluster.as_ref().map_or(0, Cluster::history) == self.cluster
     }
 
     /// Fails if the owner has lost access. That is a conflict, because the input is not at fault and must be read again.

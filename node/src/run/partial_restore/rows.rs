@@ -75,6 +75,16 @@ pub(super) async fn copy(
     Ok(pusher.pushed)
 }
 
+/// A temporary column that stands for the dropped columns of a view, because a partial row may have written no others.
+pub(super) fn placeholder(view: &InstalledView) -> Option<v1::Column> {
+    view.storage.as_ref().map(|_| v1::Column {
+        name: format!("dropped_before_restore_{}", view.changed_at.micros()),
+        data_type: v1::DataType::Bool.into(),
+        nullable: true,
+        ..v1::Column::default()
+    })
+}
+
 /// The positions of the stored columns that a row writes; `None` for all.
 type Written = Option<Vec<usize>>;
 
@@ -266,7 +276,7 @@ impl Pusher<'_> {
 
     async fn flush(&mut self) -> anyhow::Result<()> {
         self.size = (0, 0);
-        for (written, table) in std::mem::take(&mut self.pending) {
+        for (written, mut table) in std::mem::take(&mut self.pending) {
             let mut names: Vec<String> = self.view.join_keys.iter().map(|key| key.name.clone()).collect();
             names.extend(["event_time", "created_time"].map(str::to_owned));
             names.extend((!self.view.definition.event_key.is_empty()).then(|| "deleted".to_owned()));
@@ -276,6 +286,10 @@ impl Pusher<'_> {
                 .columns()
                 .filter(|(it, _)| positions.as_ref().is_none_or(|all| all.contains(it)));
             names.extend(columns.map(|(_, column)| column.name.clone()));
+            if let Some(placeholder) = placeholder(self.view).filter(|_| positions.is_some()) {
+                names.push(placeholder.name);
+                table.push(vec![Value::Null; table[0].len()]);
+            }
             let request = v1::PushRequest {
                 view: self.name.to_owned(),
                 rows: Some(TableRows::new("rows", names, table)?.into_wire()),

@@ -5,15 +5,17 @@ use covey_cli_core::output::warn;
 use covey_client::Client;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
-use covey_state::Timestamp;
+use covey_state::catalog::InstalledView;
 use covey_state::namespace::DEFAULT_NAMESPACE;
-use covey_state::window::SECOND;
+use covey_state::window::{DAY, SECOND};
 use tonic::{Code, Status};
 
 use crate::run::RegionCheck;
 
 /// The description of a view or project until it is complete.
 const INCOMPLETE: &str = "Incomplete restore. Delete it unless `covey restore` is still running.";
+/// The longest future tolerance that a view can have.
+const FUTURE_TOLERANCE_MAX: i64 = 36_500 * DAY;
 
 /// An object that the restore has created, by its local name.
 #[derive(Debug)]
@@ -136,12 +138,12 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Creates a view that accepts every row that was once stored, also under earlier rules. It reports incomplete history before
-    /// `kept_since`.
+    /// Creates a view that accepts every row that was once stored, also under earlier rules. It reports incomplete history where
+    /// the `original` does.
     pub(super) async fn create_view(
         &mut self,
         view: &v1::FeatureView,
-        kept_since: Option<Timestamp>,
+        original: &InstalledView,
     ) -> anyhow::Result<()> {
         let name = &view.name;
         let mut existing = self.catalog.views.iter().filter_map(|it| it.definition.as_ref());
@@ -152,15 +154,19 @@ impl<'a> Target<'a> {
         let mut lenient = v1::FeatureView {
             description: INCOMPLETE.to_owned(),
             retention_micros: 0,
+            future_tolerance_micros: FUTURE_TOLERANCE_MAX,
             indexes: Vec::new(),
             stream: String::new(),
             ..view.clone()
         };
+        // A partial row may be older than a condition, and lack the columns that it needs.
+        lenient.aggregates.retain(|it| it.condition.is_empty());
         for column in &mut lenient.columns {
             (column.nullable, column.rules) = (!view.event_key.contains(&column.name), Vec::new());
         }
+        lenient.columns.extend(super::rows::placeholder(original));
         // A view remembers the start of an earlier retention.
-        let short = kept_since.map(|since| v1::FeatureView {
+        let short = original.kept_since.map(|since| v1::FeatureView {
             aggregates: Vec::new(),
             ttl_micros: SECOND,
             retention_micros: (covey_cli_core::clock::now().micros() - since.micros()).max(SECOND),

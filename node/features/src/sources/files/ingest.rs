@@ -222,7 +222,10 @@ impl<'a> FileMarks<'a> {
             }
             Ok(Outcome::Skipped(reason)) => IssueReason::Skipped(reason),
             Err(IngestError::Cluster(failure))
-                if failure.is_transient() || is_conflict(&failure) || is_over_quota(&failure) =>
+                if failure.is_transient()
+                    || is_conflict(&failure)
+                    || is_over_quota(&failure)
+                    || !self.session.is_same_history() =>
             {
                 return Err(failure);
             }

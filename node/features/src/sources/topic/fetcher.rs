@@ -421,7 +421,7 @@ impl From<FileReadError> for Stop {
 impl From<IngestError> for Stop {
     fn from(error: IngestError) -> Self {
         match error {
-            IngestError::External(error) => error.into(),
+            IngestError::External(error) | IngestError::Undone(error) => error.into(),
             cluster @ IngestError::Cluster(_) => {
                 FileReadError::new(cluster.to_string(), "reading resumes automatically").into()
             }
