@@ -257,6 +257,7 @@ impl Transport {
             rounds: Arc::clone(&self.rounds),
             config: Arc::clone(&self.config),
             metrics: self.metrics.clone(),
+            fence: Arc::clone(&self.fence),
         };
         tokio::spawn(task.run());
         Ok(outbox)

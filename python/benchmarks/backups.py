@@ -122,7 +122,7 @@ class Benchmark:
 
         Returns the share of the stored bytes that were rewritten.
         """
-        before = {path: path.stat().st_size for path in (self._directory / "node").rglob("state/*.sst")}
+        before = {path: path.stat().st_size for path in (self._directory / "node").glob("state/**/*.sst")}
         for _ in range(FLUSHES):
             self.append(count // FLUSHES, range(day, day + 1))
             self.close()

@@ -144,7 +144,7 @@ def test_an_https_endpoint_needs_a_trusted_certificate(shell: Shell) -> None:
     start(shell, 0, "--init cards")
     back_up(shell)
     assert shell.json(f"covey backup verify {LOCATION} {KEY}")["intact"]
-    assert LOCATION in shell.run(f"env -u SSL_CERT_FILE covey backup list {LOCATION}", code=1)
+    assert "SSL_CERT_FILE" in shell.run(f"env -u SSL_CERT_FILE covey backup list {LOCATION}", code=1)
 
 
 @pytest.mark.usefixtures("node")

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_proto::metadata::FENCED;
 use covey_proto::peer::v1::envelope::Body;
 use covey_proto::peer::v1::{Echo, Envelope, Frame};
 use tokio::sync::{mpsc, oneshot};
@@ -16,6 +17,7 @@ use super::lane::Lane;
 use super::outbox::{Call, CallError, Inbox, OutboundMessage};
 use crate::backoff::Backoff;
 use crate::config::HostConfig;
+use crate::fence::Fence;
 use crate::identity::Peer;
 use crate::metrics::HostMetrics;
 use crate::round_scheduler::RoundScheduler;
@@ -32,6 +34,7 @@ pub(super) struct LinkTask {
     pub(super) rounds: Arc<RoundScheduler>,
     pub(super) config: Arc<HostConfig>,
     pub(super) metrics: HostMetrics,
+    pub(super) fence: Arc<Fence>,
 }
 
 /// An open stream.
@@ -102,7 +105,12 @@ impl LinkTask {
                 "no connection to {} within {:?}",
                 self.peer, self.config.connect_timeout
             )),
-            Ok(Err(status)) => Err(format!("{} rejected the stream: {}", self.peer, status.message())),
+            Ok(Err(status)) => {
+                if status.metadata().contains_key(FENCED) {
+                    self.fence.revoke();
+                }
+                Err(format!("{} rejected the stream: {}", self.peer, status.message()))
+            }
             Ok(Ok(response)) => {
                 self.metrics
                     .connections

@@ -53,9 +53,15 @@ impl Membership {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut was_skewed, mut round) = (false, 0);
+        let mut leased_until = None;
         loop {
             ticks.tick().await;
             let polled_at = Instant::now();
+            // After a pause, a connection may fail once although its peer is reachable. That poll must not renew the lease.
+            if leased_until.is_some_and(|until| until <= polled_at + POLL_INTERVAL) {
+                self.poll_clocks(usize::MAX, 0).await;
+            }
+            leased_until = Some(polled_at + WRITE_LEASE);
             if !self.context.disks.is_any_full() {
                 self.poll_clocks(PEERS_PER_ROUND, round).await;
             }

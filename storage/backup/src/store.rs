@@ -55,7 +55,7 @@ impl Store {
             Self::Disk => BackupError::file(path, error),
             Self::Bucket(..) => BackupError::rejected(
                 format!("`{}`: {}", path.display(), chain(error)),
-                "check the URL, AWS_ENDPOINT_URL, AWS_REGION and the credentials in the environment",
+                "check the URL, AWS_ENDPOINT_URL, AWS_REGION and the credentials in the environment; a private CA needs SSL_CERT_FILE",
             ),
         }
     }
