@@ -80,6 +80,10 @@ class Benchmark:
         self._endpoint = f"http://{self._client.node.endpoint}"
         self._relay = Relay(self._endpoint)
 
+    def _restart(self) -> None:
+        self.close()
+        self._start()
+
     def close(self) -> None:
         """Stops the node."""
         self._client.close()
@@ -122,11 +126,11 @@ class Benchmark:
 
         Returns the share of the stored bytes that were rewritten.
         """
+        self._restart()
         before = {path: path.stat().st_size for path in (self._directory / "node").glob("state/**/*.sst")}
         for _ in range(FLUSHES):
             self.append(count // FLUSHES, range(day, day + 1))
-            self.close()
-            self._start()
+            self._restart()
         time.sleep(COMPACTION_SECONDS)
         return sum(size for path, size in before.items() if not path.exists()) / sum(before.values())
 
