@@ -129,7 +129,8 @@ def test_rows_from_before_a_dropped_column_a_condition_and_a_lower_tolerance_are
     client.apply(final)
     shell.run("covey backup create backups")
     assert shell.json("covey restore backups --only view/payments --as copy")["restored"][0]["count"] == 4
-    assert read(client, "copy", 1, 4, ahead + 1) == [(10, "a", 11), (100, "b", 100)]
+    # A window that ends beyond the future tolerance is null.
+    assert read(client, "copy", 1, 4, ahead + 1) == [(10, "a", 11), (100, "b", None)]
     assert [each.action for each in client.plan(replace(final, name="copy"))] == ["unchanged"]
 
 
