@@ -121,6 +121,9 @@ def test_rows_from_before_a_dropped_column_a_condition_and_a_lower_tolerance_are
     client.apply(CARD, view)
     client.push("payments", [row(1, 1, amount=1, note="a", old=1)])
     client.push("payments", [row(1, 2, amount=10)], partial=True)
+    client.push("payments", [row(2, 1, amount=1, note="complete", old=1)])
+    client.push("payments", [row(2, 1, note="tied")], partial=True)
+    client.push("payments", [row(2, 1, amount=2)], partial=True)
     client.push("payments", [row(1, 3, old=2)], partial=True)
     ahead = (datetime.now(timezone.utc) - START).days + 20
     client.push("payments", [row(1, ahead, amount=100, note="b", old=3)])
@@ -128,7 +131,8 @@ def test_rows_from_before_a_dropped_column_a_condition_and_a_lower_tolerance_are
     final = replace(PAYMENTS, aggregates=[TOTAL, noted], future_tolerance="1h")
     client.apply(final)
     shell.run("covey backup create backups")
-    assert shell.json("covey restore backups --only view/payments --as copy")["restored"][0]["count"] == 4
+    assert shell.json("covey restore backups --only view/payments --as copy")["restored"][0]["count"] == 7
+    assert read(client, "copy", 2, 4) == [(2, "tied", 3)]
     # A window that ends beyond the future tolerance is null.
     assert read(client, "copy", 1, 4, ahead + 1) == [(10, "a", 11), (100, "b", None)]
     assert [each.action for each in client.plan(replace(final, name="copy"))] == ["unchanged"]

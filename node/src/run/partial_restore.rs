@@ -4,6 +4,7 @@
 //!
 //! Invariants: no existing object changes; erased entities do not return; after an error, what was created is deleted.
 
+mod interrupt;
 mod models;
 mod rows;
 mod target;
@@ -20,8 +21,8 @@ use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
 use covey_state::suppression::ListFile;
 use covey_state::{GroupId, Key, ViewId};
 use covey_storage::GroupState;
-use tokio::signal::unix::{SignalKind, signal};
 
+use self::interrupt::Interrupt;
 use self::target::Target;
 use super::scratch::{Scratch, erase_listed, scan_kind, unapplied};
 use super::{Erasures, RegionCheck, recover_groups, restore_suppression};
@@ -82,6 +83,7 @@ pub(crate) async fn restore(
     mut selection: Selection,
 ) -> anyhow::Result<Report> {
     super::restore::check_version(point)?;
+    let interrupt = Interrupt::listen()?;
     let (mut report, (catalog, applied)) = (Report::default(), Scratch::new()?.catalog(point)?);
     let mut list = std::mem::take(&mut selection.erasures.list);
     list.merge(
@@ -107,27 +109,21 @@ pub(crate) async fn restore(
         list: unapplied(list, &applied),
         catalog,
     };
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut target = Target::open((cluster, client), selection.regions).await?;
-    let work = async {
-        match &selection.object {
-            Object::View(name) => {
-                origin
-                    .restore_view(&mut target, (name, &selection.new_name), &mut report)
-                    .await
-            }
-            Object::Project(name) => {
-                origin
-                    .restore_project(&mut target, (name, &selection.new_name), &mut report)
-                    .await
-            }
+    let mut target = Target::open((cluster, client), selection.regions, &interrupt).await?;
+    let new_name = &selection.new_name;
+    let result = match &selection.object {
+        Object::View(name) => {
+            origin
+                .restore_view(&mut target, (name, new_name), &mut report)
+                .await
+        }
+        Object::Project(name) => {
+            origin
+                .restore_project(&mut target, (name, new_name), &mut report)
+                .await
         }
     };
-    let result = tokio::select! {
-        result = work => result,
-        _ = tokio::signal::ctrl_c() => Err(anyhow!("the restore was interrupted")),
-        _ = terminate.recv() => Err(anyhow!("the restore was terminated")),
-    };
+    let result = result.and_then(|()| interrupt.check());
     if result.is_err() {
         target.undo().await;
     }
@@ -258,13 +254,9 @@ impl Origin<'_> {
                 .into_iter()
                 .for_each(|(id, count)| *erased.entry(id).or_default() += count);
             for (view, name) in views {
-                let copied = rows::copy(
-                    target.client,
-                    &state.read(),
-                    (view, name),
-                    self.point.complete_until(),
-                )
-                .await;
+                let (stored, at) = (state.read(), self.point.complete_until());
+                let copy = rows::copy(target.client, &stored, (view, name), at);
+                let copied = target.interrupt.cancels(copy).await;
                 *rows.entry(view.id).or_default() +=
                     copied.with_context(|| format!("copying the rows of view `{name}`"))?;
             }

@@ -87,7 +87,7 @@ pub(super) async fn check(context: &Context, record: &SourceRecord) -> Result<()
         ),
         false => FileReadError::new(
             format!("it has other settings than those applied at {at}, after a recovery"),
-            "apply it again; input that it read with other settings since the recovered group's time would be stored twice",
+            "apply it again, or remove it first if its view or address has changed; input that it read with other settings since the recovered group's time would be stored twice",
         ),
     }))
 }

@@ -53,6 +53,7 @@ pub(super) async fn copy(
         target.created.push(Created::Model(name.clone()));
         let mut numbers = BTreeMap::new();
         for (_, record) in versions.iter().filter(|(key, _)| key.name() == Some(&model.name)) {
+            target.interrupt.check()?;
             let version = ModelVersion::try_from(record.clone())?;
             let old = version.number;
             match copy_version(origin, target, (&name, version)).await? {

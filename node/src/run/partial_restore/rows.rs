@@ -38,6 +38,7 @@ pub(super) async fn copy(
         view,
         name,
         pending: BTreeMap::new(),
+        round: 0,
         size: (0, 0),
         last: None,
         pushed: 0,
@@ -93,8 +94,10 @@ struct Pusher<'a> {
     client: &'a Client,
     view: &'a InstalledView,
     name: &'a str,
-    /// The table of each kind of row.
-    pending: BTreeMap<Written, Vec<Vec<Value>>>,
+    /// The table of each round and kind of row. A row follows one with equal times and another kind in the next round.
+    pending: BTreeMap<(usize, Written), Vec<Vec<Value>>>,
+    /// The round of the last row.
+    round: usize,
     /// Their rows and bytes.
     size: (usize, usize),
     /// The times and the kind of the last row.
@@ -111,6 +114,7 @@ impl Pusher<'_> {
         latest: &Row,
         oldest: Timestamp,
     ) -> anyhow::Result<()> {
+        (self.last, self.round) = (None, 0);
         let mut rows = Vec::new();
         let newest = RowVersion::newest_at(Timestamp::MAX);
         history::rows(group, (entity, self.view.id), newest, Columns::All, &mut |row| {
@@ -161,6 +165,7 @@ impl Pusher<'_> {
         event: &Event,
         oldest: Timestamp,
     ) -> anyhow::Result<()> {
+        (self.last, self.round) = (None, 0);
         let (id, versions, mut was_deleted) = (self.view.id, event.versions(), false);
         if !event.is_retained(oldest) {
             return Ok(());
@@ -251,9 +256,13 @@ impl Pusher<'_> {
         let last = self
             .last
             .replace((row.event_time, row.created_time, written.clone()));
-        let is_tied =
-            last.is_some_and(|it| (it.0, it.1) == (row.event_time, row.created_time) && it.2 != written);
-        if is_tied || self.size.0 >= PUSH_ROWS || self.size.1 >= PUSH_BYTES {
+        match last.filter(|it| (it.0, it.1) == (row.event_time, row.created_time)) {
+            Some((.., kind)) => self.round += usize::from(kind != written),
+            // The versions of an event keep their order also if their times differ.
+            None if !self.view.definition.event_key.is_empty() => {}
+            None => self.round = 0,
+        }
+        if self.size.0 >= PUSH_ROWS || self.size.1 >= PUSH_BYTES {
             self.flush().await?;
         }
         let mut values: Vec<Value> = entity.0.iter().map(Value::from).collect();
@@ -264,7 +273,7 @@ impl Pusher<'_> {
         );
         let table = self
             .pending
-            .entry(written)
+            .entry((self.round, written))
             .or_insert_with(|| vec![Vec::new(); values.len()]);
         table
             .iter_mut()
@@ -275,8 +284,8 @@ impl Pusher<'_> {
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {
-        self.size = (0, 0);
-        for (written, mut table) in std::mem::take(&mut self.pending) {
+        (self.size, self.round) = ((0, 0), 0);
+        for ((_, written), mut table) in std::mem::take(&mut self.pending) {
             let mut names: Vec<String> = self.view.join_keys.iter().map(|key| key.name.clone()).collect();
             names.extend(["event_time", "created_time"].map(str::to_owned));
             names.extend((!self.view.definition.event_key.is_empty()).then(|| "deleted".to_owned()));

@@ -10,6 +10,7 @@ use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::window::{DAY, SECOND};
 use tonic::{Code, Status};
 
+use super::interrupt::Interrupt;
 use crate::run::RegionCheck;
 
 /// The description of a view or project until it is complete.
@@ -32,6 +33,7 @@ pub(super) struct Target<'a> {
     /// Covers all projects.
     cluster: &'a Client,
     pub(super) client: &'a Client,
+    pub(super) interrupt: &'a Interrupt,
     regions: RegionCheck,
     namespaces: Vec<v1::Namespace>,
     /// The project's definitions.
@@ -43,6 +45,7 @@ impl<'a> Target<'a> {
     pub(super) async fn open(
         (cluster, client): (&'a Client, &'a Client),
         regions: RegionCheck,
+        interrupt: &'a Interrupt,
     ) -> anyhow::Result<Self> {
         let listed = cluster
             .cluster()
@@ -51,6 +54,7 @@ impl<'a> Target<'a> {
         Ok(Self {
             cluster,
             client,
+            interrupt,
             regions,
             namespaces: listed.into_inner().namespaces,
             catalog: v1::Catalog::default(),
@@ -183,6 +187,7 @@ impl<'a> Target<'a> {
     }
 
     pub(super) async fn finish_view(&self, view: v1::FeatureView) -> anyhow::Result<()> {
+        self.interrupt.check()?;
         let what = format!("declaring view `{}`", view.name);
         self.apply(v1::ApplyCatalogRequest {
             views: vec![view],
