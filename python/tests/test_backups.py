@@ -92,7 +92,7 @@ def test_restore_from_encrypted_incremental_backups(shell: Shell) -> None:
     assert object_keys(shell) == ["backups/cards/files-of-bob/ab/notes.txt"]
 
 
-def test_an_interrupted_backup_is_unlisted_and_blocks_removal(shell: Shell) -> None:
+def test_an_interrupted_backup_is_unlisted_and_does_not_block_removal(shell: Shell) -> None:
     shell.run("covey init --data-dir n0 --name cards --groups 4 --replication-factor 1")
     start(shell, 0, "")
     assert "s3://none" in shell.run("covey backup create s3://none/cards", code=1)
@@ -105,9 +105,5 @@ def test_an_interrupted_backup_is_unlisted_and_blocks_removal(shell: Shell) -> N
     shell.run("! covey backup create s3://lake --timeout 2s")
     assert list_backups(shell, "s3://lake") == [complete]
     assert shell.json("covey backup verify s3://lake")["backup"] == complete
-    assert "was not completed" in shell.run(f"covey backup remove s3://lake/{complete}", code=1)
-
-    (unfinished,) = (key for key in object_keys(shell) if ".unfinished/" in key)
-    lake(shell, f"corrupt delete {unfinished}")
     shell.run(f"covey backup remove s3://lake/{complete}")
     assert object_keys(shell) == []

@@ -212,6 +212,10 @@ pub(crate) fn remove_all(store: &Store, root: &Path, names: &BTreeSet<&str>) -> 
             removed.freed += bytes;
         }
     }
+    // No blob is left that a backup could reuse.
+    if needed.is_empty() && removed.deferred_by.is_none() && crate::reuse::is_corruption_noted(store, root)? {
+        crate::reuse::clear_corruption_note(store, root)?;
+    }
     Ok(removed)
 }
 
