@@ -12,6 +12,7 @@ IDS = {
     "AuditRecord.seal_sha256",
     # Positions in a Raft log.
     "LogPosition.index",
+    "LogPosition.cluster",
     "Snapshot.indexes",
     "ReplayDeadLettersReply.next_page_token",
     "DiscardDeadLettersReply.next_page_token",
@@ -55,6 +56,8 @@ SIZES = {
     "Cost.stored_bytes",
     "Spent.moved_bytes",
     "Node.disk_free_bytes",
+    "Node.reclaimable_bytes",
+    "Freed.bytes",
     "NodeActivity.memory_bytes",
     "Replica.bytes",
     "Placement.bytes",
