@@ -2,7 +2,7 @@
 //!
 //! 1. If the control group is lost, it restarts from its best replica.
 //! 2. One entry removes and fences the lost nodes, and begins a new history.
-//! 3. Each lost data group restarts from its best replica, or from a state that the client [loads](load).
+//! 3. Each lost data group restarts from its best replica, or from a state that the client loads.
 //! 4. The control group's leader repairs those groups in the background.
 //!
 //! Invariants: every node is either declared lost or responds; each step may be repeated.
