@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import random
+import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
@@ -136,6 +137,22 @@ def test_rows_from_before_a_dropped_column_a_condition_and_a_lower_tolerance_are
     # A window that ends beyond the future tolerance is null.
     assert read(client, "copy", 1, 4, ahead + 1) == [(10, "a", 11), (100, "b", None)]
     assert [each.action for each in client.plan(replace(final, name="copy"))] == ["unchanged"]
+
+
+def test_a_restore_that_is_terminated_as_its_view_appears_leaves_nothing(
+    shell: Shell, client: covey.Client
+) -> None:
+    client.apply(CARD, PAYMENTS)
+    client.push("payments", [row(card, 1, amount=1, note="a") for card in range(30_000)])
+    shell.run("covey backup create backups")
+    copy = replace(PAYMENTS, name="copy")
+    command = ["bash", "-c", "exec covey restore backups --only view/payments --as copy"]
+    with subprocess.Popen(command, cwd=shell.directory, env=shell.environment) as restore:
+        while client.plan(copy)[0].action == "create":
+            assert restore.poll() is None
+        restore.terminate()
+    assert restore.returncode == 1
+    assert client.plan(copy)[0].action == "create"
 
 
 def test_a_project_returns_with_its_services_and_models(shell: Shell, client: covey.Client) -> None:
