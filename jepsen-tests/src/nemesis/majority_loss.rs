@@ -1,4 +1,4 @@
-//! Takes two voters of a group away for good, recovers the lost groups, and lets those nodes return.
+//! Permanently removes two voters of a group, recovers the lost groups, and lets those nodes return.
 //!
 //! The other groups must stay available and lose nothing, a lost group may lose only what the dry run announced, and the returned
 //! nodes must acknowledge no write. No other fault is active, so any deviation fails the run.

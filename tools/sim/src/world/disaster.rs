@@ -1,4 +1,4 @@
-//! The last phase of a run: a group's majority is lost for good, the lost groups are recovered, and the lost nodes return.
+//! The last phase of a run: a group's majority is permanently lost, the lost groups are recovered, and the lost nodes return.
 //!
 //! The Raft checkers assume that nothing committed is lost, so this phase checks the acknowledged writes instead.
 
@@ -37,7 +37,7 @@ impl Simulation {
         let mut writers = Writers::new(self.schedule.seed, self.control.clone(), self.groups.keys());
         let lost = self.choose_majority();
         self.trace
-            .line(format_args!("disaster: {lost:?} are lost for good"));
+            .line(format_args!("disaster: {lost:?} are permanently lost"));
         self.write_for(PHASE_MS / 3, &mut writers)?;
         let others = self.schedule.ids().filter(|node| !lost.contains(node));
         let links = others.flat_map(|one| lost.iter().flat_map(move |other| [(one, *other), (*other, one)]));
