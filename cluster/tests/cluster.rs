@@ -6,6 +6,7 @@ mod churn;
 mod distance;
 mod elections;
 mod faults;
+mod fencing;
 mod harness;
 mod heartbeat;
 mod kills;
