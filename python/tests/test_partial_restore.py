@@ -180,6 +180,40 @@ def test_a_project_returns_with_its_services_and_models(shell: Shell, client: co
     )
 
 
+def test_a_restored_project_suppresses_what_the_original_has_erased(
+    shell: Shell, client: covey.Client
+) -> None:
+    def totals(project: str) -> list[int]:
+        """The total of each card, after pushing its old row again."""
+        with covey.connect(shell.environment["COVEY_ENDPOINT"], project=project, timeout=60) as own:
+            own.apply(CARD, PAYMENTS)
+            own.push("payments", [row(card, 1, amount=card, note="a") for card in (1, 2, 3)])
+            return [read(own, "payments", card, 2)[0][2] for card in (1, 2, 3)]
+
+    erase = "covey feature erase --suppress-pushes --entity card_id={} --project {}"
+    client.apply(covey.Project(name="risk"), covey.Project(name="other"))
+    assert totals("risk") == [1, 2, 3]
+    shell.run(erase.format(1, "risk"))
+    back_up(shell)
+    shell.run(erase.format(2, "risk"))
+    assert "lacks" not in shell.run("covey restore backups --only project/risk --as again")
+    client.apply(covey.Project(name="again", description="changed"))
+    assert (totals("again"), totals("other")) == ([0, 0, 3], [1, 2, 3])
+
+    shell.run("covey feature suppression remove --entity card_id=1 --project again")
+    assert (totals("again"), totals("risk")) == ([1, 0, 3], [0, 0, 3])
+
+    back_up(shell)
+    shell.run("covey restore backups --only project/again --as third")
+    assert totals("third") == [1, 0, 3]
+
+    for kind, name in ("service", "payments"), ("view", "payments"), ("entity", "card"):
+        with covey.connect(shell.environment["COVEY_ENDPOINT"], project="risk", timeout=60) as risk:
+            risk.delete(kind, name)
+    shell.run("covey project delete risk && covey restore backups --only project/risk --as risk")
+    assert totals("risk") == [0, 0, 3]
+
+
 def test_an_incremental_backup_holds_only_the_changes_until_an_erasure(
     shell: Shell, client: covey.Client
 ) -> None:

@@ -228,6 +228,11 @@ pub struct InstalledView {
     #[n(11)]
     #[serde(skip)]
     pub first_id: Option<ViewId>,
+    /// The origins of its project, copied so that a data group does not need the project.
+    #[n(12)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub origins: Vec<crate::project::ProjectOrigin>,
 }
 
 /// A feature supplied by the caller with the request, not read from the store.

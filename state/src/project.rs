@@ -23,6 +23,8 @@ pub use self::references::Definition;
 pub const PROJECTS_MAX: usize = 10_000;
 /// Maximum number of locations per project.
 pub const LOCATIONS_MAX: usize = 100;
+/// Maximum number of [origins](Project::origins) per project.
+pub const ORIGINS_MAX: usize = 16;
 
 /// A project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -53,6 +55,23 @@ pub struct Project {
     #[n(6)]
     #[serde(skip)]
     pub suppression_floor: Option<Timestamp>,
+    /// If it was restored from a backup: the original project, followed by that one's origins. Their suppression entries apply to
+    /// its writes. They cannot be changed.
+    #[n(7)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub origins: Vec<ProjectOrigin>,
+}
+
+/// A project from which another one was restored. Requires cluster version 4.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct ProjectOrigin {
+    /// Its name. It may no longer exist.
+    #[n(0)]
+    pub project: String,
+    /// Its [`Project::suppression_floor`].
+    #[n(1)]
+    pub floor: Option<Timestamp>,
 }
 
 /// Which project a view belongs to, if several have had the same name. Recorded since cluster version 4.
@@ -83,7 +102,7 @@ pub struct Share {
 /// A change to projects, shares or usage. It requires cluster version 3. All but usage are handled by the control group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum ProjectCommand {
-    /// Creates or changes a project. Its creation time and suppression floor are set by the decision.
+    /// Creates or changes a project. Its creation time and suppression floor are set by the decision, and a change keeps its origins.
     #[n(0)]
     Put(#[n(0)] Box<Project>),
     /// Deletes a project that has nothing in the control group. The proposing node checks the other groups.

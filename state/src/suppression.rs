@@ -17,7 +17,7 @@ use crate::catalog::InstalledView;
 use crate::dead_letter::Provenance;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
-use crate::project::{Succession, project_of};
+use crate::project::{ProjectOrigin, Succession, project_of};
 use crate::record::Record;
 use crate::row::IncomingRow;
 use crate::state_reader::{Fault, StateReader};
@@ -110,6 +110,51 @@ pub enum SuppressionCommand {
         #[n(1)] SuppressionLevel,
         #[n(2)] Timestamp,
     ),
+    /// Control: sets removed entries for a restored project, which override those of its origins up to these erasure times.
+    /// Requires cluster version 4.
+    #[n(6)]
+    Override(#[n(0)] BTreeMap<Digest, Timestamp>),
+}
+
+/// The projects whose entries apply to a project's writes: itself, and then its [origins](crate::project::Project::origins).
+#[derive(Debug, Clone)]
+pub struct SuppressionScope<'a>(Vec<(&'a str, Option<Timestamp>)>);
+
+impl<'a> SuppressionScope<'a> {
+    /// The scope of a project with this floor and these origins.
+    pub fn new(project: &'a str, floor: Option<Timestamp>, origins: &'a [ProjectOrigin]) -> Self {
+        let origins = origins.iter().map(|it| (it.project.as_str(), it.floor));
+        Self([(project, floor)].into_iter().chain(origins).collect())
+    }
+
+    /// The keys of the entries that may apply to an entity.
+    pub fn entry_keys(&self, list: &SuppressionList, names: &[String], values: &[Value]) -> Vec<Key> {
+        let projects = self.0.iter();
+        projects
+            .flat_map(|(project, _)| list.entry_keys(project, names, values))
+            .collect()
+    }
+
+    /// The entries that suppress an entity's writes, given the records under its [`Self::entry_keys`].
+    pub fn active_entries(&self, records: &[Option<Record>]) -> Result<Vec<Suppression>, Fault> {
+        let (mut active, mut removed_at) = (Vec::new(), None);
+        let by_project = records.chunks((records.len() / self.0.len()).max(1));
+        for ((_, floor), records) in self.0.iter().zip(by_project) {
+            let overridden_until = removed_at;
+            for record in records.iter().flatten() {
+                let entry = Suppression::try_from(record.clone())?;
+                if !entry.is_after(*floor) {
+                    continue;
+                }
+                if !entry.is_active() {
+                    removed_at = removed_at.max(Some(entry.at));
+                } else if Some(entry.at) >= overridden_until {
+                    active.push(entry);
+                }
+            }
+        }
+        Ok(active)
+    }
 }
 
 impl SuppressionLevel {
@@ -191,25 +236,27 @@ pub fn suppressed_rows(
     let Some(newest) = newest.filter(|_| !list.keys.is_empty()) else {
         return Ok(suppressed);
     };
-    let project = project_of(&view.definition.entity);
     let floor = match view.succession {
         Some(Succession::Successor(floor)) => Some(floor),
         Some(Succession::Predecessor) | None => None,
     };
+    let scope = SuppressionScope::new(project_of(&view.definition.entity), floor, &view.origins);
     let names: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
     let (mut runs, mut keys, mut start) = (Vec::new(), Vec::new(), 0);
     for run in rows.chunk_by(IncomingRow::has_same_key) {
         if run.iter().any(|row| row.event_time <= newest) {
-            keys.extend(list.entry_keys(project, &names, &run[0].key));
+            keys.extend(scope.entry_keys(&list, &names, &run[0].key));
             runs.push((start, run));
         }
         start += u32::try_from(run.len()).unwrap_or(u32::MAX);
     }
     let found = group.get_many(&keys)?;
-    for ((start, run), records) in runs.into_iter().zip(found.chunks(list.keys.len())) {
-        for record in records.iter().flatten() {
-            let entry = Suppression::try_from(record.clone())?;
-            if entry.is_active() && entry.level >= level && entry.is_after(floor) {
+    for ((start, run), records) in runs
+        .into_iter()
+        .zip(found.chunks(list.keys.len() * scope.0.len()))
+    {
+        for entry in scope.active_entries(records)? {
+            if entry.level >= level {
                 let old = (start..).zip(run).filter(|(_, row)| row.event_time <= entry.at);
                 suppressed.extend(old.map(|(ordinal, _)| ordinal));
             }

@@ -164,7 +164,9 @@ fn needs_v4(command: &Command) -> bool {
         Command::PushColumns(push) => push.partial,
         Command::PushTraced(push) => push.partial,
         Command::Project(ProjectCommand::Revoke(..))
-        | Command::Suppress(SuppressionCommand::SetAfter(..)) => true,
+        | Command::Suppress(SuppressionCommand::SetAfter(..) | SuppressionCommand::Override(_)) => true,
+        Command::Project(ProjectCommand::Put(project)) => !project.origins.is_empty(),
+        Command::InstallSchema(view) if !view.origins.is_empty() => true,
         Command::InstallSchema(view) if view.succession.is_some() || view.first_id.is_some() => true,
         Command::PutPipeline(pipeline) | Command::StartPipeline { pipeline, .. }
             if pipeline.has_v4_owner() =>

@@ -49,6 +49,17 @@ impl ProjectsApi {
         if existing.map(|it| it.quota).unwrap_or_default() != project.quota {
             visibility.require(Action::Alter, Object::all(ObjectKind::Cluster))?;
         }
+        if !project.origins.is_empty() {
+            // Suppressed writes reveal which entities the origins have erased.
+            visibility.require(Action::Alter, Object::all(ObjectKind::Cluster))?;
+            visibility.require(Action::Alter, Object::all(ObjectKind::Access))?;
+            if existing.is_some_and(|it| it.origins != project.origins) {
+                return Err(Failure::invalid(
+                    "origins",
+                    format!("project `{name}` exists, and its origins cannot change"),
+                ));
+            }
+        }
         match existing {
             Some(existing) => {
                 contents::check_removed_locations(&self.context, caller, existing, &project).await?
@@ -94,8 +105,14 @@ impl Projects for ProjectsApi {
         request: Request<v1::ApplyProjectRequest>,
     ) -> Result<Response<v1::Project>, Status> {
         let (caller, visibility) = (Caller::of(&request), Guard::visibility(request.extensions())?);
-        let project = required(request.into_inner().project, "project").map_err(Failure::from)?;
-        let stored = self.apply(&caller, &visibility, project.into()).await?;
+        let request = request.into_inner();
+        let project = Project {
+            origins: request.origins.into_iter().map(Into::into).collect(),
+            ..required(request.project, "project")
+                .map_err(Failure::from)?
+                .into()
+        };
+        let stored = self.apply(&caller, &visibility, project).await?;
         Ok(Response::new(stored.into()))
     }
 

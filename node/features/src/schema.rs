@@ -45,6 +45,7 @@ impl Destination {
             loads: Loads::default(),
             storage: None,
             succession: None,
+            origins: Vec::new(),
             first_id: None,
         });
         Some(Self { schema, members })

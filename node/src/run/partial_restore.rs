@@ -17,7 +17,7 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
 use covey_state::catalog::InstalledView;
-use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
+use covey_state::project::{DEFAULT_PROJECT, ProjectOrigin, Scope, project_of};
 use covey_state::suppression::ListFile;
 use covey_state::{GroupId, Key, ViewId};
 use covey_storage::GroupState;
@@ -26,10 +26,6 @@ use self::interrupt::Interrupt;
 use self::target::Target;
 use super::scratch::{Scratch, erase_listed, scan_kind, unapplied};
 use super::{Erasures, RegionCheck, recover_groups, restore_suppression};
-
-/// Suppression entries are hashed with their project's name.
-const NOT_SUPPRESSED: &str = "the new project does not inherit the original's suppression entries: \
-    before you declare a source or push old rows, erase those entities in it too";
 
 /// A part of a backup, by its stored name.
 pub(crate) enum Object {
@@ -86,19 +82,14 @@ pub(crate) async fn restore(
     let interrupt = Interrupt::listen()?;
     let (mut report, (catalog, applied)) = (Report::default(), Scratch::new()?.catalog(point)?);
     let mut list = std::mem::take(&mut selection.erasures.list);
-    list.merge(
-        recover_groups::suppression_list(cluster)
-            .await
-            .context("reading the cluster's erasures")?,
-    );
+    let live = recover_groups::suppression_list(cluster)
+        .await
+        .context("reading the cluster's erasures")?;
+    list.merge(live.clone());
     if selection.erasures.follows_newer_backups {
         report.notices = restore_suppression::add_newer_backup(point, &mut list);
     }
-    if matches!(selection.object, Object::Project(_))
-        && !(list.entries.is_empty() && applied.entries.is_empty())
-    {
-        report.notices.push(NOT_SUPPRESSED.to_owned());
-    }
+    report.notices.extend(missing_entries(&live, [&applied, &list]));
     let project = match &selection.object {
         Object::View(name) => project_of(name),
         Object::Project(name) => name,
@@ -128,6 +119,22 @@ pub(crate) async fn restore(
         target.undo().await;
     }
     result.map(|()| report)
+}
+
+/// A warning if the running cluster lacks entries of the other lists, as one that did not write the backup does.
+fn missing_entries(live: &ListFile, others: [&ListFile; 2]) -> Option<String> {
+    let entries = others.into_iter().flat_map(|list| &list.entries);
+    let missing: BTreeSet<_> = entries
+        .filter(|(hash, entry)| entry.is_active() && entry.supersedes(live.entries.get(hash)))
+        .map(|(hash, _)| hash)
+        .collect();
+    (!missing.is_empty()).then(|| {
+        format!(
+            "this cluster's suppression list lacks {} of the applied erasures, so a source can bring their rows back: add them with \
+             `covey feature suppression import`",
+            missing.len()
+        )
+    })
 }
 
 impl Origin<'_> {
@@ -167,7 +174,7 @@ impl Origin<'_> {
             name: new_name.to_owned(),
             ..project
         };
-        target.create_project(project.clone()).await?;
+        target.create_project(project.clone(), self.origins(name)).await?;
         let is_own = |stored: &str| project_of(stored) == name;
         for entity in self.catalog.entities.keys().filter(|it| is_own(it)) {
             self.ensure_entity(target, entity).await?;
@@ -212,6 +219,22 @@ impl Origin<'_> {
                 .to_owned(),
         );
         target.finish_project(project).await
+    }
+
+    /// The origins of a project that is restored from the one with this name.
+    fn origins(&self, name: &str) -> Vec<ProjectOrigin> {
+        let stored = self.catalog.access.rules.project(name);
+        let mut origins = vec![ProjectOrigin {
+            project: name.to_owned(),
+            floor: stored.and_then(|it| it.suppression_floor),
+        }];
+        for earlier in stored.iter().flat_map(|it| &it.origins) {
+            match origins.iter_mut().find(|it| it.project == earlier.project) {
+                Some(same) => same.floor = same.floor.min(earlier.floor),
+                None => origins.push(earlier.clone()),
+            }
+        }
+        origins
     }
 
     /// Creates views under these local names, and copies their rows one group at a time.

@@ -3,7 +3,7 @@
 use covey_state::Timestamp;
 use covey_state::access::Limits;
 use covey_state::namespace::DEFAULT_NAMESPACE;
-use covey_state::project::{Project, ProjectCommand, Quota, Share};
+use covey_state::project::{Project, ProjectCommand, ProjectOrigin, Quota, Share};
 
 use super::non_empty;
 use crate::v1;
@@ -19,6 +19,7 @@ impl From<v1::Project> for Project {
             created_at: Timestamp::default(),
             quota: project.quota.map(Quota::from).unwrap_or_default(),
             suppression_floor: None,
+            origins: Vec::new(),
         }
     }
 }
@@ -32,6 +33,24 @@ impl From<Project> for v1::Project {
             locations: project.locations,
             created_at_micros: project.created_at.micros(),
             quota: (!project.quota.is_none()).then(|| project.quota.into()),
+        }
+    }
+}
+
+impl From<v1::ProjectOrigin> for ProjectOrigin {
+    fn from(origin: v1::ProjectOrigin) -> Self {
+        Self {
+            project: origin.project,
+            floor: origin.suppression_floor.map(Timestamp::from_micros),
+        }
+    }
+}
+
+impl From<ProjectOrigin> for v1::ProjectOrigin {
+    fn from(origin: ProjectOrigin) -> Self {
+        Self {
+            project: origin.project,
+            suppression_floor: origin.floor.map(Timestamp::micros),
         }
     }
 }

@@ -243,6 +243,7 @@ fn installed(id: u32, columns: usize, aggregates: Vec<Aggregate>) -> InstalledVi
         loads: Default::default(),
         storage: None,
         succession: None,
+        origins: Vec::new(),
         first_id: None,
     }
 }

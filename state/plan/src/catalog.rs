@@ -159,6 +159,7 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
             (id, 1, (draft.version >= ClusterVersion::V4).then_some(id))
         }
     };
+    let (succession, origins) = crate::project::ancestry_of(draft, &definition.name)?;
     let view = InstalledView {
         id,
         schema_version,
@@ -170,8 +171,9 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
         kept_since,
         loads,
         storage,
-        succession: crate::project::succession_of(draft, &definition.name)?,
+        succession,
         first_id,
+        origins,
     };
     draft.put(key, view);
     Ok(CommandOutput::View(id, schema_version))

@@ -18,8 +18,8 @@ use covey_state::key::Key;
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::output::CommandOutput;
 use covey_state::project::{
-    DEFAULT_PROJECT, LOCATIONS_MAX, PROJECTS_MAX, Project, ProjectCommand, SEPARATOR, Share, Succession,
-    project_of, qualify,
+    DEFAULT_PROJECT, LOCATIONS_MAX, ORIGINS_MAX, PROJECTS_MAX, Project, ProjectCommand, ProjectOrigin,
+    SEPARATOR, Share, Succession, project_of, qualify,
 };
 use covey_state::record::Record;
 use covey_state::state_reader::Fault;
@@ -73,11 +73,14 @@ pub(crate) fn require(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
 }
 
 /// What a view that is declared now records about its project.
-pub(crate) fn succession_of(draft: &Draft<'_>, view: &str) -> Result<Option<Succession>, Fault> {
+pub(crate) fn ancestry_of(
+    draft: &Draft<'_>,
+    view: &str,
+) -> Result<(Option<Succession>, Vec<ProjectOrigin>), Fault> {
     let project = draft.get::<Project>(&Key::Project(project_of(view).to_owned()))?;
-    Ok(project
-        .and_then(|it| it.suppression_floor)
-        .map(Succession::Successor))
+    Ok(project.map_or_else(Default::default, |it| {
+        (it.suppression_floor.map(Succession::Successor), it.origins)
+    }))
 }
 
 /// Rejects a definition in this group whose project does not exist, or that refers to an object that its project may not use.
@@ -136,6 +139,10 @@ fn put(draft: &mut Draft<'_>, project: &Project) -> Result<(), PlanError> {
             "0 would let nothing in; leave it out for no limit".to_owned()
         })?;
     }
+    check_limit(project.origins.len(), ORIGINS_MAX, "origins of a project")?;
+    for (position, origin) in project.origins.iter().enumerate() {
+        check_name(&format!("origins[{position}].project"), &origin.project)?;
+    }
     let key = Key::Project(name.clone());
     let existing = draft.get::<Project>(&key)?;
     let suppression_floor = match &existing {
@@ -150,6 +157,7 @@ fn put(draft: &mut Draft<'_>, project: &Project) -> Result<(), PlanError> {
     };
     let project = Project {
         suppression_floor,
+        origins: existing.as_ref().unwrap_or(project).origins.clone(),
         created_at: existing.as_ref().map_or(draft.now, |it| it.created_at),
         ..project.clone()
     };

@@ -33,6 +33,18 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
             let set = |_: &Digest, stored| set_entry(seen_after(stored, *floor), *level, now, revision);
             (update(draft, hashes, set)?, revision)
         }
+        SuppressionCommand::Override(times) => {
+            let remove = |hash: &Digest, stored: Option<Suppression>| {
+                let erased_at = stored.map_or(times[hash], |stored| stored.at.max(times[hash]));
+                Some(Suppression {
+                    at: erased_at.plus_micros(1),
+                    level: SuppressionLevel::Removed,
+                    is_pending: false,
+                    revision,
+                })
+            };
+            (update(draft, &hashes_of(times), remove)?, revision)
+        }
         SuppressionCommand::Import(keys, entries) => {
             add_keys(&mut list, keys)?;
             let import = |hash: &Digest, stored: Option<Suppression>| {
@@ -142,7 +154,7 @@ fn update(
         .collect())
 }
 
-fn hashes_of(entries: &BTreeMap<Digest, Suppression>) -> BTreeSet<Digest> {
+fn hashes_of<T>(entries: &BTreeMap<Digest, T>) -> BTreeSet<Digest> {
     entries.keys().copied().collect()
 }
 

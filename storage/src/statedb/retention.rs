@@ -169,6 +169,7 @@ mod tests {
             loads: Default::default(),
             storage: None,
             succession: None,
+            origins: Vec::new(),
             first_id: None,
         }
     }

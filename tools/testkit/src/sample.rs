@@ -45,6 +45,7 @@ pub fn weather() -> InstalledView {
         loads: Default::default(),
         storage: None,
         succession: None,
+        origins: Vec::new(),
         first_id: None,
     }
 }

@@ -282,7 +282,10 @@ async fn apply_project(client: &Client, project: &v1::Project) -> Result<(), Cli
     let project = Some(project.clone());
     client
         .projects()
-        .apply_project(v1::ApplyProjectRequest { project })
+        .apply_project(v1::ApplyProjectRequest {
+            origins: Vec::new(),
+            project,
+        })
         .await?;
     Ok(())
 }

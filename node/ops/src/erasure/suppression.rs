@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_auth::Visibility;
+use covey_cluster::Consistency;
 use covey_features::group::KeyLayout;
 use covey_features::suppression::{header, list, replicate};
 use covey_membership::admin::fresh_catalog;
@@ -22,11 +23,14 @@ use covey_state::access::ObjectKind;
 use covey_state::catalog::{Entity, InstalledView, JoinKey};
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::output::CommandOutput;
-use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
+use covey_state::project::{DEFAULT_PROJECT, Project, Scope, project_of};
 use covey_state::suppression::{
-    HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel,
+    HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel, SuppressionList,
+    SuppressionScope,
 };
-use covey_state::{Command, DataType, Digest, GroupId, Rejection, RequestId, Timestamp, Value};
+use covey_state::{
+    Command, DataType, Digest, GroupId, Rejection, RequestId, StateReader as _, Timestamp, Value,
+};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use uuid::Uuid;
 
@@ -137,16 +141,56 @@ pub async fn remove(
         let as_values = |key: &Vec<String>| key.iter().cloned().map(Value::String).collect();
         keys.extend(target.keys.iter().map(as_values));
     }
-    for values in keys {
+    for values in &keys {
         for &project in &projects {
             let own = stored
                 .keys
                 .iter()
-                .map(|key| key.hash(project, entities.names(), &values));
+                .map(|key| key.hash(project, entities.names(), values));
             hashes.entry(project).or_default().extend(own);
         }
     }
-    set(ctx, caller, &hashes, SuppressionLevel::Removed).await
+    let mut removed = set(ctx, caller, &hashes, SuppressionLevel::Removed).await?;
+    for project in projects
+        .iter()
+        .filter_map(|name| catalog.access.rules.project(name))
+    {
+        if !project.origins.is_empty() {
+            let inherited = inherited(ctx, caller, &stored, project, (entities.names(), &keys)).await?;
+            if !inherited.is_empty() {
+                removed += propose(ctx, caller, SuppressionCommand::Override(inherited)).await?;
+                update_groups(ctx, caller, &hashes).await?;
+            }
+        }
+    }
+    Ok(removed)
+}
+
+/// For each of these entities that an origin of the project still suppresses, its hash in the project and the latest erasure time.
+async fn inherited(
+    ctx: &Context,
+    caller: &Caller,
+    list: &SuppressionList,
+    project: &Project,
+    (names, entities): (&[String], &[Vec<Value>]),
+) -> Result<BTreeMap<Digest, Timestamp>, Failure> {
+    let fresh = ctx
+        .groups
+        .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
+    let (control, _) = fresh.await?;
+    let scope = SuppressionScope::new(&project.name, project.suppression_floor, &project.origins);
+    let mut found = BTreeMap::new();
+    for values in entities {
+        let records = control.get_many(&scope.entry_keys(list, names, values));
+        let entries = records.and_then(|records| scope.active_entries(&records));
+        let entries = entries.map_err(|fault| Failure::internal("reading the suppression list", fault))?;
+        let hash = list
+            .keys
+            .first()
+            .map(|key| key.hash(&project.name, names, values));
+        found.extend(hash.zip(entries.iter().map(|entry| entry.at).max()));
+    }
+    Ok(found)
 }
 
 /// The list as the chunks of a file.
@@ -320,22 +364,34 @@ async fn set(
             changed += propose(ctx, caller, command).await?;
         }
     }
-    // The installer of a view that this catalog lacks reads the list after the change.
-    let (catalog, mut roots) = (fresh_catalog(ctx, caller).await?, BTreeSet::new());
-    for view in catalog.views.values() {
-        if hashes.contains_key(project_of(&view.definition.entity)) {
-            roots.extend(view.span.roots());
-        }
-    }
-    replicate(ctx, &internal(caller), created(&catalog, roots)).await?;
+    update_groups(ctx, caller, hashes).await?;
     Ok(changed)
 }
 
-/// The suppression floor of each project that has one.
+/// Updates the list in the groups with views of these projects, or of projects that were restored from them.
+async fn update_groups(ctx: &Context, caller: &Caller, hashes: &ProjectHashes<'_>) -> Result<(), Failure> {
+    // The installer of a view that this catalog lacks reads the list after the change.
+    let (catalog, mut roots) = (fresh_catalog(ctx, caller).await?, BTreeSet::new());
+    for view in catalog.views.values() {
+        let mut origins = view.origins.iter();
+        if hashes.contains_key(project_of(&view.definition.entity))
+            || origins.any(|it| hashes.contains_key(it.project.as_str()))
+        {
+            roots.extend(view.span.roots());
+        }
+    }
+    replicate(ctx, &internal(caller), created(&catalog, roots)).await
+}
+
+/// The suppression floor of each project that has one. A project that was restored under its own name has the original's.
 fn floors(catalog: &ControlState) -> BTreeMap<String, Timestamp> {
     let projects = catalog.access.rules.projects();
+    let floor = |project: &Project| {
+        let original = project.origins.iter().find(|it| it.project == project.name);
+        original.map_or(project.suppression_floor, |it| it.floor)
+    };
     projects
-        .filter_map(|it| Some((it.name.clone(), it.suppression_floor?)))
+        .filter_map(|it| Some((it.name.clone(), floor(it)?)))
         .collect()
 }
 

@@ -7,6 +7,7 @@ use covey_proto::v1;
 use covey_runtime::control::ControlState;
 use covey_state::catalog::InstalledView;
 use covey_state::namespace::DEFAULT_NAMESPACE;
+use covey_state::project::ProjectOrigin;
 use covey_state::window::{DAY, SECOND};
 use tonic::{Code, Status};
 
@@ -97,7 +98,11 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    pub(super) async fn create_project(&mut self, project: v1::Project) -> anyhow::Result<()> {
+    pub(super) async fn create_project(
+        &mut self,
+        project: v1::Project,
+        origins: Vec<ProjectOrigin>,
+    ) -> anyhow::Result<()> {
         let (name, listed) = (
             project.name.clone(),
             self.cluster
@@ -108,18 +113,23 @@ impl<'a> Target<'a> {
         if listed.into_inner().projects.iter().any(|it| it.name == name) {
             bail!("project `{name}` exists: choose another name with --as");
         }
-        self.finish_project(v1::Project {
+        let incomplete = v1::Project {
             description: INCOMPLETE.to_owned(),
             ..project
-        })
-        .await?;
+        };
+        self.apply_project(incomplete, origins).await?;
         self.created.push(Created::Project(name));
         Ok(())
     }
 
     pub(super) async fn finish_project(&self, project: v1::Project) -> anyhow::Result<()> {
+        self.apply_project(project, Vec::new()).await
+    }
+
+    async fn apply_project(&self, project: v1::Project, origins: Vec<ProjectOrigin>) -> anyhow::Result<()> {
         let request = v1::ApplyProjectRequest {
             project: Some(project),
+            origins: origins.into_iter().map(Into::into).collect(),
         };
         self.cluster
             .projects()

@@ -67,6 +67,7 @@ fn payments() -> InstalledView {
         loads: Default::default(),
         storage: None,
         succession: None,
+        origins: Vec::new(),
         first_id: None,
     }
 }

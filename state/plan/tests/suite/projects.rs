@@ -29,6 +29,7 @@ fn project_in(name: &str, namespace: &str) -> Command {
         created_at: Timestamp::MIN,
         quota: Quota::default(),
         suppression_floor: None,
+        origins: Vec::new(),
     })))
 }
 

@@ -126,6 +126,7 @@ pub(crate) fn installed(definition: FeatureView, schema_version: u32) -> Install
         loads: Default::default(),
         storage: None,
         succession: None,
+        origins: Vec::new(),
         first_id: None,
     }
 }

@@ -7,6 +7,7 @@ use covey_state::dead_letter::{Provenance, SourcePositions, SourceUnit, TracedPu
 use covey_state::entity::EntityKey;
 use covey_state::erasure::Erasure;
 use covey_state::output::{CommandOutput, RowWarning};
+use covey_state::project::ProjectOrigin;
 use covey_state::row::IncomingRow;
 use covey_state::split::Shard;
 use covey_state::suppression::{HASH_KEYS_MAX, HashKey, ListFile, SuppressionCommand, SuppressionLevel};
@@ -129,6 +130,44 @@ fn pushes_are_suppressed_only_on_request() {
         let mut group = data_group(&control(level));
         assert_eq!(write(&mut group, samples::push(rows())), expected);
     }
+}
+
+#[test]
+fn restored_project_follows_its_origin_until_it_overrides_the_entry() {
+    let key = Command::Suppress(SuppressionCommand::CreateKey(KEY));
+    let mut control = TestGroup::after([key, set("risk", "c1", SuppressionLevel::Sources)]);
+    let erased = list(&control).entries[&hash("risk", "c1")];
+    let written = |control: &TestGroup, floor: Option<Timestamp>| {
+        let mut view = samples::installed(samples::payments(), 1);
+        view.origins = vec![ProjectOrigin {
+            project: "risk".to_owned(),
+            floor,
+        }];
+        let mut group = TestGroup::after([Command::InstallSchema(view), replicate(control)]);
+        write(&mut group, read(rows()))
+    };
+    assert_eq!(written(&control, None), (2, 0, 2));
+    assert_eq!(
+        written(&control, Some(erased.revision)),
+        (3, 1, 0),
+        "the entry is that of the origin's predecessor"
+    );
+
+    let times = [(hash("default", "c1"), erased.at)].into();
+    control
+        .execute(Command::Suppress(SuppressionCommand::Override(times)))
+        .unwrap();
+    assert_eq!(written(&control, None), (3, 1, 0));
+    assert_eq!(list(&control).entries[&hash("risk", "c1")], erased);
+
+    control
+        .execute(set("risk", "c1", SuppressionLevel::Sources))
+        .unwrap();
+    assert_eq!(
+        written(&control, None),
+        (1, 0, 3),
+        "a later erasure applies again"
+    );
 }
 
 #[test]

@@ -251,6 +251,7 @@ fn view(id: ViewId, name: &str) -> InstalledView {
         loads: Default::default(),
         storage: None,
         succession: None,
+        origins: Vec::new(),
         first_id: None,
     }
 }

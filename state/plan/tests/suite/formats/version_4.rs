@@ -10,7 +10,7 @@ use covey_state::audit::{Definition, DefinitionChange, Origin};
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::lifecycle::{Declarations, LifecycleCommand};
 use covey_state::pipeline::{Pipeline, Predict, PredictInput};
-use covey_state::project::{ProjectCommand, Share, Succession};
+use covey_state::project::{Project, ProjectCommand, ProjectOrigin, Quota, Share, Succession};
 use covey_state::suppression::{SuppressionCommand, SuppressionLevel};
 use covey_state::{ClusterVersion, Command, Digest, Key, Record, Request};
 
@@ -104,6 +104,7 @@ fn commands() -> Vec<(String, Command)> {
     let mut eraser = role("privacy");
     eraser.grants[0].actions = [Action::Erase].into();
     let suppress = SuppressionCommand::SetAfter([Digest::of(b"card")].into(), SuppressionLevel::Pushes, START);
+    let restored = Project { name: "again".to_owned(), description: String::new(), namespace: "default".to_owned(), locations: Vec::new(), created_at: START, quota: Quota::default(), suppression_floor: None, origins: vec![project_origin()] };
     let unbind = AccessCommand::RemoveProjectBinding("ads".to_owned(), "ads.team".to_owned());
     let named = vec![
         ("PutView.model_readers", Command::PutView(granted())),
@@ -111,6 +112,9 @@ fn commands() -> Vec<(String, Command)> {
         ("InstallSchema.model_readers", install(|it| it.definition = granted())),
         ("InstallSchema.Predecessor", install(|it| it.succession = Some(Succession::Predecessor))),
         ("InstallSchema.Successor", install(|it| it.succession = Some(Succession::Successor(START)))),
+        ("InstallSchema.origins", install(|it| it.origins = vec![project_origin()])),
+        ("Project.Put.origins", Command::Project(ProjectCommand::Put(Box::new(restored)))),
+        ("Suppress.Override", Command::Suppress(SuppressionCommand::Override([(Digest::of(b"card"), START)].into()))),
         ("InstallSchema.first_id", install(|it| it.first_id = Some(samples::VIEW))),
         ("Project.Revoke", Command::Project(ProjectCommand::Revoke("payments".to_owned(), ["ads".to_owned()].into()))),
         ("PushRows.partial", partial_push()),
@@ -130,6 +134,13 @@ fn commands() -> Vec<(String, Command)> {
         (format!("Owner.Transfer.{kind:?}"), Command::Owner(transfer))
     });
     named.into_iter().map(|(name, command)| (name.to_owned(), command)).chain(transfers).collect()
+}
+
+fn project_origin() -> ProjectOrigin {
+    ProjectOrigin {
+        project: "ads".to_owned(),
+        floor: Some(START),
+    }
 }
 
 fn with_origin(request: Request) -> Request {
