@@ -17,11 +17,12 @@ import pyarrow as pa
 from lifecycle.cluster import Cluster, Node, Topology
 
 import covey
-from covey import artifacts, datasets
 from covey.node import find_binary
-from covey.progress import ProgressCallback
-from covey.tables import to_parquet
+from covey.offline import datasets
+from covey.presentation.progress import ProgressCallback
+from covey.registry import artifacts
 from covey.v1 import features_pb2
+from covey.values.tables import to_parquet
 
 BYTES = float(os.environ.get("COVEY_LARGE_GB", "5")) * 1e9
 MEMORY_BYTES = 2 << 30

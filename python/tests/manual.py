@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from covey.ports import Reservations
+from covey.node.ports import Reservations
 
 ROOT = Path(__file__).parents[2]
 # The timeout for a command or condition, allowing for a slow, busy machine.

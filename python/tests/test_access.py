@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from covey import InvalidError
-from covey.access import access
+from covey.transport.access import access
 
 
 @pytest.fixture

@@ -12,11 +12,11 @@ import pyarrow as pa
 import pytest
 
 import covey
-from covey.casts import cast_table
+from covey.features.store import Pushed
 from covey.frame import Frame
-from covey.records import Record
-from covey.store import Pushed
-from covey.tables import to_table
+from covey.presentation.records import Record
+from covey.values.casts import cast_table
+from covey.values.tables import to_table
 
 CARD = covey.Entity(name="card", join_keys={"card_id": "string"})
 DAY = dt.datetime(2026, 1, 1, tzinfo=dt.timezone.utc)

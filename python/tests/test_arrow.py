@@ -15,8 +15,8 @@ from pyarrow import flight
 from test_security import enable_auth
 
 import covey
-from covey import columns
 from covey.v1 import features_pb2 as features
+from covey.values import columns
 
 AT = datetime(2026, 1, 1, tzinfo=timezone.utc)
 

@@ -7,7 +7,8 @@ import pandas as pd
 import pytest
 
 import covey
-from covey import api, datasets, effects
+from covey.offline import datasets
+from covey.transport import api, effects
 from covey.wire import features_pb2, training_pb2
 
 COUNT = 5_000

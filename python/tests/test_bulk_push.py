@@ -14,7 +14,8 @@ import pyarrow.parquet as pq
 import pytest
 
 import covey
-from covey import bulk, node
+from covey import node
+from covey.features import bulk
 
 ROWS = bulk.ROWS_MIN + 2_000
 REJECTED = [7, 30_002, ROWS - 1]

@@ -14,8 +14,9 @@ import pytest
 from sklearn.neighbors import KNeighborsClassifier
 
 import covey
-from covey import aliases, api, effects
-from covey.objects import Kind
+from covey.catalog.objects import Kind
+from covey.registry import aliases
+from covey.transport import api, effects
 from covey.v1 import registry_pb2, serving_pb2
 
 pytestmark = pytest.mark.filterwarnings("error:.*deployment")

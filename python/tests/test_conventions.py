@@ -27,9 +27,9 @@ from sklearn.linear_model import LinearRegression
 from values.routes import Node
 
 import covey
-from covey.casts import cast_table
 from covey.spark.cluster import Cluster
 from covey.spark.writing import Write
+from covey.values.casts import cast_table
 
 DAY = datetime(2026, 1, 1, tzinfo=timezone.utc)
 EPOCH = date(1970, 1, 1)

@@ -21,8 +21,8 @@ from test_changes import cli, wait_until
 
 import covey
 from covey import Aggregate, Column, Output
+from covey.deployments.serving import Predictions
 from covey.node import find_binary
-from covey.serving import Predictions
 
 AMOUNT = Column("amount", "float64", min=0)
 COUNT = Aggregate("amount", "count", "1d")

@@ -19,8 +19,9 @@ from test_changes import cli, wait_until
 from test_project_scope import Caller
 
 import covey
-from covey import Column, Selection, columns
-from covey.erasure import RewrittenDataset
+from covey import Column, Selection
+from covey.governance.erasure import RewrittenDataset
+from covey.values import columns
 from covey.wire import features_pb2 as features
 
 DAY = pd.Timestamp("2025-01-02", tz="UTC")

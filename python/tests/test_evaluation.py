@@ -19,7 +19,7 @@ from sklearn.tree import DecisionTreeRegressor
 from test_changes import cli
 
 import covey
-from covey.training import Trained
+from covey.offline.training import Trained
 
 INPUTS = ["a", "b"]
 FEW = {"n_estimators": 8}

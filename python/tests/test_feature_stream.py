@@ -9,8 +9,8 @@ import grpc
 import pytest
 
 import covey
-from covey import api, retry
-from covey.store import Features
+from covey.features.store import Features
+from covey.transport import api, retry
 from covey.wire import common_pb2 as common
 from covey.wire import features_pb2 as features
 

@@ -12,7 +12,8 @@ from test_releases import RELEASES, unpack_binary
 from test_single_sign_on import call, output, run
 
 import covey
-from covey import artifacts, node
+from covey import node
+from covey.registry import artifacts
 from covey.wire import registry_pb2 as registry
 
 

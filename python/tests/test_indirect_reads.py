@@ -15,7 +15,8 @@ from test_changes import cli, wait_until
 from test_project_scope import Caller
 
 import covey
-from covey import Column, FeatureService, Selection, artifacts
+from covey import Column, FeatureService, Selection
+from covey.registry import artifacts
 from covey.wire import registry_pb2 as registry
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*null in every example")

@@ -16,9 +16,10 @@ from test_changes import cli, enable_authentication
 from test_flight import exchanged
 
 import covey
-from covey import api, columns, effects
 from covey.spark.cluster import Cluster
 from covey.spark.exchange import Exchange
+from covey.transport import api, effects
+from covey.values import columns
 from covey.wire import features_pb2
 
 START = pd.Timestamp.now("UTC").floor("D") - pd.Timedelta("20D")

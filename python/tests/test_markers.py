@@ -30,7 +30,7 @@ from test_security import enable_auth, run
 
 import covey
 from covey import node
-from covey.erasure import ErasureReport
+from covey.governance.erasure import ErasureReport
 
 # `apply` warns that the request feature `payee` has no mark of its own.
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")

@@ -24,8 +24,8 @@ from lifecycle.runner import replay
 from test_releases import RELEASES, unpack_binary
 
 import covey
-from covey import effects
 from covey.node import find_binary
+from covey.transport import effects
 from covey.v1 import cluster_pb2
 
 Row = dict[str, Any]

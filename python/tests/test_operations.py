@@ -17,7 +17,7 @@ from sklearn.linear_model import LinearRegression
 from test_changes import enable_authentication
 
 import covey
-from covey import dead_letters
+from covey.features import dead_letters
 
 NEW_YEAR = datetime(2025, 1, 1, tzinfo=timezone.utc)
 PIPELINE = covey.Pipeline(

@@ -17,7 +17,7 @@ from test_splits import connect, start
 
 import covey
 from covey import Aggregate, Column
-from covey.store import Pushed
+from covey.features.store import Pushed
 
 COLUMNS = ("a", "b", "c")
 USERS = range(4)

@@ -20,8 +20,8 @@ import pytest
 from test_changes import CAPS, cli, deploy_first_version, wait_until
 
 import covey
-from covey import api
 from covey.node import find_binary
+from covey.transport import api
 from covey.wire import common_pb2 as common
 from covey.wire import features_pb2 as features
 

@@ -21,9 +21,10 @@ from test_changes import wait_until
 from test_project_scope import Caller
 
 import covey
-from covey import artifacts, datasets
 from covey.node import Node, find_binary
 from covey.node import run as run_node
+from covey.offline import datasets
+from covey.registry import artifacts
 
 QUICKSTART = ROOT / "examples" / "quickstart"
 PAYMENTS = pd.read_csv(QUICKSTART / "payments.csv")

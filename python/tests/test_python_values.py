@@ -25,12 +25,12 @@ from sklearn.preprocessing import OneHotEncoder
 from values.routes import WRITERS, Node
 
 import covey
-from covey import api, effects
-from covey.casts import cast_table
+from covey.features.store import with_created_times
 from covey.spark.cluster import Cluster
 from covey.spark.exchange import Exchange
 from covey.spark.writing import Write
-from covey.store import with_created_times
+from covey.transport import api, effects
+from covey.values.casts import cast_table
 
 DAY = datetime(2026, 1, 1, tzinfo=timezone.utc)
 TYPES = {"s": "string", "i": "int64", "f": "float64", "t": "timestamp", "l": "list(string)"}

@@ -11,8 +11,8 @@ import grpc
 import pytest
 
 import covey
-from covey import access, api, connection, effects
-from covey.asyncio_connection import AsyncConnection
+from covey.transport import access, api, connection, effects
+from covey.transport.asyncio_connection import AsyncConnection
 from covey.v1 import access_pb2
 
 Handler = Callable[[grpc.ServicerContext], bytes]

@@ -22,7 +22,7 @@ from identity_provider import Issuer, needs_node
 
 import covey
 from covey import node
-from covey.access import access
+from covey.transport.access import access
 
 pytestmark = needs_node
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import grpc
 
 import covey
-from covey import api, retry
+from covey.transport import api, retry
 from covey.wire import common_pb2 as common
 from covey.wire import features_pb2 as features
 

@@ -22,8 +22,9 @@ from topics.broker import Broker, Topic
 from topics.log import Partition, Record
 
 import covey
-from covey import Column, columns
+from covey import Column
 from covey.node import find_binary
+from covey.values import columns
 
 DAY = "2026-01-01T00:00:00Z"
 KINDS = ("card", "device", "shop")

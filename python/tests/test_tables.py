@@ -12,9 +12,9 @@ import pyarrow as pa
 import pytest
 
 from covey import InvalidError
-from covey.casts import cast_table
-from covey.columns import TIMESTAMP
-from covey.tables import PAGE_BYTES, pages, to_table
+from covey.values.casts import cast_table
+from covey.values.columns import TIMESTAMP
+from covey.values.tables import PAGE_BYTES, pages, to_table
 
 COLUMNS = {"card": ["c1", "c2"], "amount": [1.5, 2.0]}
 

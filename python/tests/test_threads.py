@@ -13,9 +13,10 @@ import pyarrow as pa
 import pytest
 
 import covey
-from covey import declared, freshness
-from covey.connection import Connection
-from covey.effects import Plan
+from covey.catalog import declared
+from covey.features import freshness
+from covey.transport.connection import Connection
+from covey.transport.effects import Plan
 
 
 def service(name: str, **request: Any) -> covey.FeatureService:

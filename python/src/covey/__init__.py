@@ -19,14 +19,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from . import node as _node
-from .access import access as _access
-from .access import local_access as _local_access
-from .arguments import names as _names
-from .audit import AuditRecord
 from .backtesting import Backtest
+from .catalog.view_inference import infer_view
 from .client import AsyncClient, Client
 from .client import check_connection as _check_connection
-from .conventions import with_conventions
 from .definitions import (
     Aggregate,
     Average,
@@ -88,11 +84,15 @@ from .errors import (
     UnavailableError,
     UnsupportedError,
 )
+from .governance.audit import AuditRecord
 from .importing.text import OnnxEncoder
 from .local import LocalModel
-from .models import Verification
-from .splitting import split_by_time
-from .view_inference import infer_view
+from .offline.splitting import split_by_time
+from .registry.models import Verification
+from .transport.access import access as _access
+from .transport.access import local_access as _local_access
+from .values.arguments import names as _names
+from .values.conventions import with_conventions
 
 __version__ = importlib.metadata.version("covey")
 

@@ -1,7 +1,7 @@
 """The blocking and asyncio clients, which have the same methods.
 
-Each operation is written once, as a plan (see `effects`). Both clients expose it as a method with the plan's
-parameters and docstring.
+Each operation is written once, as a plan (see `covey.transport`). Both clients expose it as a method with the
+plan's parameters and docstring.
 """
 
 from __future__ import annotations
@@ -11,49 +11,21 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
-from . import (
-    aliases,
-    api,
-    applying,
-    approvals,
-    audit,
-    backtesting,
-    batches,
-    builds,
-    datasets,
-    dead_letters,
-    effects,
-    erasure,
-    jobs,
-    labeling,
-    lifecycle,
-    local,
-    logged,
-    models,
-    monitoring,
-    objects,
-    outputs,
-    owners,
-    pipelines,
-    projects,
-    quality,
-    recommending,
-    reports,
-    rollouts,
-    serving,
-    shards,
-    sources,
-    store,
-    suppression,
-    training,
-    vector_search,
-)
-from .asyncio_connection import AsyncConnection
-from .connection import Connection
-from .effects import Plan
+from . import backtesting, local
+from .catalog import applying, lifecycle, objects, projects, shards
+from .deployments import approvals, recommending, rollouts, serving
 from .errors import DeadlineError, UnavailableError, UnsupportedError
-from .feature_stream import AsyncFeatureStream, FeatureStream
-from .stale_reads import read_only
+from .features import dead_letters, sources, store, vector_search
+from .features.feature_stream import AsyncFeatureStream, FeatureStream
+from .governance import audit, erasure, owners, suppression
+from .observability import labeling, logged, monitoring, quality
+from .offline import batches, builds, datasets, jobs, outputs, pipelines, training
+from .registry import aliases, models, reports
+from .transport import api, effects
+from .transport.asyncio_connection import AsyncConnection
+from .transport.connection import Connection
+from .transport.effects import Plan
+from .transport.stale_reads import read_only
 from .wire import access_pb2 as access
 
 if TYPE_CHECKING:
@@ -61,8 +33,8 @@ if TYPE_CHECKING:
 
     from typing_extensions import Self
 
-    from .access import Access
     from .node import Node
+    from .transport.access import Access
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -10,7 +10,7 @@ import warnings
 
 import grpc
 
-from .display import printable
+from .presentation.display import printable
 
 
 class Error(Exception):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from .display import cell_text, printable, table_html
+from .presentation.display import cell_text, printable, table_html
 
 if TYPE_CHECKING:
     import pandas

@@ -18,17 +18,18 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import artifacts, columns, components, tensors
-from .casts import cast_table
-from .effects import Plan
+from .deployments.serving import NO_OUTPUTS, Predictions, prediction_table
 from .errors import InvalidError
 from .importing.arguments import check_exact
 from .importing.results import Outputs
 from .importing.signature import Column, Tensor
 from .node import find_binary
-from .serving import NO_OUTPUTS, Predictions, prediction_table
-from .tables import Rows, require_columns, to_table
-from .versions import find_version
+from .registry import artifacts
+from .registry.versions import find_version
+from .transport.effects import Plan
+from .values import columns, components, tensors
+from .values.casts import cast_table
+from .values.tables import Rows, require_columns, to_table
 from .wire import serving_pb2 as serving
 
 # Describes the version whose files are in the same directory.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from . import local
-from .tables import Rows
+from .values.tables import Rows
 
 
 class PyfuncModel:

@@ -18,6 +18,6 @@ def directories() -> list[str]:
 
 def _has_stubs(package: Path) -> bool:
     # This package ships only messages: service stubs inside it were installed by another distribution.
-    is_client = (package / "asyncio_connection.py").exists()
+    is_client = (package / "from_mlflow.py").exists()
     suffixes = ("_pb2_grpc",) if is_client else ("_pb2", "_grpc")
     return any(module.name.endswith(suffixes) for module in pkgutil.iter_modules([str(package / "v1")]))

@@ -16,7 +16,8 @@ from google.protobuf.message import Message
 from manual import free_address
 
 import covey
-from covey import effects, keeper
+from covey.node import keeper
+from covey.transport import effects
 from covey.v1 import cluster_pb2
 
 from .checks import TIMEOUT_SECONDS, Invariant, eventually, require

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pyarrow as pa
 
 import covey
-from covey import artifacts, datasets
-from covey.serving import Predictions
+from covey.deployments.serving import Predictions
+from covey.offline import datasets
+from covey.registry import artifacts
 from covey.v1 import registry_pb2, serving_pb2
 
 from .checks import Invariant, equal, eventually, require, succeeds

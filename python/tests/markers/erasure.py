@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from covey.erasure import ErasureReport
+from covey.governance.erasure import ErasureReport
 
 from .content import markers_in
 from .marker import PERSON, PII, ROWS, Marker

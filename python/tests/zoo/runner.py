@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import covey
-from covey.serving import Predictions
+from covey.deployments.serving import Predictions
 
 from .cases import CASES
 from .comparison import compare, expect

@@ -7,13 +7,14 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 import pyarrow as pa
 
-from .. import arguments, datasets
-from ..declared import EVENT_TIME
+from ..catalog.declared import EVENT_TIME
 from ..definitions.data import numeric_parameters, string_parameters
-from ..effects import Plan
 from ..errors import Error, InvalidError
-from ..lengths import Duration, duration_micros
-from ..progress import ProgressCallback, progress_callback
+from ..offline import datasets
+from ..presentation.progress import ProgressCallback, progress_callback
+from ..transport.effects import Plan
+from ..values import arguments
+from ..values.lengths import Duration, duration_micros
 from ..wire import features_pb2 as features
 from ..wire import training_pb2 as training
 from .metrics import Backtest, quantile_name

@@ -7,11 +7,13 @@ import uuid
 
 import pyarrow as pa
 
-from .. import api, batches, datasets, effects, jobs, objects, training
+from ..catalog import objects
 from ..definitions import Deployment
-from ..effects import Plan
 from ..errors import Error, InvalidError, NotFoundError, PermissionDeniedError, StateError, warn
-from ..progress import ProgressCallback
+from ..offline import batches, datasets, jobs, training
+from ..presentation.progress import ProgressCallback
+from ..transport import api, effects
+from ..transport.effects import Plan
 from ..wire import features_pb2 as features
 from ..wire import serving_pb2 as serving
 from ..wire import training_pb2

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, TypeAlias, get_args
 
-from ..arguments import Normalized
 from ..errors import InvalidError
-from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
+from ..values.arguments import Normalized
+from ..values.lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
 from ..wire import common_pb2 as common
 from ..wire import features_pb2, sources_pb2

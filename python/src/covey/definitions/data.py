@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from ..arguments import Normalized, is_scalar
 from ..errors import InvalidError
-from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
+from ..values.arguments import Normalized, is_scalar
+from ..values.lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as features
 from ..wire import monitoring_pb2 as monitoring
 from ..wire import training_pb2 as training

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ..arguments import Normalized
 from ..errors import InvalidError
-from ..lengths import Duration, duration_micros
+from ..values.arguments import Normalized
+from ..values.lengths import Duration, duration_micros
 from ..wire import labels_pb2 as labels
 
 

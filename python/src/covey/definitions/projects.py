@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
-from ..arguments import Normalized
+from ..values.arguments import Normalized
 from ..wire import projects_pb2
 from .rights import Limits
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ..arguments import Normalized
 from ..errors import InvalidError
+from ..values.arguments import Normalized
 from ..wire import serving_pb2 as serving
 
 

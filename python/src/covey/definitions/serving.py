@@ -6,9 +6,9 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from ..arguments import Normalized
 from ..errors import InvalidError
-from ..lengths import Duration, duration_micros
+from ..values.arguments import Normalized
+from ..values.lengths import Duration, duration_micros
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving
 from .labels import LabelPolicy

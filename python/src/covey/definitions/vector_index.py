@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, TypeAlias, get_args
 
-from ..arguments import Normalized
 from ..errors import InvalidError
+from ..values.arguments import Normalized
 from ..wire import features_pb2
 
 Similarity: TypeAlias = Literal["cosine", "dot_product", "euclidean"]

@@ -13,8 +13,8 @@ from typing import Any
 
 import yaml
 
-from ..display import printable
 from ..errors import Error
+from ..presentation.display import printable
 from .repository import read
 from .translation import Translation, translate_repository
 

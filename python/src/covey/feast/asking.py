@@ -14,8 +14,8 @@ from requests.adapters import HTTPAdapter
 from urllib3.util.retry import Retry
 
 from .. import errors
-from ..access import Access
-from ..retry import metadata
+from ..transport.access import Access
+from ..transport.retry import metadata
 
 # The retry limit for an overloaded node. The node specifies the delay.
 _RETRIES = 3

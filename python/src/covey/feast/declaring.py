@@ -7,11 +7,11 @@ from typing import Any
 
 from feast.feature_view import DUMMY_ENTITY_ID, DUMMY_ENTITY_NAME
 
-from .. import api, effects
-from ..declared import invalidate_schemas
+from ..catalog.declared import invalidate_schemas
 from ..definitions import Column, Entity, FeatureView
-from ..effects import Plan
 from ..errors import InvalidError
+from ..transport import api, effects
+from ..transport.effects import Plan
 from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features
 from .values import data_type

@@ -11,11 +11,11 @@ import pyarrow as pa
 from feast.infra.online_stores.online_store import OnlineStore
 from feast.repo_config import FeastConfigBaseModel
 
-from ..access import access
+from ..catalog.declared import CREATED_TIME, EVENT_TIME
+from ..catalog.projects import require_support
 from ..client import Client
-from ..columns import TIMESTAMP
-from ..declared import CREATED_TIME, EVENT_TIME
-from ..projects import require_support
+from ..transport.access import access
+from ..values.columns import TIMESTAMP
 from . import declaring, values
 from .asking import HttpClient
 from .declaring import covey_name

@@ -16,8 +16,8 @@ import pyarrow as pa
 from feast.protos.feast.types.Value_pb2 import Value
 from feast.value_type import ValueType
 
-from ..columns import TIMESTAMP
 from ..definitions.catalog import DataType
+from ..values.columns import TIMESTAMP
 
 # The column type and `Value` field of each natively stored type.
 _KINDS: dict[Any, tuple[DataType, str]] = {

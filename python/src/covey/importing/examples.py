@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from .. import components
-from ..columns import is_list
 from ..errors import InvalidError
-from ..tables import to_table
+from ..values import components
+from ..values.columns import is_list
+from ..values.tables import to_table
 from .predictor import is_from
 from .signature import DIMENSION_MAX, Tensor
 

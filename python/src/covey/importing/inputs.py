@@ -10,9 +10,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from .. import components
-from ..casts import cast_table
 from ..errors import InvalidError
+from ..values import components
+from ..values.casts import cast_table
 from . import examples, trained_inputs
 from .arguments import Columns
 from .examples import Example

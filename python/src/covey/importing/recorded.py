@@ -11,8 +11,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..columns import TIMESTAMP, is_list
-from ..tables import to_parquet, unshared
+from ..values.columns import TIMESTAMP, is_list
+from ..values.tables import to_parquet, unshared
 from ..wire import common_pb2 as common
 from ..wire import registry_pb2 as registry
 from . import inputs, native

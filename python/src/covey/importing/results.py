@@ -13,7 +13,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..columns import TIMESTAMP, is_bytes, is_list, is_text
+from ..values.columns import TIMESTAMP, is_bytes, is_list, is_text
 from .signature import EXACT_MAX, PREDICTION, Column, Signature
 
 Matrix: TypeAlias = npt.NDArray[np.float64]

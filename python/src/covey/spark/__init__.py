@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from ..lengths import Timestamp
+from ..values.lengths import Timestamp
 from .cluster import Cluster
 from .exchange import Exchange
 

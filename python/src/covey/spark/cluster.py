@@ -19,9 +19,10 @@ import grpc
 import pyarrow as pa
 from pyarrow import flight
 
-from .. import errors, retry
-from ..access import Access
-from ..connection import Connection
+from .. import errors
+from ..transport import retry
+from ..transport.access import Access
+from ..transport.connection import Connection
 
 if TYPE_CHECKING:
     from ..client import Client

@@ -10,13 +10,13 @@ from typing import Any
 import pyarrow as pa
 from pyarrow import flight
 
-from .. import conversion
-from ..casts import cast_table
-from ..columns import TIMESTAMP
-from ..declared import EVENT_TIME
+from ..catalog.declared import EVENT_TIME
 from ..errors import InvalidError
-from ..lengths import Timestamp, timestamp_micros
-from ..tables import pages, require_columns, unshared
+from ..values import conversion
+from ..values.casts import cast_table
+from ..values.columns import TIMESTAMP
+from ..values.lengths import Timestamp, timestamp_micros
+from ..values.tables import pages, require_columns, unshared
 from .cluster import Cluster, Failover, Flight
 from .reading import spark_schema
 

@@ -18,13 +18,15 @@ from itertools import count
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from .. import api, bulk, columns, conventions, conversion, duplicates, effects, loads
-from ..declared import DELETED, EVENT_TIME
-from ..effects import Plan
+from ..catalog.declared import DELETED, EVENT_TIME
 from ..errors import InvalidError, warn
-from ..partial import require_support
-from ..store import with_created_times
-from ..tables import require_columns
+from ..features import bulk, duplicates, loads
+from ..features.partial import require_support
+from ..features.store import with_created_times
+from ..transport import api, effects
+from ..transport.effects import Plan
+from ..values import columns, conventions, conversion
+from ..values.tables import require_columns
 from ..wire import features_pb2 as features
 from . import buckets
 from .cluster import Cluster

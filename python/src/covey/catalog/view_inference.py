@@ -1,0 +1,71 @@
+"""Infers a feature view's columns from a data frame."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pyarrow as pa
+
+from ..definitions import Column, Entity, FeatureView
+from ..errors import InvalidError
+from ..values.arguments import names
+from ..values.casts import cast_table
+from ..values.columns import TIMESTAMP
+from ..values.tables import Rows, require_columns, to_table
+from .declared import CREATED_TIME, DELETED, EVENT_TIME
+
+_TYPES = {
+    pa.bool_(): "bool",
+    pa.int64(): "int64",
+    pa.float64(): "float64",
+    pa.string(): "string",
+    pa.binary(): "bytes",
+    TIMESTAMP: "timestamp",
+}
+
+
+def infer_view(
+    rows: Rows, *, name: str, entity: Entity, event_time: str | None = None, **fields: Any
+) -> FeatureView:
+    """Returns a view with every column of the rows, except the join keys and the event time.
+
+    Inferred columns are nullable, except for an event key, and numbers are 64 bits wide.
+
+    Args:
+        rows: Rows in any form that `Client.push` accepts.
+        name: The view name.
+        entity: The entity that the rows describe.
+        event_time: The event time column, if it is not called `event_time`. Pass it to `push` too.
+        fields: Other `FeatureView` fields, such as `aggregates`. Any `columns` replace the inferred ones of
+            the same name.
+    """
+    if not isinstance(entity, Entity):
+        raise InvalidError(f"entity {entity!r} is not a definition", "pass a covey.Entity(...)")
+    table = to_table(rows)
+    required = [*entity.join_keys, *names("event_time", event_time)]
+    require_columns(table, required)
+    view = FeatureView(name=name, entity=entity.name, columns=fields.pop("columns", ()), **fields)
+    given, event_key = {each.name: each for each in view.columns}, names("event_key", view.event_key)
+    skipped = {*required, EVENT_TIME, CREATED_TIME, *([DELETED] if event_key else [])}
+    columns = {
+        each.name: given.get(each.name)
+        or Column(each.name, _column_type(each.name, each.type), nullable=each.name not in event_key)
+        for each in table.schema
+        if each.name not in skipped
+    }
+    return replace(view, columns=list((columns | given).values()))
+
+
+def _column_type(name: str, kind: pa.DataType) -> str:
+    if pa.types.is_date(kind):
+        return "date"
+    if pa.types.is_fixed_size_list(kind) and pa.types.is_float32(kind.value_type):
+        return f"vector({kind.list_size})"
+    sent = cast_table(pa.table({name: pa.chunked_array([], kind)})).column(0).type
+    if sent in _TYPES:
+        return _TYPES[sent]
+    if pa.types.is_list(sent) and sent.value_type in _TYPES:
+        return f"list({_TYPES[sent.value_type]})"
+    next_step = f'pass columns=[covey.Column("{name}", TYPE, nullable=True)], or drop the column'
+    raise InvalidError(f"the type of column `{name}` cannot be inferred from {kind} values", next_step)

@@ -1,0 +1,351 @@
+"""Online predictions from deployments."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import date
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..catalog.declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
+from ..errors import InvalidError, warn
+from ..features import freshness
+from ..features.freshness import Consistency, by_group, staleness
+from ..frame import Frame, concat
+from ..importing.signature import EMBEDDING, is_vector
+from ..transport import api, effects
+from ..transport.effects import Plan
+from ..values import columns, conversion, mixed, tensors
+from ..values.casts import cast_table
+from ..values.moments import AsOf, Timestamps, resolve_as_of
+from ..values.tables import Rows, Types, array, pages
+from ..wire import common_pb2 as common
+from ..wire import serving_pb2 as serving
+from . import recording
+
+# Rows per request, without and with explanations.
+_ROWS_MAX, _ROWS_EXPLAINED = 10_000, 100
+_PREDICTION, _REASON, _ANSWERED_BY = "prediction", "reason", "answered_by"
+# The column for the most probable class, and its alternative name if a class has the same name.
+_LABEL, _OTHER_LABEL = "label", "predicted_label"
+# The version of the outputs if the deployment has none, but its model has typed columns.
+NO_OUTPUTS = "none"
+
+
+class Predictions(Frame):
+    """One prediction per row, in the column `prediction`.
+
+    A multi-output model adds a column per output, and a classifier adds the most probable class as `label`.
+    A model with a vector output adds the column `embedding`. Outputs that keep their type are columns too,
+    with tensors as nested lists; a model's only such output is `prediction`.
+    With `row_by_row`, `reason` explains each row that could not be scored. If different models scored
+    different rows, `answered_by` names each row's model. Each of the deployment's outputs is a column too.
+    """
+
+    def __init__(
+        self, arrow: pa.Table, replies: Sequence[serving.PredictReply], explanations: pa.Table
+    ) -> None:
+        super().__init__(arrow)
+        last = replies[-1] if replies else serving.PredictReply()
+        # The model and version that served the request, or its last page if there were several.
+        self.model, self.version = last.model, last.version
+        # Whether the deployment's fallback served the last page.
+        self.fallback = last.fallback
+        # The version of the deployment's outputs, and those that are null because they derive from PII.
+        version = last.output_values.version
+        self.outputs_version = None if version in ("", NO_OUTPUTS) else version
+        names = columns.decode(last.output_values.table).column_names if version else []
+        described = zip(names, last.output_values.columns, strict=True)
+        self.masked_outputs = [name for name, column in described if column.masked]
+        # With `record`: the prediction IDs, and whether an earlier attempt decided the result.
+        self.ids, self.replayed = list(last.ids), last.replayed
+        # The node that served the request.
+        self.node = last.node
+        # The log positions at which the features were read, and their maximum staleness in seconds.
+        points = [reply.read_point for reply in replies]
+        self.positions = by_group(position for point in points for position in point.positions)
+        self.staleness = staleness(points)
+        # With `explain`: each input's contribution to a row's margin, and the base value (`expected`), which
+        # is the margin when no input is known.
+        self.explanations = Frame(explanations)
+
+    def _summary(self) -> str:
+        return f"[{len(self)} rows, by {self.model} version {self.version}]"
+
+
+@dataclass(frozen=True)
+class _Options:
+    deployment: str
+    ids: pa.ChunkedArray | None
+    raw: bool
+    explain: bool
+    return_features: bool
+    row_by_row: bool
+    consistency: common.Consistency
+    omitted: list[str]
+    parameters: dict[str, str] = field(default_factory=dict)
+    shapes: tensors.Shapes = field(default_factory=dict)
+
+    def request(self, times: Timestamps, start: int, page: pa.Table) -> serving.PredictRequest:
+        """The request for these rows, which begin at `start`."""
+        rows = page.num_rows
+        ids = [] if self.ids is None else self.ids.slice(start, rows).to_pylist()
+        return serving.PredictRequest(
+            deployment=self.deployment,
+            rows=columns.encode(page),
+            raw=self.raw,
+            as_of_micros=times.page(start, rows),
+            ids=["" if each is None else each for each in ids],
+            consistency=self.consistency,
+            return_features=self.return_features,
+            row_by_row=self.row_by_row,
+            explain=self.explain,
+            omitted_columns=self.omitted,
+            parameters=self.parameters,
+            shapes=[common.TensorShape(name=name, shape=shape) for name, shape in self.shapes.items()],
+        )
+
+
+def predict(
+    deployment: str,
+    rows: Rows,
+    *,
+    as_of: AsOf = None,
+    ids: str | Iterable[object] | None = None,
+    raw: bool | None = None,
+    features: bool = False,
+    explain: bool = False,
+    row_by_row: bool = False,
+    consistency: Consistency = None,
+    record: str | None = None,
+    request_id: str | None = None,
+    params: Mapping[str, object] | None = None,
+) -> Plan[Predictions]:
+    """Scores rows that contain a model's join keys and request features. Other columns are ignored.
+
+    Args:
+        deployment: The deployment name.
+        rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns, a list of rows or one row.
+            For a model that takes tensors: an array, or a mapping of arrays.
+        as_of: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
+            the `event_time` column if present, otherwise to now.
+        ids: One ID per row, or an ID column's name, for recording labels later.
+        raw: Whether the rows contain the model's inputs directly. Defaults to true for a model without a
+            feature service.
+        features: Whether to include the features as the model scored them.
+        explain: Whether to include each input's contribution to the predictions (exact SHAP values).
+        row_by_row: Whether a row that cannot be scored gets a `reason` instead of failing the whole request.
+        consistency: The consistency level of the feature read. Defaults to read-your-writes.
+        record: A stream or view to write the rows to, as events. Each is scored as of its `event_time`, and
+            `consistency` defaults to linearizable. At most 1,000 rows.
+        request_id: With `record`, the idempotency key, such as a payment's ID. For a day, a call with the
+            same key records nothing again, and returns the first result.
+        params: Inference parameters of an MLflow model. Warns about those that the model does not declare.
+    """
+    read_consistency = yield from freshness.consistency(consistency)
+    inputs = yield from deployment_inputs(deployment)
+    parameters = {str(name): _parameter(name, value) for name, value in (params or {}).items()}
+    table, shapes = tensors.to_flat_table(rows, inputs.array_columns())
+
+    def execute(inputs: Inputs) -> Plan[Predictions]:
+        is_raw = inputs.raw if raw is None else raw
+        use_event_time = as_of is None and EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
+        at = EVENT_TIME if use_event_time and not is_raw else as_of
+        times = yield from resolve_as_of(at, table, row_by_row=row_by_row)
+        # A service's schema does not apply to raw model inputs.
+        schema = inputs if is_raw == inputs.raw else Inputs()
+        selected = schema.select(table)
+        omitted = sorted(set(table.column_names) - set(selected.column_names))
+        options = _Options(
+            deployment,
+            _ids(ids, table),
+            is_raw,
+            explain,
+            features,
+            row_by_row,
+            read_consistency,
+            omitted,
+            parameters,
+            shapes,
+        )
+        types: Types = schema.types
+        if is_raw:
+            selected, types = conversion.raw_inputs(selected, types)
+        prepared = yield from conversion.prepare_read(selected, types)
+        return (yield from _predictions(options, prepared, times))
+
+    if record is not None and table.num_rows:
+        given_ids = _ids(ids, table)
+        options = _Options(
+            deployment, given_ids, bool(raw), explain, features, row_by_row, read_consistency, [], parameters
+        )
+        events = yield from recording.event_table(record, table, inputs)
+        request = options.request((yield from resolve_as_of(as_of, table)), 0, events)
+        if consistency is None:
+            request.ClearField("consistency")
+        reply = yield from recording.send(request, record, request_id)
+        _warn_about_ignored([reply])
+        scores = prediction_table(reply, columns.decode(reply.features))
+        return Predictions(scores, [reply], _explanation_table(reply.explanations))
+    if record is None and request_id is not None:
+        raise InvalidError("`request_id` has no effect without `record`", "pass `record`, or use `ids`")
+    if not table.num_rows:
+        # A request must contain at least one row.
+        return Predictions(pa.table({_PREDICTION: pa.array([], pa.float64())}), [], pa.table({}))
+    try:
+        return (yield from execute(inputs))
+    except InvalidError:
+        # The deployment's model may have changed since its inputs were cached.
+        yield from invalidate_schemas()
+        refreshed = yield from deployment_inputs(deployment)
+        if refreshed == inputs:
+            raise
+    return (yield from execute(refreshed))
+
+
+def _parameter(name: str, value: object) -> str:
+    def plain(item: object) -> object:
+        if isinstance(item, (np.generic, np.ndarray)):
+            return item.tolist()
+        if isinstance(item, date):
+            return item.isoformat()
+        raise InvalidError(
+            f"params: `{name}` is a {type(item).__name__}", "pass numbers, strings, times or lists"
+        )
+
+    return json.dumps(value, default=plain)
+
+
+def _warn_about_ignored(replies: Sequence[serving.PredictReply]) -> None:
+    if ignored := sorted({name for reply in replies for name in reply.ignored_parameters}):
+        warn(f"params: the model does not declare `{'`, `'.join(ignored)}`, which had no effect")
+
+
+def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray | None:
+    if ids is None:
+        return None
+    if isinstance(ids, str):
+        if ids not in table.column_names:
+            raise InvalidError(
+                f"the rows have no column `{ids}`", "pass the name of the ID column, or a list of IDs"
+            )
+        column = table.column(ids)
+    else:
+        column = pa.chunked_array([array("ids", ids)])
+    if len(column) != table.num_rows:
+        raise InvalidError(f"{len(column)} ids for {table.num_rows} rows", "pass one for each row")
+    if columns.is_uuid(column.type):
+        return cast_table(pa.table([column], names=["ids"])).column(0)
+    return mixed.text(column).cast(pa.string())
+
+
+def _predictions(options: _Options, input_table: pa.Table, times: Timestamps) -> Plan[Predictions]:
+    if times.reasons is not None:
+        has_time = times.reasons.is_null()
+        input_table = input_table.filter(has_time)
+        options = replace(options, ids=None if options.ids is None else options.ids.filter(has_time))
+
+    def requests() -> Iterator[serving.PredictRequest]:
+        start = 0
+        for page in pages(input_table, _ROWS_EXPLAINED if options.explain else _ROWS_MAX):
+            yield options.request(times, start, page)
+            start += page.num_rows
+
+    replies: list[serving.PredictReply] = []
+    tables: list[pa.Table] = []
+    explanations: list[pa.Table] = []
+
+    def on_response(reply: serving.PredictReply) -> None:
+        replies.append(reply)
+        tables.append(prediction_table(reply, columns.decode(reply.features)))
+        explanations.append(_explanation_table(reply.explanations))
+
+    if input_table.num_rows:
+        yield from effects.call_each(api.PREDICT, requests(), on_response)
+        _warn_about_ignored(replies)
+        scores, explained = concat(tables), concat(explanations)
+    else:
+        scores, explained = pa.table({_PREDICTION: pa.array([], pa.float64())}), pa.table({})
+    if times.reasons is not None:
+        scores, explained = _with_unsent_rows(scores, explained, times.reasons)
+    return Predictions(scores, replies, explained)
+
+
+def _with_unsent_rows(
+    scores: pa.Table, explained: pa.Table, reasons: pa.ChunkedArray
+) -> tuple[pa.Table, pa.Table]:
+    """Inserts a row with only its reason for each row that has one."""
+    is_sent = np.asarray(reasons.is_null())
+    rows = pa.array(np.cumsum(is_sent) - 1, mask=~is_sent)
+    scores = scores.take(rows)
+    if _REASON in scores.column_names:
+        index = scores.column_names.index(_REASON)
+        scores = scores.set_column(index, _REASON, pc.coalesce(reasons, scores[_REASON]))
+    else:
+        scores = scores.append_column(_REASON, reasons)
+    return scores, explained.take(rows) if explained.num_columns else explained
+
+
+def prediction_table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
+    """Returns a page's predictions and the features as they were scored."""
+    predictions = np.asarray(reply.predictions, dtype=np.float64)
+    arrays = {_PREDICTION: pa.array(predictions, mask=np.isnan(predictions))}
+    outputs = np.asarray(reply.values, dtype=np.float64).reshape(
+        len(predictions), -1 if len(predictions) else len(reply.outputs)
+    )
+    if reply.classes and outputs.shape[1]:
+        name = _OTHER_LABEL if _LABEL in reply.outputs else _LABEL
+        arrays[name] = _predicted_classes(list(reply.outputs), outputs)
+    arrays |= _output_columns(list(reply.outputs), outputs)
+    if reply.reasons:
+        arrays[_REASON] = pa.array([reason or None for reason in reply.reasons], pa.string())
+    if reply.answered:
+        models = [f"{each.model}/{each.version}" for each in reply.answered_by]
+        arrays[_ANSWERED_BY] = pa.array([models[index] for index in reply.answered])
+    computed = columns.decode(reply.output_values.table)
+    described = reply.output_values.columns
+    for name, column, about in zip(computed.column_names, computed.columns, described, strict=True):
+        if about.from_model:
+            arrays[f"output_{name}" if name in (_REASON, _ANSWERED_BY) else name] = tensors.nested(
+                column, about.shape
+            )
+            continue
+        if name in arrays:
+            # A class or target has the name of an output.
+            arrays[f"{'probability' if reply.classes else _PREDICTION}_{name}"] = arrays.pop(name)
+        arrays[name] = column
+    for name, column in zip(scored.column_names, scored.columns, strict=True):
+        arrays[f"given_{name}" if name in arrays else name] = column
+    return pa.table(arrays)
+
+
+def _output_columns(names: list[str], outputs: npt.NDArray[np.float64]) -> dict[str, pa.Array]:
+    """Returns one column per output, or a single one for a vector."""
+    if not is_vector(names):
+        pairs = zip(names, outputs.T, strict=False)
+        return {name: pa.array(values, mask=np.isnan(values)) for name, values in pairs}
+    rows = [row if np.isfinite(row).all() else None for row in outputs.astype(np.float32)]
+    return {EMBEDDING: pa.array(rows, pa.list_(pa.float32()))}
+
+
+def _predicted_classes(classes: list[str], probabilities: npt.NDArray[np.float64]) -> pa.Array:
+    """Returns each row's most probable class name; null for a row without a prediction."""
+    is_missing = np.isnan(probabilities).any(axis=1)
+    indices = np.where(is_missing, 0, np.nan_to_num(probabilities).argmax(axis=1))
+    return pa.array(classes, pa.string()).take(pa.array(indices, mask=is_missing))
+
+
+def _explanation_table(explanations: serving.Explanations) -> pa.Table:
+    """Returns one column per input and one for the base value, repeated for each margin."""
+    inputs = [*explanations.inputs, "expected"]
+    margins = list(explanations.margins)
+    if not margins:
+        return pa.table({})
+    names = [name if len(margins) == 1 else f"{margin}.{name}" for margin in margins for name in inputs]
+    values = np.asarray(explanations.values, dtype=np.float64).reshape(-1, len(names))
+    return pa.table({name: values[:, index] for index, name in enumerate(names)})

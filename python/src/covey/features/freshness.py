@@ -1,0 +1,82 @@
+"""Read consistency levels. The default is read-your-writes."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable, Mapping
+from datetime import timedelta
+from typing import Literal, TypeAlias
+
+from ..errors import InvalidError
+from ..transport import effects
+from ..transport.effects import Plan
+from ..values.lengths import duration_micros
+from ..wire import common_pb2 as common
+
+# `"local"` reads the responding node's state. `"linearizable"` sees every previously acknowledged write. A
+# duration such as `"500ms"` bounds staleness. A mapping gives the minimum log position for each group. `None`
+# sees at least this client's own writes.
+Consistency: TypeAlias = Literal["local", "linearizable"] | str | timedelta | Mapping[int, int] | None
+
+_POSITIONS = "positions"
+_POSITIONS_LOCK = threading.Lock()
+_UNKNOWN = 2**64 - 1
+
+
+class Positions(dict[int, int]):
+    """A log index for each group."""
+
+    # Identifies the cluster; 0 if that is unknown.
+    cluster: int = 0
+
+
+def to_wire(positions: Mapping[int, int]) -> list[common.LogPosition]:
+    """Converts positions to their protobuf messages."""
+    cluster = positions.cluster if isinstance(positions, Positions) else 0
+    return [
+        common.LogPosition(cluster=cluster, group=group, index=index) for group, index in positions.items()
+    ]
+
+
+def consistency(requested: Consistency) -> Plan[common.Consistency]:
+    """Converts a consistency level to its protobuf message."""
+    if requested is None:
+        cache = yield from effects.get_cache()
+        requested = cache.get(_POSITIONS) or "local"
+    if isinstance(requested, Mapping):
+        return common.Consistency(at_least=common.Consistency.AtLeast(positions=to_wire(requested)))
+    if requested == "local":
+        return common.Consistency(local=common.Consistency.Local())
+    if requested == "linearizable":
+        return common.Consistency(linearizable=common.Consistency.Linearizable())
+    if not isinstance(requested, (str, timedelta)):
+        raise InvalidError(
+            f"`{requested}` is not a consistency level", "use local, linearizable, a duration or positions"
+        )
+    return common.Consistency(bounded_ms=duration_micros("consistency", requested) // 1_000)
+
+
+def record_writes(positions: Mapping[int, int]) -> Plan[None]:
+    """Records the log positions of this client's writes."""
+    cache = yield from effects.get_cache()
+    with _POSITIONS_LOCK:
+        # Readers in other threads iterate over the mapping, so it is replaced and never modified.
+        cache[_POSITIONS] = by_group([*to_wire(cache.get(_POSITIONS, {})), *to_wire(positions)])
+
+
+def by_group(positions: Iterable[common.LogPosition]) -> Positions:
+    """The highest position of each group. Those of another cluster than the last one's are dropped."""
+    highest = Positions()
+    for position in positions:
+        if position.cluster not in (0, highest.cluster):
+            if highest.cluster:
+                highest.clear()
+            highest.cluster = position.cluster
+        highest[position.group] = max(position.index, highest.get(position.group, 0))
+    return highest
+
+
+def staleness(points: Iterable[common.ReadPoint]) -> float:
+    """Returns the maximum staleness of these reads in seconds; infinite if the node knows no leader yet."""
+    micros = max((point.staleness_micros for point in points), default=0)
+    return float("inf") if micros == _UNKNOWN else micros / 1e6

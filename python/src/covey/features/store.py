@@ -1,0 +1,443 @@
+"""The feature store: writing rows and reading features."""
+
+from __future__ import annotations
+
+import uuid
+from collections import deque
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..catalog.declared import (
+    CREATED_TIME,
+    EVENT_TIME,
+    Inputs,
+    destination_columns,
+    invalidate_schemas,
+    service_inputs,
+    view_keys,
+)
+from ..errors import InvalidError, warn
+from ..frame import Frame, concat
+from ..presentation.display import Card
+from ..transport import api, effects
+from ..transport.effects import Plan
+from ..values import columns, conversion
+from ..values.columns import TIMESTAMP
+from ..values.conventions import Option, options, replace_options, with_conventions
+from ..values.lengths import Timestamp, timestamp_micros
+from ..values.moments import AsOf, resolve_as_of
+from ..values.tables import Rows, Types, pages, to_original_table
+from ..wire import common_pb2 as common
+from ..wire import features_pb2 as features
+from . import bulk, duplicates, loads
+from .duplicates import Ordinals
+from .freshness import Consistency, by_group, consistency, record_writes, staleness, to_wire
+from .partial import require_same_columns, require_support
+
+# Larger numbers may be dates without separators.
+_COUNTER_MAX = 9_999_999
+# Rows per request. A node accepts 100,000 per push and 10,000 per read.
+_ROWS_MAX = 10_000
+_STATUSES = (
+    "present",
+    "null",
+    "not found",
+    "outside max age",
+    "masked",
+    "incomplete history",
+    "incomplete window",
+)
+
+
+@dataclass(frozen=True)
+class Pushed(Card):
+    """The result of a push."""
+
+    accepted: int = 0
+    # The number of rows that were already stored.
+    present: int = 0
+    # The reason for each rejected row, by 0-based index.
+    refused: dict[int, str] = field(default_factory=dict)
+    # Each group's log position after the push. Reads can require at least these positions.
+    positions: dict[int, int] = field(default_factory=dict, repr=False)
+    # For a stream, each view's `accepted`, `present`, `refused` and `skipped` rows. The totals add them up.
+    views: dict[str, dict[str, int]] = field(default_factory=dict, repr=False)
+
+
+class Features(Frame):
+    """Feature vectors, one per requested row."""
+
+    def __init__(self, arrow: pa.Table, codes: pa.Table, positions: dict[int, int], staleness: float) -> None:
+        super().__init__(arrow)
+        self._codes = codes
+        # The log positions from which the features were read.
+        self.positions = positions
+        # The maximum staleness in seconds.
+        self.staleness = staleness
+
+    @property
+    def statuses(self) -> Frame:
+        """Each status: present, null, not found, outside max age, masked, or incomplete history or window."""
+        labels = pa.array([None, *_STATUSES])
+        arrays = [pc.take(labels, column) for column in self._codes.columns]
+        return Frame(pa.table(dict(zip(self.columns, arrays, strict=True))))
+
+
+def push(
+    view: str,
+    rows: Rows,
+    *,
+    event_time: str | Timestamp | None = None,
+    count_again: bool = False,
+    replace: bool = False,
+    strict: bool = False,
+    partial: bool = False,
+    timestamp_unit: Option = None,
+    timestamp_format: Option = None,
+    timezone: Option = None,
+) -> Plan[Pushed]:
+    """Writes rows to a view. Each has the join keys, the columns and the `event_time` at which it was true.
+
+    Rows that are already stored are skipped unless `count_again` is set, so a notebook cell is safe to rerun.
+    Rows that violate the view's rules are rejected, and the others are stored.
+
+    Args:
+        view: The name of a feature view, or of a stream to write to all its views.
+        rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns or a list of rows.
+        event_time: For rows without `event_time`: the column to use, or one timestamp for all rows.
+        count_again: Whether to count already stored rows again.
+        replace: Whether to atomically replace all of the view's rows, including their history. If any row is
+            rejected, the view is unchanged.
+        strict: Whether to raise `InvalidError` if any row is rejected. The other rows are still stored.
+        partial: Whether columns that the rows omit keep their values. A null still sets null.
+        timestamp_unit: The unit of numeric timestamps, as in `with_conventions`.
+        timestamp_format: The format of timestamp strings, as in `with_conventions`.
+        timezone: The zone of the rows' times that have none, as in `with_conventions`.
+    """
+    table = with_conventions(
+        rows, timestamp_unit=timestamp_unit, timestamp_format=timestamp_format, timezone=timezone
+    )
+    if partial and replace:
+        raise InvalidError(
+            "`partial` cannot be combined with `replace`", "replace first, then push partial rows"
+        )
+    if partial:
+        require_same_columns(rows)
+    if event_time is not None:
+        table = _with_event_time(table, event_time)
+    types, members = yield from destination_columns(view, table.column_names)
+    unknown = [name for name in table.column_names if types and name not in types]
+    unreported = [name for name in unknown if name != event_time]
+    if unreported:
+        warn(f"view `{view}` has no column {_quoted(unreported)}: ignored")
+    if not table.num_rows and not replace:
+        return Pushed()
+    if EVENT_TIME not in table.column_names and table.num_rows:
+        next_step = "specify it with push(..., event_time=COLUMN), or pass one timestamp for all rows"
+        raise InvalidError("the rows have no column `event_time`", next_step)
+    types = {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP} | types
+    table = _with_counters_as_times(table.drop_columns(unknown))
+    table = with_created_times((yield from conversion.prepare(table, types)))
+    if replace:
+        return (yield from _replace(view, table, types))
+    if partial:
+        yield from require_support(view, table)
+    template = features.PushRequest(view=view, partial=partial)
+    if members:
+        totals = yield from _send_to_stream(template, table, types, {} if count_again else members)
+    else:
+        totals = yield from _send(template, table, types, deduplicate=not count_again)
+    yield from record_writes(totals.positions)
+    return totals.result(view, strict=strict)
+
+
+def _with_counters_as_times(table: pa.Table) -> pa.Table:
+    """Reads created times that are too small for any unit as microseconds, so that they order versions."""
+    if CREATED_TIME not in table.column_names or not pa.types.is_integer(table[CREATED_TIME].type):
+        return table
+    counters = table[CREATED_TIME]
+    if options(table) or any(abs(it or 0) > _COUNTER_MAX for it in pc.min_max(counters).as_py().values()):
+        return table
+    times = counters.cast(pa.int64()).cast(TIMESTAMP)
+    return table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, times)
+
+
+def with_created_times(table: pa.Table) -> pa.Table:
+    """Fills missing created times with the event time, if both are timestamps. Older nodes reject a null."""
+    if not {EVENT_TIME, CREATED_TIME} <= set(table.column_names):
+        return table
+    # An option may give naive times a zone. Nodes that accept options also accept a null.
+    in_utc = (TIMESTAMP,) if options(table) else (TIMESTAMP, pa.timestamp("us"))
+    if table[EVENT_TIME].type not in in_utc or table[CREATED_TIME].type not in (*in_utc, pa.null()):
+        return table
+    times = pc.coalesce(table[CREATED_TIME].cast(TIMESTAMP), table[EVENT_TIME].cast(TIMESTAMP))
+    return table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, times)
+
+
+def _replace(view: str, table: pa.Table, types: Types) -> Plan[Pushed]:
+    """Loads the rows and switches the view over if all are accepted."""
+    unchanged_note = f"view `{view}` keeps its existing rows"
+    if table.num_rows == 0:
+        raise InvalidError(f"there are no rows; {unchanged_note}", "pass at least one")
+
+    def send(load: int) -> Plan[_PushTotals]:
+        totals = yield from _send(features.PushRequest(view=view, load=load), table, types, deduplicate=False)
+        if rejection := totals.rejection():
+            raise InvalidError(f"{rejection}; {unchanged_note}", "correct them and push again")
+        return totals
+
+    totals = yield from loads.replace(view, send)
+    yield from record_writes(totals.positions)
+    return totals.result(view)
+
+
+def _with_event_time(table: pa.Table, event_time: str | Timestamp) -> pa.Table:
+    """Sets the table's event time from a column or a timestamp."""
+    if isinstance(event_time, str) and event_time in table.column_names:
+        times, table = table.column(event_time), replace_options(table, EVENT_TIME, event_time)
+    else:
+        at = pa.scalar(timestamp_micros("event_time", event_time), pa.int64()).cast(TIMESTAMP)
+        times, table = pa.repeat(at, table.num_rows), replace_options(table, EVENT_TIME, None)
+    others = table.drop_columns([name for name in table.column_names if name == EVENT_TIME])
+    return others.append_column(EVENT_TIME, times)
+
+
+@dataclass(frozen=True)
+class _Page:
+    """The rows of one request."""
+
+    table: pa.Table
+    # Each row's number in the caller's table.
+    rows: bulk.RowNumbers
+    ordinals: bulk.RowNumbers | None
+
+
+def _send(
+    template: features.PushRequest, table: pa.Table, types: Types, *, deduplicate: bool
+) -> Plan[_PushTotals]:
+    """Sends all rows to the view or load that `template` names."""
+    keys = (yield from view_keys(template.view)) if table.num_rows > bulk.ROWS_MIN else []
+    if keys:
+        table = table.combine_chunks()
+    # Taking rows from a column that is too large for one chunk would copy all of it every time.
+    if keys and all(column.num_chunks == 1 for column in table.columns):
+        return (yield from _send_by_entity(template, table, types, keys, deduplicate=deduplicate))
+    ordinals = duplicates.ordinals((yield from duplicates.identity(table, types))) if deduplicate else None
+    totals = _PushTotals()
+    numbered = _numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), ordinals)
+    # A node can distinguish a second identical row from a retry only after it has stored the first.
+    in_flight = effects.IN_FLIGHT if ordinals is None or ordinals.all_unique else 1
+    requests = (totals.request(template, page) for page in numbered)
+    yield from effects.call_each(api.PUSH, requests, totals.add, in_flight=in_flight)
+    return totals
+
+
+def _send_to_stream(
+    template: features.PushRequest, table: pa.Table, types: Types, compared: dict[str, list[str]]
+) -> Plan[_PushTotals]:
+    """Sends all rows in order. Each of the `compared` views skips those that it has, by its own columns."""
+    totals = _PushTotals()
+    ordinals: dict[str, Ordinals] = {}
+    for view, names in compared.items():
+        own = table.select([name for name in table.column_names if name in names])
+        ordinals[view] = duplicates.ordinals((yield from duplicates.identity(own, types)))
+
+    def request(page: _Page) -> features.PushRequest:
+        message = totals.request(template, page)
+        for view, each in ordinals.items():
+            message.view_copies.add(view=view, copies=each.numbers[page.rows].tolist())
+        return message
+
+    numbered = _numbered(pages(table, _ROWS_MAX), np.arange(table.num_rows), None)
+    in_flight = effects.IN_FLIGHT if all(each.all_unique for each in ordinals.values()) else 1
+    yield from effects.call_each(api.PUSH, map(request, numbered), totals.add, in_flight=in_flight)
+    return totals
+
+
+def _send_by_entity(
+    template: features.PushRequest, table: pa.Table, types: Types, keys: list[str], *, deduplicate: bool
+) -> Plan[_PushTotals]:
+    """Sends rows in rounds with at most one page of each lane, so that an entity's rows arrive in order."""
+    # A bulk request is safe to retry only if all nodes split it in the same way.
+    probe = features.PushRequest(rows=columns.encode(table[:0]))
+    probe.MergeFrom(template)
+    template.bulk = (yield from effects.call(api.PUSH, probe)).supports_bulk
+    totals = _PushTotals(is_rearranged=True)
+    rounds: dict[int, list[_Page]] = {}
+
+    compared = table if deduplicate else table.select([name for name in keys if name in table.column_names])
+    identity = yield from duplicates.identity(compared, types, keys)
+    identity = identity if identity is table else identity.combine_chunks()
+
+    def first_round() -> Iterator[_Page]:
+        for rows in bulk.lanes(table, [identity[name] for name in keys if name in identity.column_names]):
+            lane, ordinals = table.take(rows), None
+            if deduplicate:
+                ordinals = duplicates.ordinals(lane if identity is table else identity.take(rows))
+            first, *others = _numbered(bulk.pages(lane), rows, ordinals)
+            for number, page in enumerate(others):
+                rounds.setdefault(number, []).append(page)
+            yield first
+
+    yield from effects.call_each(api.PUSH, (totals.request(template, it) for it in first_round()), totals.add)
+    for later in rounds.values():
+        yield from effects.call_each(api.PUSH, (totals.request(template, it) for it in later), totals.add)
+    return totals
+
+
+def _numbered(
+    tables: Iterable[pa.Table], rows: bulk.RowNumbers, ordinals: Ordinals | None
+) -> Iterator[_Page]:
+    """Pairs consecutive slices of a table with their row numbers and ordinals."""
+    start = 0
+    for table in tables:
+        end = start + table.num_rows
+        yield _Page(table, rows[start:end], ordinals.numbers[start:end] if ordinals else None)
+        start = end
+
+
+class _PushTotals:
+    """Accumulates the push responses of all pages."""
+
+    def __init__(self, *, is_rearranged: bool = False) -> None:
+        self.positions: dict[int, int] = {}
+        # The row numbers of the requests that await a response.
+        self._pending: deque[bulk.RowNumbers] = deque()
+        self._accepted = self._present = 0
+        self._rejected: dict[int, str] = {}
+        self._views: dict[str, dict[str, int]] = {}
+        # For each warning the number of rows, and one of them.
+        self._warnings: dict[str, tuple[int, int]] = {}
+        self._example = "for example" if is_rearranged else "the first is"
+
+    def request(self, template: features.PushRequest, page: _Page) -> features.PushRequest:
+        """Returns the next page's request."""
+        self._pending.append(page.rows)
+        return features.PushRequest(
+            view=template.view,
+            load=template.load,
+            bulk=template.bulk,
+            partial=template.partial,
+            rows=columns.encode(page.table),
+            request_id=uuid.uuid4().bytes,
+            copies=[] if page.ordinals is None else page.ordinals.tolist(),
+        )
+
+    def add(self, reply: features.PushReply) -> None:
+        """Adds the next page's response."""
+        rows = self._pending.popleft()
+        self._accepted += reply.accepted
+        self._present += reply.present
+        for counts in reply.views:
+            known = self._views.get(counts.view, {})
+            names = ("accepted", "present", "refused", "skipped")
+            self._views[counts.view] = {name: known.get(name, 0) + getattr(counts, name) for name in names}
+        self._rejected |= {int(rows[rejected.row]): rejected.reason for rejected in reply.refused}
+        for warning in reply.warnings:
+            count, first = self._warnings.get(warning.message, (0, int(rows[warning.first_row])))
+            self._warnings[warning.message] = (count + warning.rows, first)
+        self.positions = by_group([*to_wire(self.positions), *reply.positions])
+
+    def rejection(self) -> str | None:
+        """Describes the rejected rows."""
+        if not self._rejected:
+            return None
+        row = min(self._rejected)
+        return f"{len(self._rejected)} rows were rejected, the first is row {row}: {self._rejected[row]}"
+
+    def result(self, view: str, *, strict: bool = False) -> Pushed:
+        """Returns the totals. Warns about rejected rows, or raises if all were rejected or if `strict`."""
+        for message, (count, first) in self._warnings.items():
+            warn(f"{message} (rows: {count}, {self._example} row {first})")
+        if rejection := self.rejection():
+            view = next((name for name, counts in self._views.items() if counts["refused"]), view)
+            next_step = f'correct them and push again; client.dead_letters("{view}") lists them'
+            if self._accepted + self._present == 0:
+                raise InvalidError(rejection, next_step)
+            if strict:
+                stored = self._accepted + self._present
+                raise InvalidError(f"{rejection}; {stored} rows are stored", next_step)
+            warn(f"{rejection}\nnext: {next_step}")
+        rejected = dict(sorted(self._rejected.items()))
+        return Pushed(self._accepted, self._present, rejected, self.positions, self._views)
+
+
+def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
+    """Returns each value's status. The response omits statuses for features with no missing values."""
+    present = np.full(rows, features.FEATURE_STATUS_PRESENT, np.uint8)
+    codes = [np.array(each.statuses, np.uint8) if each.statuses else present for each in reply.statuses]
+    return pa.table({str(index): column for index, column in enumerate(codes)})
+
+
+def read_features(
+    service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
+) -> Plan[Features]:
+    """Reads a feature service, returning one feature vector per row.
+
+    Args:
+        service: The feature service name.
+        entities: Rows with the join keys and request features. Other columns are ignored.
+        as_of: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
+            now.
+        consistency: The consistency level. Defaults to read-your-writes.
+    """
+    table = to_original_table(entities)
+    inputs = yield from service_inputs(service)
+    try:
+        return (yield from _features(service, table, as_of, consistency, inputs))
+    except InvalidError:
+        # The service may have been changed since its inputs were read.
+        yield from invalidate_schemas()
+        refreshed = yield from service_inputs(service)
+        if refreshed == inputs:
+            raise
+    return (yield from _features(service, table, as_of, consistency, refreshed))
+
+
+def _features(
+    service: str, table: pa.Table, as_of: AsOf, requested: Consistency, inputs: Inputs
+) -> Plan[Features]:
+    if not table.num_columns and not table.num_rows:
+        table = pa.schema(inputs.types).empty_table()
+    times = yield from resolve_as_of(as_of, table)
+    read_consistency = yield from consistency(requested)
+    input_table = yield from conversion.prepare_read(inputs.select(table), inputs.types)
+
+    def requests() -> Iterator[features.GetOnlineFeaturesRequest]:
+        start = 0
+        for page in pages(input_table, _ROWS_MAX):
+            micros = times.page(start, page.num_rows)
+            start += page.num_rows
+            yield features.GetOnlineFeaturesRequest(
+                service=service,
+                entities=columns.encode(page),
+                as_of_micros=micros,
+                consistency=read_consistency,
+                extended_statuses=True,
+            )
+
+    tables: list[pa.Table] = []
+    codes: list[pa.Table] = []
+    points: list[common.ReadPoint] = []
+
+    def on_response(reply: features.GetOnlineFeaturesReply) -> None:
+        tables.append(columns.decode(reply.features))
+        codes.append(_codes(reply, tables[-1].num_rows))
+        # Copy the submessage, because a reference would keep the whole response in memory.
+        points.append(common.ReadPoint.FromString(reply.read_point.SerializeToString()))
+
+    yield from effects.call_each(api.GET_ONLINE_FEATURES, requests(), on_response)
+    return Features(
+        concat(tables),
+        concat(codes),
+        by_group(position for point in points for position in point.positions),
+        staleness(points),
+    )
+
+
+def _quoted(names: list[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)

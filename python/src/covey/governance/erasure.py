@@ -1,0 +1,86 @@
+"""Erases entities, and reports what was erased and what remains."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ..errors import Error
+from ..transport import api, effects
+from ..transport.effects import Plan
+from ..values import columns, conversion
+from ..values.tables import Rows, to_original_table
+from ..wire import features_pb2 as features
+
+
+@dataclass(frozen=True)
+class RewrittenDataset:
+    """A training set version that an erasure derived from an earlier one."""
+
+    dataset: str
+    from_version: int
+    # `None` in a dry run.
+    version: int | None
+    # 0 for a copy that keeps the newest version the newest.
+    removed_rows: int
+
+
+@dataclass(frozen=True)
+class ErasureReport:
+    """What an erasure has changed, or in a dry run would change."""
+
+    dry_run: bool
+    # The counts by kind and object, such as `("rows", "cards")`.
+    erased: dict[tuple[str, str], int]
+    rewritten: list[RewrittenDataset]
+    # The objects that still hold or may hold the entities' data.
+    left: list[str]
+    # The places that cannot be searched.
+    unsearched: list[str]
+    # For each node that has not purged its files yet, the reason. It continues automatically.
+    pending_nodes: dict[str, str]
+
+
+def erase(
+    entities: Rows, *, dry_run: bool = False, rewrite_datasets: bool = False, suppress_pushes: bool = False
+) -> Plan[ErasureReport]:
+    """Permanently erases entities, with the predictions, training sets and batch results that contain them.
+
+    It is safe to repeat. Backups are not changed.
+
+    Args:
+        entities: Up to 1,000 rows whose columns are exactly the join keys of an entity.
+        dry_run: Whether to only report what would change.
+        rewrite_datasets: Whether to replace each affected training set with a new version without the
+            entities' rows, instead of only erasing it.
+        suppress_pushes: Whether to also drop later pushes of rows whose event time is not after the erasure.
+
+    Raises:
+        Error: If a training set could not be rewritten. Everything else is erased.
+    """
+    table = columns.encode((yield from conversion.prepare(to_original_table(entities), {})))
+    if dry_run:
+        plan = features.PlanErasureRequest(entities=table, rewrite_datasets=rewrite_datasets)
+        reply = yield from effects.call(api.PLAN_ERASURE, plan, is_long=True)
+    else:
+        if suppress_pushes:
+            suppression = features.SuppressPushesRequest(entities=table)
+            yield from effects.call(api.SUPPRESS_PUSHES, suppression, is_long=True)
+        method = api.ERASE_AND_REWRITE if rewrite_datasets else api.ERASE_ENTITIES
+        reply = yield from effects.call(method, features.EraseEntitiesRequest(entities=table), is_long=True)
+    if reply.failed_rewrites:
+        raise Error(
+            f"training set versions that could not be rewritten still hold the entities "
+            f"({reply.failed_rewrites}); not erased: {'; '.join(reply.left)}",
+            "repeat the erasure, or omit `rewrite_datasets` to erase these versions whole",
+        )
+    return ErasureReport(
+        dry_run=dry_run,
+        erased={(each.kind, each.name): each.count for each in reply.erased},
+        rewritten=[
+            RewrittenDataset(each.dataset, each.from_version, each.version or None, each.removed_rows)
+            for each in reply.rewritten
+        ],
+        left=list(reply.left),
+        unsearched=list(reply.unsearched),
+        pending_nodes={each.node: each.obstacle for each in reply.nodes if each.obstacle},
+    )

@@ -1,0 +1,185 @@
+"""Live model quality, computed from logged predictions and their labels."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from typing import Any
+
+import pyarrow as pa
+
+from ..errors import InvalidError
+from ..frame import Frame
+from ..transport import api, effects
+from ..transport.effects import Plan
+from ..values.arguments import Names, names
+from ..values.columns import TIMESTAMP
+from ..values.lengths import Duration, Timestamp, duration_micros, timestamp_micros
+from ..wire import labels_pb2 as labels
+from ..wire import monitoring_pb2 as monitoring
+
+_PART = [
+    ("window", TIMESTAMP),
+    ("model", pa.string()),
+    ("version", pa.int64()),
+    ("segment", pa.string()),
+    ("mature", pa.bool_()),
+]
+_COUNTS = ("predictions", "labels", "defaulted_labels", "invalid_labels")
+_ESTIMATE = ("value", "lower", "upper")
+_METRICS = pa.schema(
+    [
+        *_PART,
+        ("metric", pa.string()),
+        *((name, pa.float64()) for name in _ESTIMATE),
+        *((name, pa.int64()) for name in ("events", *_COUNTS)),
+        ("reason", pa.string()),
+    ]
+)
+_BINS = pa.schema(
+    [
+        *_PART,
+        ("bin", pa.int64()),
+        ("rows", pa.int64()),
+        ("predicted", pa.float64()),
+        ("observed", pa.float64()),
+    ]
+)
+
+
+def performance(
+    deployment: str,
+    *,
+    metrics: Names = None,
+    since: Timestamp | None = None,
+    until: Timestamp | None = None,
+    segment: str | None = None,
+    query: str | None = None,
+    window: Duration | None = None,
+    flush: bool = False,
+) -> Plan[Frame]:
+    """Returns a deployment's live quality: one row per window, version, segment and metric, oldest first.
+
+    `lower` and `upper` bound the 95% confidence interval, and `reason` explains a missing value. `segment` is
+    `COLUMN=VALUE`, or null for the whole window. Windows without labels are left out.
+
+    Args:
+        deployment: A deployment with `log_predictions` enabled.
+        metrics: Metric names such as `precision_at_0.8`. Defaults to those of the monitor and the task.
+        since: Only windows that end after this event time.
+        until: Only windows that start before this event time.
+        segment: A logged join key or feature to segment by. Defaults to the monitor's segments.
+        query: A logged column whose equal values form a query, for NDCG. Defaults to the monitor's.
+        window: The window length. Defaults to the monitor's, or one day.
+        flush: Whether to commit buffered predictions first.
+    """
+    request = _request(since, until, segment, window)
+    request.metrics.extend(names("metrics", metrics))
+    request.query = query or ""
+    windows = yield from _windows(deployment, request, flush=flush)
+    rows = []
+    for part, quality in _parts(windows):
+        if quality is None:
+            rows.append({**part, "reason": "the segments contain PII that you may not read"})
+            continue
+        counts = {name: getattr(quality, name) for name in _COUNTS}
+        for metric in quality.metrics:
+            estimate = {name: getattr(metric, name) for name in _ESTIMATE if metric.HasField(name)}
+            details = {"metric": metric.name, "events": metric.events, "reason": metric.reason or None}
+            rows.append({**part, **counts, **estimate, **details})
+    return Frame(pa.Table.from_pylist(rows, schema=_METRICS))
+
+
+def calibration(
+    deployment: str,
+    *,
+    since: Timestamp | None = None,
+    until: Timestamp | None = None,
+    segment: str | None = None,
+    window: Duration | None = None,
+    flush: bool = False,
+) -> Plan[Frame]:
+    """Returns a binary classifier's live reliability diagram: the non-empty bins of each window and segment.
+
+    Bin 0 has the probabilities below 0.1, and bin 9 those from 0.9.
+
+    Args:
+        deployment: A deployment with `log_predictions` enabled.
+        since: Only windows that end after this event time.
+        until: Only windows that start before this event time.
+        segment: A logged join key or feature to segment by. Defaults to the monitor's segments.
+        window: The window length. Defaults to the monitor's, or one day.
+        flush: Whether to commit buffered predictions first.
+    """
+    windows = yield from _windows(deployment, _request(since, until, segment, window), flush=flush)
+    rows = [
+        {**part, "bin": index, "rows": each.rows, "predicted": each.predicted, "observed": each.observed}
+        for part, quality in _parts(windows)
+        if quality is not None
+        for index, each in enumerate(quality.calibration)
+        if each.rows
+    ]
+    return Frame(pa.Table.from_pylist(rows, schema=_BINS))
+
+
+def _request(
+    since: Timestamp | None, until: Timestamp | None, segment: str | None, window: Duration | None
+) -> labels.QualityQuery:
+    request = labels.QualityQuery(
+        from_micros=None if since is None else timestamp_micros("since", since),
+        until_micros=None if until is None else timestamp_micros("until", until),
+        segment=segment or "",
+        window_micros=0 if window is None else duration_micros("window", window),
+        paginate=True,
+    )
+    if window is not None and not request.window_micros:
+        raise InvalidError("`window` is 0", "choose a length from 1m to 90d")
+    return request
+
+
+def _windows(
+    deployment: str, query: labels.QualityQuery, *, flush: bool
+) -> Plan[list[monitoring.Performance]]:
+    """Requests all pages, and returns the windows oldest first."""
+    if flush:
+        yield from effects.call(api.FLUSH_DRIFT, monitoring.FlushDriftRequest(deployment=deployment))
+    windows: list[monitoring.Performance] = []
+    while True:
+        request = monitoring.ListDriftRequest(deployment=deployment, quality=query)
+        reply = yield from effects.call(api.GET_PERFORMANCE, request)
+        windows[:0] = reply.windows
+        if not reply.HasField("next_until_micros"):
+            break
+        query.until_micros = reply.next_until_micros
+    if not all(each.HasField("quality") for each in windows):
+        raise InvalidError("the node does not report live quality metrics", "upgrade the cluster")
+    if query.segment and windows and all(it.absent for each in windows for it in each.breakdowns):
+        raise InvalidError(
+            f"the prediction log has no column `{query.segment}`", "pass a join key or a feature"
+        )
+    if shares := [each.log_sample for each in windows if each.HasField("log_sample")]:
+        logging.getLogger("covey").warning(
+            "counts and metrics describe a sample of the predictions, with `log_sample` %g or higher",
+            min(shares),
+        )
+    return windows
+
+
+def _parts(
+    windows: list[monitoring.Performance],
+) -> Iterator[tuple[dict[str, Any], labels.QualitySummary | None]]:
+    """Yields each window and then its segments. A masked segment column has no summary."""
+    for window in windows:
+        part = {
+            "window": window.window_start_micros,
+            "model": window.model,
+            "version": window.version,
+            "mature": window.mature,
+        }
+        yield part, window.quality
+        for breakdown in window.breakdowns:
+            if breakdown.masked:
+                yield {**part, "segment": f"{breakdown.column}=(masked)"}, None
+            for each in breakdown.segments:
+                value = each.value if each.HasField("value") else "(other)" if each.other else "(missing)"
+                yield {**part, "segment": f"{breakdown.column}={value}"}, each.quality
