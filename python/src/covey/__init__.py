@@ -17,7 +17,9 @@ import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+from . import _moved
 from . import node as _node
 from .backtesting import Backtest
 from .catalog.view_inference import infer_view
@@ -95,6 +97,10 @@ from .values.arguments import names as _names
 from .values.conventions import with_conventions
 
 __version__ = importlib.metadata.version("covey")
+
+# A type checker that saw this would accept every misspelled attribute.
+if not TYPE_CHECKING:
+    __getattr__ = _moved.attribute_lookup(__name__)
 
 # A node stops with its client, so keep clients alive until exit even if the caller holds no reference.
 _local_clients: list[Client] = []

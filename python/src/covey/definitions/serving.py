@@ -12,6 +12,7 @@ from ..values.lengths import Duration, duration_micros
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving
 from .labels import LabelPolicy
+from .monitor import Monitor as Monitor  # Pickles of release 0.2 name this module.
 from .retrieval import Retrieval
 
 
