@@ -81,6 +81,7 @@ def test_definitions_remain_in_the_modules_that_their_pickles_name(release: str)
 
 def test_released_modules_are_attributes_of_the_package() -> None:
     names = sorted(name for name in RELEASED.keys() - LAZY if name.count(".") == 1)
+    names += [name for name in RELEASED if name.startswith("covey.definitions.")]
     run_python("-c", f"import covey; {', '.join(names)}")
     assert not hasattr(covey, "absent")
     assert importlib.util.find_spec("covey.absent") is None

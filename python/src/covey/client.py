@@ -18,7 +18,7 @@ from .errors import DeadlineError, UnavailableError, UnsupportedError
 from .features import dead_letters, sources, store, vector_search
 from .features.feature_stream import AsyncFeatureStream, FeatureStream
 from .governance import audit, erasure, owners, suppression
-from .observability import labeling, logged, monitoring, quality
+from .observability import labeling, monitoring, prediction_log, quality
 from .offline import batches, builds, datasets, jobs, outputs, pipelines, training
 from .registry import aliases, models, reports
 from .transport import api, effects
@@ -134,7 +134,7 @@ class Client:
     predict_all = _blocking(batches.predict_all)
     submit_predictions = _blocking(builds.submit_predictions)
     label = _blocking(labeling.label)
-    prediction_log = _blocking(logged.prediction_log)
+    prediction_log = _blocking(prediction_log.prediction_log)
     performance = _blocking(read_only(quality.performance))
     calibration = _blocking(read_only(quality.calibration))
     drift = _blocking(read_only(monitoring.drift))
@@ -227,7 +227,7 @@ class AsyncClient:
     predict_all = _async(batches.predict_all)
     submit_predictions = _async(builds.submit_predictions)
     label = _async(labeling.label)
-    prediction_log = _async(logged.prediction_log)
+    prediction_log = _async(prediction_log.prediction_log)
     performance = _async(read_only(quality.performance))
     calibration = _async(read_only(quality.calibration))
     drift = _async(read_only(monitoring.drift))

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from manual import free_address
 
 import covey
-from covey.node import keeper
+from covey.node import watchdog
 from covey.transport import effects
 from covey.v1 import cluster_pb2
 
@@ -47,7 +47,16 @@ class Node:
 
     def start(self, *options: str) -> None:
         options = (*self._start_options, *options)
-        command = [sys.executable, "-I", "-S", keeper.__file__, self.binary, "start", *self.options, *options]
+        command = [
+            sys.executable,
+            "-I",
+            "-S",
+            watchdog.__file__,
+            self.binary,
+            "start",
+            *self.options,
+            *options,
+        ]
         with self.directory.with_suffix(".log").open("ab") as log:
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
@@ -56,7 +65,7 @@ class Node:
 
     @property
     def pid(self) -> int:
-        """The server's process ID. It is the keeper's only child."""
+        """The server's process ID. It is the watchdog's only child."""
         assert self._process
         return int(Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text())
 

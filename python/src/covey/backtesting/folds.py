@@ -14,7 +14,7 @@ from ..offline import datasets
 from ..presentation.progress import ProgressCallback, progress_callback
 from ..transport.effects import Plan
 from ..values import arguments
-from ..values.lengths import Duration, duration_micros
+from ..values.durations import Duration, duration_micros
 from ..wire import features_pb2 as features
 from ..wire import training_pb2 as training
 from .metrics import Backtest, quantile_name

@@ -5,8 +5,9 @@ See `docs/reference/yaml/` for their fields. The cluster checks them when they a
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
+from .. import _moved
 from .catalog import (
     Aggregate,
     Column,
@@ -23,7 +24,7 @@ from .labels import LabelPolicy, Quality
 from .monitor import DriftReference, Monitor
 from .projects import Project, Quota, Share
 from .retrieval import Nearest, Retrieval
-from .rights import Grant, Limits, Role, RoleBinding
+from .roles import Grant, Limits, Role, RoleBinding
 from .serving import (
     Average,
     Case,
@@ -56,6 +57,9 @@ Definition: TypeAlias = (
     | Role
     | RoleBinding
 )
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.attribute_lookup(__name__)
 
 __all__ = [
     "Aggregate",

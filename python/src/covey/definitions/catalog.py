@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeAlias, get_args
 
 from ..errors import InvalidError
 from ..values.arguments import Normalized
-from ..values.lengths import Duration, Timestamp, duration_micros, timestamp_micros
+from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
 from ..wire import common_pb2 as common
 from ..wire import features_pb2, sources_pb2

@@ -8,7 +8,7 @@ from typing import Literal
 
 from ..errors import InvalidError
 from ..values.arguments import Normalized, is_scalar
-from ..values.lengths import Duration, Timestamp, duration_micros, timestamp_micros
+from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as features
 from ..wire import monitoring_pb2 as monitoring
 from ..wire import training_pb2 as training

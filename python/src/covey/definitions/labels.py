@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ..errors import InvalidError
 from ..values.arguments import Normalized
-from ..values.lengths import Duration, duration_micros
+from ..values.durations import Duration, duration_micros
 from ..wire import labels_pb2 as labels
 
 

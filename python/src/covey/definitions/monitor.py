@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ..errors import InvalidError
 from ..values.arguments import Normalized
-from ..values.lengths import Duration, Timestamp, duration_micros, timestamp_micros
+from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import monitoring_pb2 as monitoring
 from .labels import Quality
 

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 
 from ..values.arguments import Normalized
 from ..wire import projects_pb2
-from .rights import Limits
+from .roles import Limits
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from ..errors import InvalidError
 from ..values.arguments import Normalized
-from ..values.lengths import Duration, duration_micros
+from ..values.durations import Duration, duration_micros
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving
 from .labels import LabelPolicy

@@ -17,7 +17,7 @@ from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion
 from ..values.arguments import listed, plain
-from ..values.lengths import Timestamp, timestamp_micros
+from ..values.durations import Timestamp, timestamp_micros
 from ..values.tables import Rows, to_original_table
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving

@@ -22,8 +22,8 @@ from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion, mixed, tensors
 from ..values.casts import cast_table
-from ..values.moments import AsOf, Timestamps, resolve_as_of
 from ..values.tables import Rows, Types, array, pages
+from ..values.timestamps import AsOf, Timestamps, resolve_as_of
 from ..wire import common_pb2 as common
 from ..wire import serving_pb2 as serving
 from . import recording

@@ -11,6 +11,12 @@ The rest of the package does not depend on Feast. See `docs/integrations/feast.m
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+from .. import _moved
 from .store import CoveyOnlineStore, CoveyOnlineStoreConfig
+
+if not TYPE_CHECKING:
+    __getattr__ = _moved.attribute_lookup(__name__)
 
 __all__ = ["CoveyOnlineStore", "CoveyOnlineStoreConfig"]

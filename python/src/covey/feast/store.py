@@ -17,8 +17,8 @@ from ..client import Client
 from ..transport.access import access
 from ..values.columns import TIMESTAMP
 from . import declaring, values
-from .asking import HttpClient
 from .declaring import covey_name
+from .http_client import HttpClient
 
 # Rows per request, which is a node's limit for reads.
 _ROWS_MAX = 10_000

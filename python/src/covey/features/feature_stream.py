@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
     from ..transport.asyncio_connection import AsyncConnection
     from ..transport.connection import Connection
-    from ..values.moments import AsOf
     from ..values.tables import Rows
+    from ..values.timestamps import AsOf
     from .freshness import Consistency
     from .store import Features
 

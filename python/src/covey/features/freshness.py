@@ -10,7 +10,7 @@ from typing import Literal, TypeAlias
 from ..errors import InvalidError
 from ..transport import effects
 from ..transport.effects import Plan
-from ..values.lengths import duration_micros
+from ..values.durations import duration_micros
 from ..wire import common_pb2 as common
 
 # `"local"` reads the responding node's state. `"linearizable"` sees every previously acknowledged write. A

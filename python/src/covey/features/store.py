@@ -28,9 +28,9 @@ from ..transport.effects import Plan
 from ..values import columns, conversion
 from ..values.columns import TIMESTAMP
 from ..values.conventions import Option, options, replace_options, with_conventions
-from ..values.lengths import Timestamp, timestamp_micros
-from ..values.moments import AsOf, resolve_as_of
+from ..values.durations import Timestamp, timestamp_micros
 from ..values.tables import Rows, Types, pages, to_original_table
+from ..values.timestamps import AsOf, resolve_as_of
 from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features
 from . import bulk, duplicates, loads

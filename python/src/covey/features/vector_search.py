@@ -15,7 +15,7 @@ from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import columns, conversion
 from ..values.arguments import listed
-from ..values.lengths import Duration, duration_micros
+from ..values.durations import Duration, duration_micros
 from ..values.tables import Rows, to_original_table
 from ..wire import common_pb2 as common
 from ..wire import features_pb2 as features

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from ..presentation.display import Card
 from ..transport import api, effects
 from ..transport.effects import Plan
-from ..values.lengths import Timestamp, timestamp_micros
+from ..values.durations import Timestamp, timestamp_micros
 from ..wire import access_pb2 as access
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)

@@ -2,7 +2,7 @@
 
 Invariants: the node listens on loopback only. It stops with the process that started it, unless `stays` is
 set. A directory has one node at a time; starting it again connects to the running node. `ports`
-reserves its addresses, and `keeper` stops it even if this process is killed.
+reserves its addresses, and `watchdog` stops it even if this process is killed.
 
     node = run(Path("covey-data"), port=None, stays=False, options=[])
     client = covey.connect(node.endpoint)
@@ -25,7 +25,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..errors import Error, InvalidError, UnavailableError
-from . import keeper, ports
+from . import ports, watchdog
 
 _READY_SECONDS = 60.0
 _POLL_SECONDS = 0.05
@@ -60,7 +60,7 @@ class Node:
             os.kill(self.process_id, signal.SIGTERM)
         else:
             return
-        deadline = time.monotonic() + keeper.STOP_SECONDS
+        deadline = time.monotonic() + watchdog.STOP_SECONDS
         while _is_locked(self.folder):
             if time.monotonic() > deadline:
                 raise UnavailableError("the node did not stop", f"see {self.folder / _LOG}")
@@ -111,7 +111,7 @@ def _spawn(command: Sequence[str], directory: Path, endpoint: str, *, stays: boo
     """Starts a node and waits until it listens."""
     with (directory / _LOG).open("ab") as log:
         process = subprocess.Popen(  # noqa: S603 (own binary)
-            command if stays else [sys.executable, "-I", "-S", keeper.__file__, *command],
+            command if stays else [sys.executable, "-I", "-S", watchdog.__file__, *command],
             stdin=subprocess.DEVNULL if stays else subprocess.PIPE,
             stdout=log,
             stderr=log,

@@ -11,7 +11,7 @@ from ..frame import Frame
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values.columns import TIMESTAMP
-from ..values.lengths import Timestamp, timestamp_micros
+from ..values.durations import Timestamp, timestamp_micros
 from ..wire import monitoring_pb2 as monitoring
 from .labeling import Labelled as Labelled
 

@@ -14,7 +14,7 @@ from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values.arguments import Names, names
 from ..values.columns import TIMESTAMP
-from ..values.lengths import Duration, Timestamp, duration_micros, timestamp_micros
+from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import labels_pb2 as labels
 from ..wire import monitoring_pb2 as monitoring
 

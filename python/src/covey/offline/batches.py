@@ -14,7 +14,7 @@ from ..transport.effects import Plan
 from ..values import conventions, conversion, mixed, tensors
 from ..values.casts import cast_table, has_wide_integers
 from ..values.columns import TIMESTAMP, is_uuid
-from ..values.lengths import Timestamp, timestamp_micros
+from ..values.durations import Timestamp, timestamp_micros
 from ..values.tables import Rows, Types, to_parquet
 from ..wire import training_pb2 as training
 from .datasets import parse_reference

@@ -6,7 +6,7 @@ from ..catalog.declared import EVENT_TIME
 from ..errors import InvalidError, UnsupportedError
 from ..transport import api, effects
 from ..transport.effects import Plan
-from ..values.lengths import Timestamp
+from ..values.durations import Timestamp
 from ..values.tables import Rows
 from ..wire import features_pb2 as features
 from ..wire import training_pb2 as training

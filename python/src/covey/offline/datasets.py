@@ -25,8 +25,8 @@ from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import conversion
 from ..values.mixed import with_typed
-from ..values.moments import converted_times
 from ..values.tables import Rows, require_columns, to_original_table, to_parquet
+from ..values.timestamps import converted_times
 from ..wire import features_pb2 as features
 from ..wire import training_pb2 as training
 from .waiting import wait_for_success

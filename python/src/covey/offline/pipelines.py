@@ -12,7 +12,7 @@ from ..presentation.records import Record, to_frame, to_record
 from ..registry.aliases import wait_until_served
 from ..transport import api, effects
 from ..transport.effects import Plan
-from ..values.lengths import Duration, Timestamp, duration_seconds, timestamp_micros
+from ..values.durations import Duration, Timestamp, duration_seconds, timestamp_micros
 from ..wire import monitoring_pb2 as monitoring
 
 _COLUMNS = [field.name.removesuffix("_micros") for field in monitoring.PipelineRun.DESCRIPTOR.fields]

@@ -7,9 +7,9 @@ import numpy as np
 from ..catalog.declared import EVENT_TIME
 from ..errors import InvalidError
 from ..frame import Frame
-from ..values.lengths import Timestamp, timestamp_micros
-from ..values.moments import timestamp_column
+from ..values.durations import Timestamp, timestamp_micros
 from ..values.tables import Rows, to_table
+from ..values.timestamps import timestamp_column
 from .datasets import TrainingSet
 
 

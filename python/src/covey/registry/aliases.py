@@ -13,7 +13,7 @@ from ..presentation.records import to_frame, to_record
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values.arguments import check_version
-from ..values.lengths import Timestamp, timestamp_micros
+from ..values.durations import Timestamp, timestamp_micros
 from ..wire import registry_pb2 as registry
 from ..wire import serving_pb2 as serving
 

@@ -22,7 +22,7 @@ from ..runtime.options import SETTINGS, WorkerOptions
 from ..transport import api, effects
 from ..transport.effects import Plan
 from ..values import arguments, conversion
-from ..values.lengths import Duration
+from ..values.durations import Duration
 from ..values.tables import Rows, to_parquet
 from ..wire import features_pb2 as features
 from ..wire import registry_pb2 as registry

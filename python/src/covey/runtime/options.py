@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ..errors import InvalidError
-from ..values.lengths import Duration, duration_seconds
+from ..values.durations import Duration, duration_seconds
 from . import requirements
 
 # The server's syntax and minimum. It does not receive the limit of a native model.

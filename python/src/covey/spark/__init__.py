@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from ..values.lengths import Timestamp
+from ..values.durations import Timestamp
 from .cluster import Cluster
 from .exchange import Exchange
 

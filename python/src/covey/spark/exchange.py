@@ -15,7 +15,7 @@ from ..errors import InvalidError
 from ..values import conversion
 from ..values.casts import cast_table
 from ..values.columns import TIMESTAMP
-from ..values.lengths import Timestamp, timestamp_micros
+from ..values.durations import Timestamp, timestamp_micros
 from ..values.tables import pages, require_columns, unshared
 from .cluster import Cluster, Failover, Flight
 from .reading import spark_schema

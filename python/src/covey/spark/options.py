@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from ..errors import InvalidError
-from ..values.lengths import timestamp_micros
+from ..values.durations import timestamp_micros
 
 _CONNECTION = ("endpoint", "token", "ca", "cert", "key")
 

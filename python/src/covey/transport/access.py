@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from ..errors import Error, InvalidError
 from ..values.arguments import names
-from ..values.lengths import duration_seconds
+from ..values.durations import duration_seconds
 from .certificates import is_usable
 from .session import Session
 

@@ -1,6 +1,6 @@
 """Runs a node for the lifetime of the parent process.
 
-    python keeper.py PROGRAM ARGUMENT...
+    python watchdog.py PROGRAM ARGUMENT...
 
 Standard input is a pipe whose other end only the parent holds. When the parent exits for any reason, the pipe
 closes and the node is signaled to stop. This script is standalone, so it needs no packages and little memory.

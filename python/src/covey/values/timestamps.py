@@ -16,7 +16,7 @@ from ..transport.effects import Plan
 from . import conventions, conversion
 from .casts import cast_table
 from .columns import TIMESTAMP
-from .lengths import Timestamp, timestamp_micros
+from .durations import Timestamp, timestamp_micros
 from .tables import array, require_columns
 
 # One timestamp for all rows, a timestamp column's name, or one timestamp per row.

@@ -8,7 +8,7 @@ import pyarrow.parquet as pq
 from ..frame import Frame
 from ..transport import api, effects
 from ..transport.effects import Plan
-from ..values.lengths import Timestamp, timestamp_micros
+from ..values.durations import Timestamp, timestamp_micros
 from ..wire import monitoring_pb2 as monitoring
 
 
