@@ -140,8 +140,8 @@ def _numeric(
             if hasattr(model, "predict")
             else []
         )
-        answer: Any = "number" if sum(each.width for each in labels) > 1 else "classes"
-        return replace(signature, answer=answer, outputs=_numbered(names, width))
+        kind: Any = "number" if sum(each.width for each in labels) > 1 else "classes"
+        return replace(signature, answer=kind, outputs=_numbered(names, width))
     columns = [each.name for each in fields] if fields[0].name else names
     if found := observed.classes_of(np.hstack([each.numbers() for each in fields])):
         is_named = len(columns) == width and tuple(columns) != _numbered((), width)

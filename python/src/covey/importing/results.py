@@ -233,10 +233,10 @@ def _cast(values: pa.Array, target: pa.DataType) -> pa.Array:
 
 
 def _type_name(name: str, kind: pa.DataType) -> str:
-    is_whole = pa.types.is_decimal(kind) and kind.scale <= 0
+    is_integral = pa.types.is_decimal(kind) and kind.scale <= 0
     for matches, found in (
         (pa.types.is_boolean(kind), "bool"),
-        (pa.types.is_integer(kind) or is_whole, "int64"),
+        (pa.types.is_integer(kind) or is_integral, "int64"),
         (kind in (pa.float16(), pa.float32()), "float32"),
         (pa.types.is_floating(kind) or pa.types.is_decimal(kind), "float64"),
         (is_text(kind) or pa.types.is_null(kind), "string"),

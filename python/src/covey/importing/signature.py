@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, fields, is_dataclass, replace
 from typing import Any, Literal
 
-Answer = Literal["number", "probability", "classes"]
+OutputKind = Literal["number", "probability", "classes"]
+# The name in release 0.3.
+Answer = OutputKind
 DType = Literal["float64", "float32", "int64", "bool", "string", "timestamp", "date"]
 Category = str | int | float | bool
 PREDICTION = "prediction"
@@ -93,8 +95,8 @@ class Signature:
     # Such as `predict`, `predict_proba` or `decision_function`.
     method: str = "predict"
     # `probability` is the positive class alone. `classes` has one output per class: its probability, or
-    # 1 and 0 if the method returns labels.
-    answer: Answer = "number"
+    # 1 and 0 if the method returns labels. Stored signatures use this field name.
+    answer: OutputKind = "number"
     # Class or target names.
     outputs: tuple[str, ...] = (PREDICTION,)
     # The kind of object that holds the rows, if it is not that of pandas or NumPy with named columns.

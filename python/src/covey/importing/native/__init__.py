@@ -54,13 +54,13 @@ def probe_values(model: Any, signature: Signature) -> dict[int, list[float | str
 def _pipeline_file(model: Any, signature: Signature) -> Conversion:
     graph = Graph(signature.inputs)
     columns = estimators.score(model, graph.table(), signature.method)
-    answer, names = signature.answer, signature.outputs
+    kind, names = signature.answer, signature.outputs
     is_bare = boosters.library(model) is not None and signature.method == "predict_proba"
-    if is_bare and answer == "classes" and names in (("0", "1"), ("False", "True")):
+    if is_bare and kind == "classes" and names in (("0", "1"), ("False", "True")):
         # Same outputs as the library's own file, so that wrapper settings do not change the response.
-        answer, names = "probability", (PREDICTION,)
-    if answer == "probability" and len(columns) == 2:
+        kind, names = "probability", (PREDICTION,)
+    if kind == "probability" and len(columns) == 2:
         columns = columns[1:]
     if len(columns) != len(names):
         raise UnsupportedError(f"`{signature.method}` converts to {len(columns)} outputs, not {len(names)}")
-    return Conversion("model.pipeline", graph.serialize(answer, names, columns))
+    return Conversion("model.pipeline", graph.serialize(kind, names, columns))

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from ..signature import Answer, Category, Input
+from ..signature import Category, Input, OutputKind
 from .conversion import UnsupportedError
 
 # Computes a tree model's split thresholds, as pairs of feature position and value.
@@ -226,7 +226,7 @@ class Graph:
         self._files.append(data)
         return self.estimator("model", {"bytes": len(data), **arguments}, columns, splits)
 
-    def serialize(self, answer: Answer, names: Sequence[str], outputs: Sequence[Column]) -> bytes:
+    def serialize(self, meaning: OutputKind, names: Sequence[str], outputs: Sequence[Column]) -> bytes:
         """Returns the file."""
         document = {
             "inputs": [
@@ -236,7 +236,7 @@ class Graph:
             "outputs": [
                 {"name": name, "column": each.number} for name, each in zip(names, outputs, strict=True)
             ],
-            "meaning": answer,
+            "meaning": meaning,
             "margins": self._margin_names(names),
         }
         text = json.dumps(document, separators=(",", ":"), allow_nan=False)
