@@ -14,11 +14,13 @@ import pytest
 
 pytest.register_assert_rewrite("lakehouse.sequence")
 
-from lakehouse.cluster import Cluster  # noqa: E402 (after the line above)
-from lakehouse.operations import OPERATIONS  # noqa: E402
+from lakehouse.operations import OPERATIONS  # noqa: E402 (after the line above)
 from lakehouse.sequence import Sequence  # noqa: E402
 from lakehouse.worker import Worker  # noqa: E402
+from lifecycle.cluster import Cluster, Topology  # noqa: E402
 from test_sources import python  # noqa: E402
+
+from covey.node import find_binary  # noqa: E402
 
 SEQUENCES = int(os.environ.get("COVEY_LAKE_SEQUENCES", "1"))
 SEED = int(os.environ.get("COVEY_LAKE_SEED", "0"))
@@ -33,7 +35,9 @@ def worker() -> Iterator[Worker]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with closing(Cluster(tmp_path_factory.mktemp("lake"))) as cluster:
+    topology = Topology(nodes=3, replication_factor=3, groups=4)
+    with closing(Cluster(find_binary(), tmp_path_factory.mktemp("lake"), topology)) as cluster:
+        cluster.files.mkdir()
         cluster.start()
         yield cluster
 
@@ -43,7 +47,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def test_view_equals_its_table_after_each_step(
     cluster: Cluster, worker: Worker, table_format: str, seed: int
 ) -> None:
-    cluster.restart()
+    cluster.start_stopped_nodes()
     sequence = Sequence(cluster, worker, table_format, seed)
     try:
         sequence.run(STEPS)

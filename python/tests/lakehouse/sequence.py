@@ -7,7 +7,9 @@ import random
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 
-from .cluster import NODES, Cluster
+from lifecycle.cluster import Cluster
+from manual import Shell
+
 from .operations import CARDS, OPERATIONS, Operation, Writer
 from .view import View, as_stored, converge
 from .worker import Remote, Row, Worker
@@ -20,7 +22,9 @@ class Sequence:
     def __init__(self, cluster: Cluster, worker: Worker, table_format: str, seed: int) -> None:
         self._random = random.Random(f"{table_format} {seed}")  # noqa: S311 (test data)
         self._cluster, self._operations = cluster, OPERATIONS[table_format]
-        self._view = View(cluster.shell, f"{table_format}{seed}")
+        self._shell = Shell(cluster.files.parent)
+        self._connect_to(0)
+        self._view = View(self._shell, f"{table_format}{seed}")
         self._writer = Writer(self._create_table(worker, table_format), self._random)
         self._rows: list[Row] = []
         # The features of all cards as of the end of each step.
@@ -32,7 +36,8 @@ class Sequence:
         self._view.add_source(self._writer.table.location())
         self._check(self._writer.observe())
         operations = self._shuffled_operations()
-        victims = itertools.cycle(self._random.sample(range(NODES), NODES))
+        nodes = len(self._cluster.nodes)
+        victims = itertools.cycle(self._random.sample(range(nodes), nodes))
         for step in range(steps):
             # Several commits may arrive in one poll.
             batch = list(itertools.islice(operations, self._random.choice([1, 1, 2, 3])))
@@ -42,7 +47,7 @@ class Sequence:
         self._view.remove_source()
 
     def _create_table(self, worker: Worker, table_format: str) -> Remote:
-        lake, name = self._cluster.lake, self._view.name
+        lake, name = self._cluster.files, self._view.name
         if table_format == "delta":
             partitions = self._random.choice([[], ["shop"], ["card_id"]])
             return worker.create("delta_table.DeltaTable", str(lake / name), partitions)
@@ -72,11 +77,18 @@ class Sequence:
             assert converge(lambda: self._view.rows() != self._rows, expected=True), self._view.source()
             self._kill(victim)
         self._check(rows)
-        self._cluster.restart()
+        self._cluster.start_stopped_nodes()
 
     def _kill(self, node: int) -> None:
         self.log.append(f"kill node {node}")
-        self._cluster.kill(node)
+        self._connect_to((node + 1) % len(self._cluster.nodes))
+        self._cluster.nodes[node].kill()
+
+    def _connect_to(self, number: int) -> None:
+        """Directs the client and the CLI to one node."""
+        node = self._cluster.nodes[number]
+        self._cluster.connect_to(node)
+        self._shell.environment["COVEY_ENDPOINT"] = f"http://{node.endpoint}"
 
     def _check(self, rows: list[Row]) -> None:
         self.log.append("check")

@@ -32,6 +32,7 @@ class Topology(NamedTuple):
     replication_factor: int = 1
     # For `covey start`.
     options: tuple[str, ...] = ()
+    groups: int = GROUPS
 
 
 class Node:
@@ -62,6 +63,10 @@ class Node:
 
     def connect(self) -> covey.Client:
         return eventually(lambda: covey.connect(self.endpoint, timeout=TIMEOUT_SECONDS))
+
+    @property
+    def is_started(self) -> bool:
+        return self._process is not None
 
     @property
     def pid(self) -> int:
@@ -96,7 +101,7 @@ class Cluster:
     def start(self) -> None:
         node = self._new_node()
         replication = f"--replication-factor={self._topology.replication_factor}"
-        self.cli("init", f"--data-dir={node.directory}", f"--groups={GROUPS}", replication)
+        self.cli("init", f"--data-dir={node.directory}", f"--groups={self._topology.groups}", replication)
         self._grow_from(node)
 
     def close(self) -> None:
@@ -131,6 +136,17 @@ class Cluster:
         for node in self.nodes:
             node.start()
         self._connect()
+
+    def start_stopped_nodes(self) -> None:
+        for node in self.nodes:
+            if not node.is_started:
+                node.start()
+                node.connect().close()
+
+    def connect_to(self, node: Node) -> None:
+        """Makes `client` use this node, so that the others can be stopped."""
+        self._clients.close()
+        self.client = self._clients.enter_context(node.connect())
 
     def upgrade(self, binary: str) -> None:
         """Restarts one node at a time with another binary."""
