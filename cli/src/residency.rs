@@ -103,9 +103,10 @@ pub(crate) async fn wait_until_confined(client: &Client, name: &str, wait: Durat
         wait,
         async || {
             let pending = pending(client, name).await?;
-            Ok(match pending.is_empty() {
-                true => PollOutcome::Reached(()),
-                false => PollOutcome::Pending(pending.join("; ")),
+            Ok(if pending.is_empty() {
+                PollOutcome::Reached(())
+            } else {
+                PollOutcome::Pending(pending.join("; "))
             })
         },
     )

@@ -141,9 +141,12 @@ async fn next_token(shared: Arc<(Mutex<Session>, String)>) -> Result<String, Sta
     let (session, endpoint) = &*shared;
     let mut session = session.lock().await;
     let current = session.current(endpoint).await;
-    *session = current.map_err(|error| match error.is_unavailable() {
-        true => Status::unavailable(error.message()),
-        false => Status::unauthenticated(error.message()),
+    *session = current.map_err(|error| {
+        if error.is_unavailable() {
+            Status::unavailable(error.message())
+        } else {
+            Status::unauthenticated(error.message())
+        }
     })?;
     Ok(session.token.clone())
 }

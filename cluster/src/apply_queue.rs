@@ -44,9 +44,10 @@ impl ApplyQueue {
             state.jobs.push_back(Box::new(job));
             (state.started + state.jobs.len() as u64, state.threads > 0)
         };
-        let early = match has_thread {
-            true => tokio::time::timeout(WAIT_MAX, &mut result).await.ok(),
-            false => None,
+        let early = if has_thread {
+            tokio::time::timeout(WAIT_MAX, &mut result).await.ok()
+        } else {
+            None
         };
         let received = match early {
             Some(received) => received,

@@ -315,11 +315,7 @@ impl<'a> LeaderSearch<'a> {
         } else {
             Vec::new()
         };
-        if members.is_empty() {
-            self.inner.all_nodes()
-        } else {
-            members
-        }
+        if members.is_empty() { self.inner.all_nodes() } else { members }
     }
 
     /// Records a failed attempt.

@@ -43,9 +43,10 @@ impl StateMachine for PlanMachine {
 /// An entry that a newer binary wrote stops the group on this node, because guessing its meaning would make the replicas differ.
 /// It does not count as corruption.
 fn decode_error(position: LogPosition, error: &DecodeError) -> Error {
-    match error.is_newer() {
-        true => newer_release_error(position, error),
-        false => corruption_error(position, error),
+    if error.is_newer() {
+        newer_release_error(position, error)
+    } else {
+        corruption_error(position, error)
     }
 }
 

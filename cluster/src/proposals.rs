@@ -186,9 +186,10 @@ impl ProposalTask {
 
     /// How long the round that begins now may delay the next one.
     fn delay_max(&self) -> Duration {
-        match self.member.is_alone() {
-            true => SOLO_DELAY_MAX,
-            false => self.proposals.rounds.timeout().max(SHARED_DELAY_MIN),
+        if self.member.is_alone() {
+            SOLO_DELAY_MAX
+        } else {
+            self.proposals.rounds.timeout().max(SHARED_DELAY_MIN)
         }
     }
 

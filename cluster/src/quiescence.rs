@@ -193,9 +193,10 @@ impl Quiescence {
 
 impl State {
     fn check_lease_expired(&self, lease: Duration) -> Result<(), LeaseHeld> {
-        match self.renewed_at.is_some_and(|at| at.elapsed() <= lease) {
-            true => Err(LeaseHeld),
-            false => Ok(()),
+        if self.renewed_at.is_some_and(|at| at.elapsed() <= lease) {
+            Err(LeaseHeld)
+        } else {
+            Ok(())
         }
     }
 }

@@ -230,9 +230,10 @@ impl Replica {
         if self.leader() != Some(leader) {
             return None;
         }
-        match self.metrics.borrow_watched().id == leader.get() {
-            true => Some(Duration::ZERO),
-            false => self.freshness.since_last_contact(leader.get()),
+        if self.metrics.borrow_watched().id == leader.get() {
+            Some(Duration::ZERO)
+        } else {
+            self.freshness.since_last_contact(leader.get())
         }
     }
 

@@ -104,9 +104,10 @@ pub fn apply_missed_cuts(state: &GroupState, cuts: &[(Cut, bool)]) -> Result<Vec
         }
         let mut batch = state.batch();
         batch.stage(Change::Put(Key::Shard, ShardState::after(before, *cut).into()));
-        match keeps_child {
-            true => created.push(cut.child),
-            false => batch.skip_child(),
+        if keeps_child {
+            created.push(cut.child);
+        } else {
+            batch.skip_child();
         }
         batch.commit(state.applied()?.unwrap_or_else(first_position))?;
     }

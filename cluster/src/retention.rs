@@ -110,10 +110,7 @@ fn plan(sizes: &[(GroupId, u64)], limits: LogLimits) -> Vec<PurgeTarget> {
     let targets = oversized.map(|(group, bytes)| PurgeTarget {
         group: *group,
         keep,
-        mode: match *bytes > force_above {
-            true => PurgeMode::Force,
-            false => PurgeMode::RetainNeeded,
-        },
+        mode: if *bytes > force_above { PurgeMode::Force } else { PurgeMode::RetainNeeded },
     });
     targets.collect()
 }

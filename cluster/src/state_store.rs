@@ -173,10 +173,7 @@ impl StateStore {
         let is_small = batch.entries.len() <= SMALL_BATCH_ENTRIES && batch.bytes <= SMALL_BATCH_BYTES;
         let entries = batch.entries;
         let apply = move || work.apply(entries).map_err(|error| corruption.io_error(&error));
-        let applied = match is_small {
-            true => self.applies.run(apply).await?,
-            false => on_disk(apply).await?,
-        };
+        let applied = if is_small { self.applies.run(apply).await? } else { on_disk(apply).await? };
         if let Some((position, view)) = applied.mark {
             self.pinned.pin(position, view, Instant::now());
         }

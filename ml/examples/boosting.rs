@@ -94,11 +94,7 @@ fn read(path: &str) -> [Frame; 2] {
         let column = |(index, list): (usize, &&[f64])| {
             let rows = list.iter().zip(training);
             let selected = rows.filter(|(_, training)| (**training > 0.0) == is_training);
-            let name = if index == last {
-                LABEL.to_owned()
-            } else {
-                format!("x{index}")
-            };
+            let name = if index == last { LABEL.to_owned() } else { format!("x{index}") };
             Column::float(name, selected.map(|(value, _)| *value).collect())
         };
         Frame::new(lists.iter().enumerate().map(column).collect()).unwrap()

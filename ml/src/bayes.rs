@@ -53,11 +53,7 @@ impl ClassMoments {
                 class.means[*column as usize] += 1.0;
             }
         }
-        let numbers = if design.rows() > 0 {
-            design.row(0).numeric.len()
-        } else {
-            0
-        };
+        let numbers = if design.rows() > 0 { design.row(0).numeric.len() } else { 0 };
         for class in moments.iter_mut().filter(|class| class.rows > 0) {
             let rows = class.rows as f64;
             class.means.iter_mut().for_each(|sum| *sum /= rows);

@@ -145,9 +145,10 @@ impl Criterion {
 
     /// Explains a result in one sentence.
     pub fn describe(&self, comparison: &Comparison) -> String {
-        let requirement = match self.tolerance > 0.0 {
-            true => format!("the tolerated loss of {}", self.tolerance),
-            false => format!("the required improvement of {}", self.tolerance.abs()),
+        let requirement = if self.tolerance > 0.0 {
+            format!("the tolerated loss of {}", self.tolerance)
+        } else {
+            format!("the required improvement of {}", self.tolerance.abs())
         };
         let verdict = match (comparison.outcome, comparison.rows_needed) {
             (Outcome::Pass, _) => format!("passes {requirement}"),

@@ -99,11 +99,7 @@ pub fn probability(score: f64) -> f64 {
 /// The probability of label 1 and the loss −ln p(label), from one exponential and without overflow.
 fn probability_and_loss(score: f64, label: f64) -> (f64, f64) {
     let small = libm::exp(-score.abs());
-    let probability = if score >= 0.0 {
-        1.0 / (1.0 + small)
-    } else {
-        small / (1.0 + small)
-    };
+    let probability = if score >= 0.0 { 1.0 / (1.0 + small) } else { small / (1.0 + small) };
     let agrees = (label > 0.5) == (score >= 0.0);
     let loss = libm::log1p(small) + if agrees { 0.0 } else { score.abs() };
     (probability, loss)

@@ -128,17 +128,9 @@ impl Report {
             held_out: sums.held_out,
             metrics,
             classes: classes(&sums.evaluation, names),
-            calibration: if is_ranked {
-                Vec::new()
-            } else {
-                calibration(sums, names)
-            },
+            calibration: if is_ranked { Vec::new() } else { calibration(sums, names) },
             importance: importance(artifact, sums),
-            slices: if is_ranked {
-                Vec::new()
-            } else {
-                slices(profile, sums)
-            },
+            slices: if is_ranked { Vec::new() } else { slices(profile, sums) },
             curve: curve.clone(),
         }
     }

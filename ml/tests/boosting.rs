@@ -268,11 +268,7 @@ fn forest_predictions_match_training_scores() {
             assert_eq!(forest.predict(&values)[0].to_bits(), prediction.to_bits());
             if data.held_out[part][row] {
                 let label = data.labels[part][row];
-                let probability = if label == 1.0 {
-                    *prediction
-                } else {
-                    1.0 - prediction
-                };
+                let probability = if label == 1.0 { *prediction } else { 1.0 - prediction };
                 loss -= data.weights[part][row] * libm::log(probability);
                 weight += data.weights[part][row];
                 labels.push(label);

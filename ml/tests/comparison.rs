@@ -93,9 +93,8 @@ fn an_equally_good_model_passes_and_hardly_ever_fails() {
 #[test]
 fn a_model_that_loses_twice_the_tolerance_hardly_ever_passes() {
     let uniform: Candidate = |label, _, random| label * WORSE + normal(random);
-    let rare: Candidate = |label, baseline, random| match label == 1.0 && random.gen_bool(0.1 / 0.9) {
-        true => f64::MIN,
-        false => baseline,
+    let rare: Candidate = |label, baseline, random| {
+        if label == 1.0 && random.gen_bool(0.1 / 0.9) { f64::MIN } else { baseline }
     };
     for candidate in [uniform, rare] {
         let (passed, failed) = rates(candidate);

@@ -74,11 +74,7 @@ fn conditional_output(tree: &Tree, index: usize, row: &[f64], known: usize, outp
                 unreachable!("the trees have thresholds")
             };
             let value = row[split.column as usize];
-            let left = if value.is_nan() {
-                split.missing_left
-            } else {
-                value < threshold
-            };
+            let left = if value.is_nan() { split.missing_left } else { value < threshold };
             if known >> split.column & 1 == 1 {
                 evaluate(if left { sides[0] } else { sides[1] })
             } else if tree.cover[index] == 0.0 {
@@ -118,10 +114,7 @@ fn brute_force_shap(forest: &Forest, row: &[f64], inputs: &[usize], (input, outp
 /// Explains some rows and compares each value with its definition, and their sum with the margin.
 fn compare(forest: &Forest, explainer: &Explainer<'_>, inputs: &[usize]) {
     let mut rng = Xoshiro256Plus::seed_from_u64(6);
-    let mut value = || match rng.gen_bool(0.1) {
-        true => f64::NAN,
-        false => rng.gen_range(-1.0..1.0),
-    };
+    let mut value = || if rng.gen_bool(0.1) { f64::NAN } else { rng.gen_range(-1.0..1.0) };
     let mut column = || (0..ROWS).map(|_| value()).collect();
     let columns: Vec<Vec<f64>> = (0..COLUMNS).map(|_| column()).collect();
     let views: Vec<&[f64]> = columns.iter().map(Vec::as_slice).collect();

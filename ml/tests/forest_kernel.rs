@@ -87,11 +87,7 @@ fn tree(rng: &mut Xoshiro256Plus, kind: &Kind, columns: u32) -> Tree {
     let mut nodes = vec![None];
     let mut open = vec![0];
     while open.len() < leaves {
-        let oldest = if kind.chains && rng.gen_bool(0.95) {
-            open.len().saturating_sub(2)
-        } else {
-            0
-        };
+        let oldest = if kind.chains && rng.gen_bool(0.95) { open.len().saturating_sub(2) } else { 0 };
         let index = open.swap_remove(rng.gen_range(oldest..open.len()));
         let left = nodes.len() as u32;
         open.extend([left as usize, left as usize + 1]);
@@ -154,11 +150,7 @@ fn compare(seed: u64, kind: &Kind) -> Result<(), TestCaseError> {
     let kernels = Kernel::variants(&forest);
     for rows in [700, 1, 200, 40, 3, 0, 64, 16, 512] {
         let mut value = || {
-            if rng.gen_bool(0.1) {
-                f64::NAN
-            } else {
-                number(&mut rng)
-            }
+            if rng.gen_bool(0.1) { f64::NAN } else { number(&mut rng) }
         };
         let columns: Vec<Vec<f64>> = (0..forest.columns)
             .map(|_| (0..rows).map(|_| value()).collect())

@@ -182,11 +182,7 @@ fn shift_new_category_and_missing_values_are_detected() {
     assert_eq!((city.missing_share_reference, city.missing_share), (0.25, 1.0));
     assert!(!report.prediction.drifted);
     let new = |row| {
-        if row % 10 == 0 {
-            Some("xyz")
-        } else {
-            self::city(row)
-        }
+        if row % 10 == 0 { Some("xyz") } else { self::city(row) }
     };
     let report = score(&profile, &window(&profile, &frame(2000, 0.0, new)), &thresholds).unwrap();
     assert_eq!(report.features[1].new_categories, ["xyz"]);

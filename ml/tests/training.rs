@@ -30,11 +30,7 @@ fn rows(count: usize, seed: u64) -> Frame {
     for row in 0..count {
         let value = rng.next() * 4.0 - 2.0;
         x.push(value);
-        y.push(if rng.next() < 0.1 {
-            f64::NAN
-        } else {
-            rng.next() * 100.0
-        });
+        y.push(if rng.next() < 0.1 { f64::NAN } else { rng.next() * 100.0 });
         let city = ["ams", "ber", "cdg", "dub"][(rng.next() * 4.0) as usize];
         place.push((rng.next() > 0.05).then(|| city.to_owned()));
         // Both classes are present in every sample, and one row in twenty has no label yet.

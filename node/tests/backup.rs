@@ -130,15 +130,16 @@ fn restore(node: &Node, backups: &Path, options: &[&str]) -> Output {
 /// Whether any file under `directory` contains `text`.
 fn any_file_contains(directory: &Path, text: &str) -> bool {
     let entries = fs::read_dir(directory).unwrap();
-    entries
-        .map(|entry| entry.unwrap().path())
-        .any(|path| match path.is_dir() {
-            true => any_file_contains(&path, text),
-            false => fs::read(&path)
+    entries.map(|entry| entry.unwrap().path()).any(|path| {
+        if path.is_dir() {
+            any_file_contains(&path, text)
+        } else {
+            fs::read(&path)
                 .unwrap()
                 .windows(text.len())
-                .any(|window| window == text.as_bytes()),
-        })
+                .any(|window| window == text.as_bytes())
+        }
+    })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -42,9 +42,10 @@ async fn create_models(node: &Node, numbers: Range<usize>) {
 fn contains_secret(directory: &Path) -> bool {
     // The node is running, so files and directories may disappear.
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).any(|path| match path.is_dir() {
-        true => contains_secret(&path),
-        false => {
+    entries.map(|entry| entry.path()).any(|path| {
+        if path.is_dir() {
+            contains_secret(&path)
+        } else {
             let bytes = fs::read(&path).unwrap_or_default();
             bytes
                 .windows(SECRET.len())
@@ -56,9 +57,10 @@ fn contains_secret(directory: &Path) -> bool {
 /// Returns the user data files under `directory`, each with the ID of its data key.
 fn data_keys(directory: &Path) -> Vec<(PathBuf, String)> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let keys_under = |path: PathBuf| match path.is_dir() {
-        true => data_keys(&path),
-        false => {
+    let keys_under = |path: PathBuf| {
+        if path.is_dir() {
+            data_keys(&path)
+        } else {
             let is_database_file = path
                 .extension()
                 .is_some_and(|extension| extension == "sst" || extension == "log");

@@ -203,11 +203,7 @@ async fn a_dead_nodes_replicas_are_rebuilt_and_it_rejoins_safely() {
     let mut cluster = Nodes::empty();
     for number in 0..4 {
         let node = cluster.next_node().with(&["--dead-after", "12s"]);
-        let position = if number == 0 {
-            cluster.bootstrap(node, 2, 3)
-        } else {
-            cluster.join_as(node)
-        };
+        let position = if number == 0 { cluster.bootstrap(node, 2, 3) } else { cluster.join_as(node) };
         until("the node responds", || cluster.node(position).status()).await;
     }
     cluster.settled(4).await;

@@ -41,9 +41,10 @@ impl Fixture {
                 .with(&["--region", region, "--zone", zone]);
             let relay = fixture.map.relay(node.peer().to_owned(), region).await;
             let node = node.with(&["--peer-advertise", &relay]);
-            let position = match fixture.regions.is_empty() {
-                true => fixture.nodes.bootstrap(node, GROUPS, 3),
-                false => fixture.nodes.join_as(node),
+            let position = if fixture.regions.is_empty() {
+                fixture.nodes.bootstrap(node, GROUPS, 3)
+            } else {
+                fixture.nodes.join_as(node)
             };
             fixture.regions.push(region);
             fixture

@@ -229,13 +229,14 @@ impl Call {
                             || it.extent == Extent::Some && holds_some(it.action, it.kind))
                 })
         };
-        match permissions.iter().any(is_deferred) {
-            true => permissions
+        if permissions.iter().any(is_deferred) {
+            permissions
                 .iter()
                 .filter(|it| !is_deferred(it))
                 .cloned()
-                .collect(),
-            false => Cow::Borrowed(permissions),
+                .collect()
+        } else {
+            Cow::Borrowed(permissions)
         }
     }
 

@@ -34,9 +34,10 @@ pub fn check_label_name(name: &str) -> Result<(), String> {
             "`{name}` must start with a letter and contain only letters, digits and `_`"
         ));
     }
-    match RESERVED_LABELS.contains(&name) {
-        true => Err(format!("`{name}` is set by Covey; choose another name")),
-        false => Ok(()),
+    if RESERVED_LABELS.contains(&name) {
+        Err(format!("`{name}` is set by Covey; choose another name"))
+    } else {
+        Ok(())
     }
 }
 

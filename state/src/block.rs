@@ -192,9 +192,10 @@ impl<'a> BlockReader<'a> {
         let (mut end, mut beyond) = (0, self.rows);
         while end < beyond {
             let middle = end.midpoint(beyond);
-            match fields.version(middle) <= newest {
-                true => end = middle + 1,
-                false => beyond = middle,
+            if fields.version(middle) <= newest {
+                end = middle + 1;
+            } else {
+                beyond = middle;
             }
         }
         row.values.clear();

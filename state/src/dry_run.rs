@@ -80,9 +80,10 @@ impl<'a> DryRunState<'a> {
 
 impl StateReader for DryRunState<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
-        match self.shadows(key) {
-            true => Ok(self.changed.get(key).cloned().flatten()),
-            false => self.map.get(key),
+        if self.shadows(key) {
+            Ok(self.changed.get(key).cloned().flatten())
+        } else {
+            self.map.get(key)
         }
     }
 

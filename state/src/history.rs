@@ -103,14 +103,13 @@ pub fn entries(
     visit: &mut impl FnMut(RowVersion, HistoryEntry<'_>) -> Result<ControlFlow<()>, Fault>,
 ) -> Result<(), Fault> {
     let from = Key::History(scope.0.clone(), scope.1, Reverse(newest));
-    scan(
-        view,
-        &from,
-        &mut |(entity, id, oldest), entry| match (entity, id) == scope {
-            true => visit(oldest, entry),
-            false => Ok(ControlFlow::Break(())),
-        },
-    )
+    scan(view, &from, &mut |(entity, id, oldest), entry| {
+        if (entity, id) == scope {
+            visit(oldest, entry)
+        } else {
+            Ok(ControlFlow::Break(()))
+        }
+    })
 }
 
 /// Visits one entity's rows up to version `newest`, newest first. Unrequested columns may be null.

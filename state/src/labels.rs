@@ -214,9 +214,10 @@ impl ClassIndex {
     /// both 0 and -1 stand for the other.
     pub fn get(&self, label: f64) -> Option<usize> {
         let is_negative = |value: &f64| [0.0, -1.0].contains(value);
-        match self.0.len() == 2 && self.0.contains(&1.0) && is_negative(&label) {
-            true => self.0.iter().position(is_negative),
-            false => self.0.iter().position(|value| *value == label),
+        if self.0.len() == 2 && self.0.contains(&1.0) && is_negative(&label) {
+            self.0.iter().position(is_negative)
+        } else {
+            self.0.iter().position(|value| *value == label)
         }
     }
 }

@@ -80,13 +80,11 @@ impl RetiredState {
     /// The state of an id in a group; `None` if it is in use.
     pub fn of(group: &dyn StateReader, id: ViewId) -> Result<Option<Self>, Fault> {
         let number = group.get(&Key::Retired(id))?.map(u64::try_from).transpose()?;
-        Ok(number.map(|number| {
-            if number == Self::Closed as u64 {
-                Self::Closed
-            } else {
-                Self::Cleared
-            }
-        }))
+        Ok(number.map(
+            |number| {
+                if number == Self::Closed as u64 { Self::Closed } else { Self::Cleared }
+            },
+        ))
     }
 }
 

@@ -137,10 +137,7 @@ fn plan(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTreeMap<
         .zip(members)
         .map(|(group, ((voters, learners), choice))| {
             let (id, weight, before) = (group.id, group.weight, group.before);
-            let creator = match before.voters.is_empty() {
-                true => voters.first().copied(),
-                false => before.maker,
-            };
+            let creator = if before.voters.is_empty() { voters.first().copied() } else { before.maker };
             let pins = Pins {
                 replicas: before.pins.replicas && voters == before.voters,
                 leader: choice.is_pinned,

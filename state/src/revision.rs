@@ -102,10 +102,7 @@ impl ServiceRevision {
         });
         let computed = self.service.transformations.iter().map(|it| FeatureDefinition {
             name: it.name.clone(),
-            text: match it.is_rounded {
-                true => format!("{} {ROUNDED}", it.text),
-                false => it.text.clone(),
-            },
+            text: if it.is_rounded { format!("{} {ROUNDED}", it.text) } else { it.text.clone() },
             columns: Vec::new(),
             inputs: it.expression.features().into_iter().map(str::to_owned).collect(),
         });
@@ -188,11 +185,7 @@ fn stored_features(view: &InstalledView, selection: &ViewSelection) -> Vec<Featu
             inputs: selection.lookup_keys().cloned().collect(),
         })
     };
-    let selected = if selection.features.is_empty() {
-        &all
-    } else {
-        &selection.features
-    };
+    let selected = if selection.features.is_empty() { &all } else { &selection.features };
     selected.iter().filter_map(define).collect()
 }
 

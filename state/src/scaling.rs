@@ -113,9 +113,10 @@ impl Scaling {
     /// The replica count that this load needs, given the current count, with the reason.
     pub fn recommend(&self, replicas: u32, load: &Load) -> (u32, String) {
         if load.completed == 0 && load.in_flight == 0 {
-            return match load.has_unserved_requests {
-                true => (self.clamp_replicas(replicas.max(1)), "somebody asks".to_owned()),
-                false => (self.clamp_replicas(replicas / 2), "nobody asks".to_owned()),
+            return if load.has_unserved_requests {
+                (self.clamp_replicas(replicas.max(1)), "somebody asks".to_owned())
+            } else {
+                (self.clamp_replicas(replicas / 2), "nobody asks".to_owned())
             };
         }
         let mean = |sum: u64| sum / load.completed.max(1);

@@ -68,20 +68,17 @@ impl Cron {
         };
         let has_matching_day =
             |month: u32| has(cron.months, month) && has_any(cron.days, MONTH_LENGTHS[month as usize - 1]);
-        match cron.either || (1..=12).any(has_matching_day) {
-            true => Ok(cron),
-            false => Err(format!("`{text}` names a day that no month has")),
+        if cron.either || (1..=12).any(has_matching_day) {
+            Ok(cron)
+        } else {
+            Err(format!("`{text}` names a day that no month has"))
         }
     }
 
     /// Whether it matches a day. `weekday` 0 is Sunday.
     pub const fn matches_day(&self, month: u32, day: u32, weekday: u32) -> bool {
         let (is_day, is_weekday) = (has(self.days, day), has(self.weekdays, weekday));
-        let day_matches = if self.either {
-            is_day || is_weekday
-        } else {
-            is_day && is_weekday
-        };
+        let day_matches = if self.either { is_day || is_weekday } else { is_day && is_weekday };
         has(self.months, month) && day_matches
     }
 

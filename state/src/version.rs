@@ -133,11 +133,7 @@ impl Command {
             Self::ReportDrift { report, .. } => report.preliminary.is_some(),
             _ => false,
         };
-        if needs_v2 {
-            ClusterVersion::V2
-        } else {
-            ClusterVersion::V1
-        }
+        if needs_v2 { ClusterVersion::V2 } else { ClusterVersion::V1 }
     }
 }
 

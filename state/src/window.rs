@@ -304,9 +304,10 @@ impl Aggregate {
 
     /// The window's length as it is declared.
     pub fn length(&self) -> String {
-        match self.is_lifetime() {
-            true => "lifetime".to_owned(),
-            false => format_time_span(self.window_micros),
+        if self.is_lifetime() {
+            "lifetime".to_owned()
+        } else {
+            format_time_span(self.window_micros)
         }
     }
 

@@ -137,9 +137,10 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeErr
         }
         Some((&FORMAT_NUMBERED, body)) => Record::decode_numbered(body).map_err(|error| {
             let reason = format!("its record cannot be decoded: {error}");
-            match error.is_unknown_variant() {
-                true => RecordDecodeError::Newer(reason),
-                false => RecordDecodeError::Corrupt(reason),
+            if error.is_unknown_variant() {
+                RecordDecodeError::Newer(reason)
+            } else {
+                RecordDecodeError::Corrupt(reason)
             }
         }),
         // The checksum matched, so this is not corruption.
@@ -279,9 +280,10 @@ mod tests {
             let bytes = encode(b"key", &record, ClusterVersion::CURRENT);
             assert_eq!(checksum::unseal(b"key", &bytes).unwrap()[0], format);
             assert_eq!(decode(b"key", &bytes), Ok(record));
-            match tile.details.is_empty() {
-                true => tile.details.distinct.push(Distinct::default()),
-                false => tile.details.lists.frequent.push(Frequent::default()),
+            if tile.details.is_empty() {
+                tile.details.distinct.push(Distinct::default())
+            } else {
+                tile.details.lists.frequent.push(Frequent::default())
             }
         }
     }

@@ -112,9 +112,10 @@ impl fmt::Display for CliError {
 
 impl From<BackupError> for CliError {
     fn from(error: BackupError) -> Self {
-        match error.is_usage {
-            true => Self::usage(error.message, error.hint),
-            false => Self::rejected(error.message, error.hint),
+        if error.is_usage {
+            Self::usage(error.message, error.hint)
+        } else {
+            Self::rejected(error.message, error.hint)
         }
     }
 }

@@ -120,9 +120,12 @@ impl Listing {
             .iter()
             .position(|key| Some(key) == self.multiline.as_ref());
         // Escaping comes first, because it changes the widths.
-        let escaped = |(index, value): (usize, &Json)| match Some(index) == multiline {
-            true => escape::multiline(&cell(value)).into_owned(),
-            false => escape::inline(&cell(value)).into_owned(),
+        let escaped = |(index, value): (usize, &Json)| {
+            if Some(index) == multiline {
+                escape::multiline(&cell(value)).into_owned()
+            } else {
+                escape::inline(&cell(value)).into_owned()
+            }
         };
         for row in &self.rows {
             table.add_row(row.iter().enumerate().map(escaped));
@@ -231,11 +234,7 @@ pub fn warn(message: &str) {
 
 /// A timestamp in RFC 3339; null for 0, which means "none" in the protocol.
 pub fn timestamp_json(micros: i64) -> Json {
-    if micros == 0 {
-        Json::Null
-    } else {
-        Json::String(format_timestamp(micros))
-    }
+    if micros == 0 { Json::Null } else { Json::String(format_timestamp(micros)) }
 }
 
 /// A number; null for NaN and infinities, which JSON cannot express.

@@ -258,11 +258,7 @@ fn by_month<const N: usize>(lines: [(&str, &BTreeMap<u32, f64>); N]) -> Vec<Line
 fn events(report: &Report) -> String {
     let mut html = "<section><h2>Events</h2><ol class=\"events\">".to_owned();
     for event in &report.events {
-        let class = if event.what == DemoEventKind::Retrained {
-            " class=\"learned\""
-        } else {
-            ""
-        };
+        let class = if event.what == DemoEventKind::Retrained { " class=\"learned\"" } else { "" };
         let _ = write!(
             html,
             "<li{class}><time>{}</time>{}</li>",

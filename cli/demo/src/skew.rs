@@ -108,11 +108,7 @@ fn differences(served: &[&v1::Value], trained: &ArrayRef) -> Result<u64> {
     .then(|| cast(trained, &DataType::Utf8))
     .transpose()?;
     let strings = strings.as_ref().map(|strings| strings.as_string::<i32>());
-    let numbers = if strings.is_none() {
-        Some(cast(trained, &DataType::Float64)?)
-    } else {
-        None
-    };
+    let numbers = if strings.is_none() { Some(cast(trained, &DataType::Float64)?) } else { None };
     let numbers = numbers
         .as_ref()
         .map(|numbers| numbers.as_primitive::<Float64Type>());

@@ -69,10 +69,11 @@ impl Apply {
     }
 
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
-        match self.dry_run {
+        if self.dry_run {
             // Scripts parse the standard output of a dry run, so it holds only the table.
-            true => plan::run(&self.definitions, access, print_notice).await,
-            false => self.definitions.apply(access).await,
+            plan::run(&self.definitions, access, print_notice).await
+        } else {
+            self.definitions.apply(access).await
         }
     }
 }
@@ -131,9 +132,12 @@ impl Definitions {
         for (model, alias, version) in moves {
             crate::takeover::confirm(&client, model, alias, version).await;
         }
-        outcome.map_err(|error| match listing.is_empty() {
-            true => error,
-            false => error.after_partial_change("earlier definitions were applied"),
+        outcome.map_err(|error| {
+            if listing.is_empty() {
+                error
+            } else {
+                error.after_partial_change("earlier definitions were applied")
+            }
         })
     }
 

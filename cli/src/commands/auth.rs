@@ -145,12 +145,13 @@ async fn can_i(client: &Client, output: Output, request: v1::CanIRequest) -> Res
             .with("reason", reply.reason)
             .print(output),
     }
-    match reply.allowed {
-        true => Ok(()),
-        false => Err(CliError::rejected(
+    if reply.allowed {
+        Ok(())
+    } else {
+        Err(CliError::rejected(
             "that is not allowed",
             "an admin can grant a role with `kind: RoleBinding` or `covey token create`",
-        )),
+        ))
     }
 }
 

@@ -122,12 +122,13 @@ impl Cert {
 }
 
 fn check_validity(life: TimeSpan) -> Result<Duration, CliError> {
-    match (1..=VALIDITY_MAX).contains(&life.micros()) {
-        true => Ok(life.duration()),
-        false => Err(CliError::usage(
+    if (1..=VALIDITY_MAX).contains(&life.micros()) {
+        Ok(life.duration())
+    } else {
+        Err(CliError::usage(
             "--life must be positive and at most 36500d",
             "use a duration such as 365d",
-        )),
+        ))
     }
 }
 

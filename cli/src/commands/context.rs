@@ -26,9 +26,10 @@ pub(crate) fn identity_card(identity: &v1::Identity) -> Card {
         .with("role", identity.role.clone())
         .with("roles", roles)
         .with("groups", identity.groups.clone());
-    match identity.project.is_empty() {
-        true => card,
-        false => card.with("project", identity.project.clone()),
+    if identity.project.is_empty() {
+        card
+    } else {
+        card.with("project", identity.project.clone())
     }
 }
 

@@ -43,9 +43,10 @@ impl Cost {
         let teams = listing(&teams, &["kind", "name"], prices, output);
         // A cluster without projects needs no table for them.
         let has_projects = reply.projects.iter().any(|it| it.name != DEFAULT_PROJECT);
-        let projects = match has_projects || output == Output::Json {
-            true => with_rest(&reply.projects),
-            false => Vec::new(),
+        let projects = if has_projects || output == Output::Json {
+            with_rest(&reply.projects)
+        } else {
+            Vec::new()
         };
         let projects = listing(&projects, &["kind", "name"], prices, output);
         let mut idle = Listing::new(&["idle", "why"]);
@@ -103,11 +104,7 @@ fn listing(costs: &[v1::Cost], key_columns: &[&str], prices: Option<Prices>, out
     for cost in costs {
         let total = cost.total.or(cost.counted).unwrap_or_default();
         // Released scripts divide the JSON fields by the nodes' `counted_seconds`.
-        let usage = if is_json {
-            cost.counted.unwrap_or_default()
-        } else {
-            total
-        };
+        let usage = if is_json { cost.counted.unwrap_or_default() } else { total };
         let names = [&cost.kind, &cost.name, &cost.team].map(|name| Json::from(name.as_str()));
         let values = [
             metric_json(usage.processor_seconds, output),

@@ -285,11 +285,7 @@ async fn verify(client: &Client, dataset: VersionedName, output: Output) -> Resu
         return Ok(());
     }
     Err(CliError::rejected(
-        if reply.compared_by_row {
-            "the rows differ"
-        } else {
-            "the bytes differ"
-        },
+        if reply.compared_by_row { "the rows differ" } else { "the bytes differ" },
         "the history that it read may have expired; inspect the recorded version with `covey dataset download`",
     ))
 }

@@ -83,9 +83,10 @@ impl Delete {
             force: self.force,
         };
         let share = client.projects().share_view(request).await?.into_inner();
-        let receivers = match self.from.is_empty() {
-            true => String::new(),
-            false => format!(" with `{}`", self.from.join("`, `")),
+        let receivers = if self.from.is_empty() {
+            String::new()
+        } else {
+            format!(" with `{}`", self.from.join("`, `"))
         };
         print_notice(&format!("deleted the share of `{}`{receivers}", self.name));
         if let Some(count) = share.dependents.filter(|count| *count > 0) {

@@ -209,10 +209,7 @@ impl Deploy {
             ));
         }
         let (client, name) = (access.connect().await?, &given.name);
-        let existing = match self.replace {
-            true => None,
-            false => declared(&client, name).await?,
-        };
+        let existing = if self.replace { None } else { declared(&client, name).await? };
         if existing.is_none() && self.model.is_none() {
             return Err(CliError::usage(
                 format!("deployment `{name}` does not exist"),
@@ -231,9 +228,10 @@ impl Deploy {
             &inherited::kept(&given, &spec),
             &inherited::removed(&existing, &spec),
         );
-        match self.approve {
-            true => approval::approve_spec(&client, spec).await,
-            false => apply(&client, spec, self.wait, access.output).await,
+        if self.approve {
+            approval::approve_spec(&client, spec).await
+        } else {
+            apply(&client, spec, self.wait, access.output).await
         }
     }
 

@@ -28,11 +28,7 @@ impl Doctor {
         let findings = client.cluster().examine(v1::ExamineRequest {}).await?;
         let mut findings = findings.into_inner().findings;
         // Set in both modes, because nodes of release 0.3 report advice as a warning.
-        let severity = if self.strict {
-            Severity::Warning
-        } else {
-            Severity::Notice
-        };
+        let severity = if self.strict { Severity::Warning } else { Severity::Notice };
         for finding in findings.iter_mut().filter(|it| is_advice(it)) {
             finding.set_severity(severity);
         }

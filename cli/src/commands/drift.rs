@@ -232,11 +232,7 @@ fn drifted_segments(segments: &[v1::SegmentDrift]) -> Json {
 
 /// A string; null if it is empty.
 fn text(value: &str) -> Json {
-    if value.is_empty() {
-        Json::Null
-    } else {
-        value.into()
-    }
+    if value.is_empty() { Json::Null } else { value.into() }
 }
 
 /// The values of the columns in [`EVIDENCE`].
@@ -342,11 +338,7 @@ fn per_feature(reports: &[v1::DriftReport], output: Output) -> Listing {
                 report.model.clone().into(),
                 report.version.into(),
                 score.feature.clone().into(),
-                if wire.masked {
-                    "masked".into()
-                } else {
-                    score.drifted.into()
-                },
+                if wire.masked { "masked".into() } else { score.drifted.into() },
             ];
             let values = STATISTICS.map(value).into_iter().chain(evidence(wire, output));
             listing.row(fixed.into_iter().chain(values));
@@ -398,11 +390,7 @@ async fn monitors(client: &Client, output: Output) -> Result<Listing, CliError> 
             monitor.pipeline.unwrap_or_default().into(),
             monitor.segments.into(),
             describe_reference(monitor.reference).into(),
-            Json::from(if monitor.defaults.thresholds {
-                "default"
-            } else {
-                "thresholds"
-            }),
+            Json::from(if monitor.defaults.thresholds { "default" } else { "thresholds" }),
         ];
         listing.row(first.into_iter().chain(thresholds).chain(last));
     }

@@ -236,11 +236,10 @@ pub(crate) fn find_view<'a>(
         .iter()
         .filter_map(defined)
         .find(|(_, view)| view.name == name);
-    let hint = match name.contains(SEPARATOR) {
-        true => {
-            "see `covey feature list`; for a view that is not shared with you, select its project with --project"
-        }
-        false => "see `covey feature list`",
+    let hint = if name.contains(SEPARATOR) {
+        "see `covey feature list`; for a view that is not shared with you, select its project with --project"
+    } else {
+        "see `covey feature list`"
     };
     found.ok_or_else(|| CliError::rejected(format!("view `{name}` does not exist"), hint))
 }

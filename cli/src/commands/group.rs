@@ -146,9 +146,10 @@ async fn split(client: &Client, group: u64, wait: TimeSpan) -> Result<v1::GroupD
         wait.duration(),
         async || {
             let detail = show(client, group).await?;
-            Ok(match detail.splitting_into == child {
-                true => PollOutcome::Pending(format!("copying data to g{child}")),
-                false => PollOutcome::Reached(detail),
+            Ok(if detail.splitting_into == child {
+                PollOutcome::Pending(format!("copying data to g{child}"))
+            } else {
+                PollOutcome::Reached(detail)
             })
         },
     )
@@ -171,13 +172,14 @@ async fn wait_settled(client: &Client, group: u64, wait: TimeSpan) -> Result<(),
         let members: Vec<&String> = members.collect();
         let ready = |node: &&&String| leader.is_some_and(|leader| leader.caught_up.contains(node));
         let (total, text) = (members.len() as u64, "members in place".to_owned());
-        Ok(match detail.settled {
-            true => PollOutcome::Reached(()),
-            false => PollOutcome::Partial {
+        Ok(if detail.settled {
+            PollOutcome::Reached(())
+        } else {
+            PollOutcome::Partial {
                 done: members.iter().filter(ready).count() as u64,
                 total,
                 text,
-            },
+            }
         })
     })
     .await?;

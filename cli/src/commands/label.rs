@@ -94,11 +94,7 @@ impl Label {
         } = self;
         let client = access.connect().await?;
         let classes = classes(&client, &deployment).await?;
-        let label_type = if classes.names.is_empty() {
-            DataType::Float64
-        } else {
-            DataType::String
-        };
+        let label_type = if classes.names.is_empty() { DataType::Float64 } else { DataType::String };
         // IDs are strings, even if they look like numbers.
         let types = ColumnTypes::from([
             (id_column.clone(), DataType::String),

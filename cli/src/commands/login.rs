@@ -157,11 +157,10 @@ impl Login {
                 Some(wanted) => format!("the cluster has no identity provider `{wanted}` for login"),
                 None => "the cluster has several identity providers".to_owned(),
             };
-            let hint = match names.is_empty() {
-                true => {
-                    "log in with a token, or start the nodes with --jwt-issuer and --jwt-client-id".to_owned()
-                }
-                false => format!("select one with --issuer: {}", names.join(", ")),
+            let hint = if names.is_empty() {
+                "log in with a token, or start the nodes with --jwt-issuer and --jwt-client-id".to_owned()
+            } else {
+                format!("select one with --issuer: {}", names.join(", "))
             };
             CliError::usage(message, hint)
         })

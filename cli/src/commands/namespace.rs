@@ -256,13 +256,14 @@ async fn split(client: &Client, name: &str, groups: u64, wait: TimeSpan) -> Resu
         wait.duration(),
         async || {
             let done = find(client, name).await?.current_groups;
-            Ok(match done >= groups {
-                true => PollOutcome::Reached(()),
-                false => PollOutcome::Partial {
+            Ok(if done >= groups {
+                PollOutcome::Reached(())
+            } else {
+                PollOutcome::Partial {
                     done,
                     total: groups,
                     text: "groups".to_owned(),
-                },
+                }
             })
         },
     )
@@ -323,12 +324,13 @@ async fn restrict(client: &Client, name: &str, regions: Vec<String>, wait: TimeS
 /// A namespace's card, with the state of its restriction.
 async fn show(client: &Client, name: &str) -> Result<Card, CliError> {
     let namespace = find(client, name).await?;
-    let state = match namespace.regions.is_empty() {
-        true => None,
-        false => match residency::pending(client, name).await? {
+    let state = if namespace.regions.is_empty() {
+        None
+    } else {
+        match residency::pending(client, name).await? {
             pending if pending.is_empty() => Some("complete".to_owned()),
             pending => Some(format!("incomplete: {}", pending.join("; "))),
-        },
+        }
     };
     Ok(card(&namespace).with("residency", state))
 }

@@ -31,10 +31,7 @@ pub(crate) fn describe(
             Output::Table => card.with("parts", parts.len()),
         };
     }
-    match exports.is_empty() {
-        true => card,
-        false => card.with("exports", exports.to_vec()),
-    }
+    if exports.is_empty() { card } else { card.with("exports", exports.to_vec()) }
 }
 
 /// Downloads each part of a training set into a directory that is empty or holds an earlier download of it, and writes the

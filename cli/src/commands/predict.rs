@@ -147,9 +147,10 @@ impl Predict {
                 .await?;
             return results.print(access.output);
         };
-        let rows = match self.explain || self.importance {
-            true => ROWS_PER_EXPLAIN_REQUEST,
-            false => ROWS_PER_REQUEST,
+        let rows = if self.explain || self.importance {
+            ROWS_PER_EXPLAIN_REQUEST
+        } else {
+            ROWS_PER_REQUEST
         };
         let columns = ColumnSelection::with_undeclared(inputs.types.clone());
         let mut file = self.rows.format.read(path, columns, ReadOptions::new(rows))?;
@@ -305,9 +306,10 @@ impl Predict {
         let Some(column) = &self.id_column else {
             return Ok(Vec::new());
         };
-        let found = match inputs.id_is_input {
-            true => rows.column(column).map(<[Value]>::to_vec),
-            false => rows.take(column),
+        let found = if inputs.id_is_input {
+            rows.column(column).map(<[Value]>::to_vec)
+        } else {
+            rows.take(column)
         };
         let values = found.ok_or_else(|| {
             CliError::rejected(
@@ -331,9 +333,10 @@ fn add_output_values(
         return Ok(predictions);
     };
     for (name, values) in cell::columns_of(computed.table.unwrap_or_default())? {
-        match name == PREDICTION {
-            true => predictions = values.iter().map(covey_files::to_json).collect(),
-            false => columns.push((name, values)),
+        if name == PREDICTION {
+            predictions = values.iter().map(covey_files::to_json).collect();
+        } else {
+            columns.push((name, values))
         }
     }
     if computed.version != NO_EXPRESSIONS {
@@ -360,9 +363,10 @@ fn describe_models(reply: &v1::PredictReply) -> String {
         [] => format!("model {} version {}", reply.model, reply.version),
         models => format!("models {}", models.join(", ")),
     };
-    match reply.fallback {
-        true => format!("fallback prediction from {models}"),
-        false => models,
+    if reply.fallback {
+        format!("fallback prediction from {models}")
+    } else {
+        models
     }
 }
 
@@ -394,9 +398,10 @@ fn outputs(reply: &v1::PredictReply) -> Vec<(String, Vec<Value>)> {
     let outputs = reply.outputs.iter().enumerate();
     let label = |row: &[f64]| {
         let greater = |best: usize, class: usize| if row[class] > row[best] { class } else { best };
-        match row.iter().any(|probability| probability.is_nan()) {
-            true => Value::Null,
-            false => Value::String(reply.outputs[(1..width).fold(0, greater)].clone()),
+        if row.iter().any(|probability| probability.is_nan()) {
+            Value::Null
+        } else {
+            Value::String(reply.outputs[(1..width).fold(0, greater)].clone())
         }
     };
     let labels = reply.classes.then(|| {

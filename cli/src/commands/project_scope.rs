@@ -25,10 +25,7 @@ impl ClientCommand {
             Self::Auth(it) => !matches!(it, auth::Auth::CanI { .. }),
             _ => false,
         };
-        let access = match is_cluster_wide {
-            true => access.across_projects(),
-            false => access.clone(),
-        };
+        let access = if is_cluster_wide { access.across_projects() } else { access.clone() };
         Access {
             allows_stale: self.is_read_only(),
             ..access

@@ -51,9 +51,10 @@ pub(crate) async fn upload_with_format(
     format: &FormatOptions,
 ) -> Result<v1::Artifact, CliError> {
     let table = ParquetFile::open_or_convert(path, selection, format, ColumnTypes::new())?;
-    let table = match table.conventions.is_empty() {
-        true => table,
-        false => table.for_nodes(client).await?,
+    let table = if table.conventions.is_empty() {
+        table
+    } else {
+        table.for_nodes(client).await?
     };
     artifact::upload(client, table.path()).await
 }

@@ -151,8 +151,9 @@ fn card(token: &v1::Token) -> Card {
         .with("role", token.role.clone())
         .with("state", token.state.clone())
         .with("expires", timestamp_json(token.expires_at_micros));
-    match token.project.is_empty() {
-        true => card,
-        false => card.with("project", token.project.clone()),
+    if token.project.is_empty() {
+        card
+    } else {
+        card.with("project", token.project.clone())
     }
 }

@@ -110,11 +110,7 @@ fn help() -> String {
         }
         for (name, value) in algorithm.parameters {
             // `Debug` is the short notation for small numbers, `Display` the short one for integers.
-            let value = if value.fract() == 0.0 {
-                value.to_string()
-            } else {
-                format!("{value:?}")
-            };
+            let value = if value.fract() == 0.0 { value.to_string() } else { format!("{value:?}") };
             text += &format!(" {name}={value}");
         }
         text += "\n";

@@ -75,10 +75,11 @@ impl Verify {
 async fn all_groups(client: &Client) -> Result<Vec<u64>, CliError> {
     let request = v1::GetStatusRequest {};
     let status = client.cluster().get_status(request).await?.into_inner();
-    Ok(match status.group_ids.is_empty() {
+    Ok(if status.group_ids.is_empty() {
         // Earlier releases report only the number.
-        true => (0..=status.groups).collect(),
-        false => status.group_ids,
+        (0..=status.groups).collect()
+    } else {
+        status.group_ids
     })
 }
 
@@ -222,9 +223,10 @@ fn describe_artifact(problem: &v1::ArtifactProblem) -> String {
     let v1::ArtifactProblem {
         owner, name, sha256, ..
     } = problem;
-    let state = match problem.lost {
-        true => "has no reachable copy".to_owned(),
-        false => format!("could not be copied to {}", problem.missing_on.join(", ")),
+    let state = if problem.lost {
+        "has no reachable copy".to_owned()
+    } else {
+        format!("could not be copied to {}", problem.missing_on.join(", "))
     };
     format!("`{name}` of {owner} {state} (SHA-256 {sha256})")
 }

@@ -14,12 +14,13 @@ use crate::commands::predict::{BatchPrediction, RowSource};
 /// Resolves a path against the definition's directory and checks that the file exists.
 fn resolve_file(directory: &Path, file: &Path) -> Result<PathBuf, String> {
     let path = directory.join(file);
-    match path.is_file() {
-        true => Ok(path),
-        false => Err(format!(
+    if path.is_file() {
+        Ok(path)
+    } else {
+        Err(format!(
             "file not found: `{}`; paths are relative to the YAML file",
             path.display()
-        )),
+        ))
     }
 }
 

@@ -83,9 +83,10 @@ impl TryFrom<ScalingDefinition> for v1::Scaling {
     reason = "the value is checked to be positive, and the cast saturates"
 )]
 pub(crate) fn micros(millis: f64) -> Result<u64, String> {
-    match millis.is_finite() && millis > 0.0 {
-        true => Ok((millis * 1e3).round() as u64),
-        false => Err(format!("{millis} is not a positive duration")),
+    if millis.is_finite() && millis > 0.0 {
+        Ok((millis * 1e3).round() as u64)
+    } else {
+        Err(format!("{millis} is not a positive duration"))
     }
 }
 

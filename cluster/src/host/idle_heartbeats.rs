@@ -82,12 +82,13 @@ async fn exchange(transport: Arc<Transport>, peer: u64, groups: Vec<IdleGroup>) 
     };
     for idle in groups {
         let leader = idle.commit.leader_id;
-        match rejected
+        if rejected
             .as_ref()
             .is_some_and(|rejected| !rejected.contains(&idle.group.get()))
         {
-            true => idle.quiescence.record_ack(peer, leader, sent),
-            false => idle.quiescence.record_rejection(peer),
+            idle.quiescence.record_ack(peer, leader, sent)
+        } else {
+            idle.quiescence.record_rejection(peer)
         }
     }
 }

@@ -32,11 +32,7 @@ impl MembershipError {
     /// Returns the more informative error: a leader's rejection takes precedence over a not-leader error.
     pub(super) fn or(self, earlier: Self) -> Self {
         let is_generic = |error: &Self| matches!(error, Self::Unavailable(_) | Self::Host(_));
-        if is_generic(&self) && !is_generic(&earlier) {
-            earlier
-        } else {
-            self
-        }
+        if is_generic(&self) && !is_generic(&earlier) { earlier } else { self }
     }
 }
 

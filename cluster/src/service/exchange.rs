@@ -335,9 +335,10 @@ async fn handle_consensus(
         Body::Vote(request) => {
             // A transferring leader no longer relies on its lease, so there is no need to wait. But a replica on probation may
             // have a stale membership, and must not vote.
-            match request.leadership_transfer {
-                true => ensure_admitted(replica)?,
-                false => may_vote(replica)?,
+            if request.leadership_transfer {
+                ensure_admitted(replica)?;
+            } else {
+                may_vote(replica)?;
             }
             let ballot = replica.quiescence.begin_ballot(request.leadership_transfer);
             let _ballot = ballot.map_err(|held| held.to_string())?;
@@ -392,9 +393,10 @@ fn may_vote(replica: &Replica) -> Result<(), String> {
 }
 
 fn ensure_admitted(replica: &Replica) -> Result<(), String> {
-    match replica.on_probation() {
-        true => Err("this replica has not received its admission yet".to_owned()),
-        false => Ok(()),
+    if replica.on_probation() {
+        Err("this replica has not received its admission yet".to_owned())
+    } else {
+        Ok(())
     }
 }
 

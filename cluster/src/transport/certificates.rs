@@ -52,13 +52,14 @@ impl Certificates {
         };
         let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(expected) = known.get(&node) {
-            return match expected == name {
-                true => Ok(()),
-                false => Err(CertificateMismatch::Other {
+            return if expected == name {
+                Ok(())
+            } else {
+                Err(CertificateMismatch::Other {
                     node,
                     expected: expected.clone(),
                     presented: name.to_owned(),
-                }),
+                })
             };
         }
         match known.iter().find(|(_, registered)| *registered == name) {

@@ -19,10 +19,7 @@ pub(crate) enum Lane {
 impl Lane {
     /// The lane for a message of this size that need not stay in order with others.
     pub(super) fn for_size(bytes: usize, config: &HostConfig) -> Self {
-        match bytes >= config.large_message_bytes {
-            true => Self::Large,
-            false => Self::Small,
-        }
+        if bytes >= config.large_message_bytes { Self::Large } else { Self::Small }
     }
 
     /// Bytes after which a frame is full, unless a single message is larger. A heartbeat waits behind at most a few frames.

@@ -109,9 +109,10 @@ impl PeerVerifier {
                 self.identity
             );
             tracing::warn!(caller = %from, %cluster, %to, "rejected a call that is not for this node");
-            return Err(match cluster == self.identity.cluster {
-                true => Status::failed_precondition(message),
-                false => disowned(message),
+            return Err(if cluster == self.identity.cluster {
+                Status::failed_precondition(message)
+            } else {
+                disowned(message)
             });
         }
         if self.fence.contains(from) {

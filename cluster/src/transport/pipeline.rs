@@ -152,9 +152,10 @@ impl Network {
     /// unnecessary. Catalog changes are not delayed further, because every node watches them.
     fn commit_delay(&self) -> Duration {
         let transport = self.transport();
-        let factor = match self.factory.group == GroupId::CONTROL {
-            true => 1,
-            false => transport.rounds.active().clamp(1, COMMIT_DELAYS_MAX),
+        let factor = if self.factory.group == GroupId::CONTROL {
+            1
+        } else {
+            transport.rounds.active().clamp(1, COMMIT_DELAYS_MAX)
         };
         transport.config.commit_delay * factor
     }

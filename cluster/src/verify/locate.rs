@@ -72,11 +72,7 @@ impl Search<'_> {
         end: &Position,
         reference_splits: bool,
     ) -> Option<(Position, Position)> {
-        let splitter = if reference_splits {
-            self.majority
-        } else {
-            self.divergent
-        };
+        let splitter = if reference_splits { self.majority } else { self.divergent };
         let whole = self.page(splitter, from, &Split::At(vec![end.clone()])).await?;
         let split = Split::Every {
             keys: count(&whole).div_ceil(PARTS).max(1),

@@ -46,9 +46,10 @@ impl StateMachine for Numbers {
 
     fn admit(&self, entry: &[u8]) -> Result<(), ClockAhead> {
         let (by, limit) = (TOMORROW, Duration::from_secs(10));
-        match entry.starts_with(b"tomorrow=") {
-            true => Err(ClockAhead { by, limit }),
-            false => Ok(()),
+        if entry.starts_with(b"tomorrow=") {
+            Err(ClockAhead { by, limit })
+        } else {
+            Ok(())
         }
     }
 }

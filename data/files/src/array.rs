@@ -31,11 +31,9 @@ pub fn infer_type(arrow: &ArrowType) -> Option<DataType> {
         ArrowType::Boolean => Some(DataType::Bool),
         integer if integer.is_integer() => Some(DataType::Int64),
         float if float.is_floating() => Some(DataType::Float64),
-        decimal if decimal.is_decimal() => Some(if scale(decimal) > 0 {
-            DataType::Float64
-        } else {
-            DataType::Int64
-        }),
+        decimal if decimal.is_decimal() => {
+            Some(if scale(decimal) > 0 { DataType::Float64 } else { DataType::Int64 })
+        }
         // Some writers store strings as binary columns without a UTF-8 annotation.
         text if is_text(text) || is_binary(text) => Some(DataType::String),
         ArrowType::Null => Some(DataType::String),

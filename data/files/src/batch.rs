@@ -301,11 +301,7 @@ mod tests {
         let mut batch = Batch::with_columns(vec!["a".to_owned()]);
         for row in 0..3 {
             batch.begin_row(RowLocation { row, line: row + 2 });
-            let parsed = if row == 2 {
-                Err("`x` is no number".to_owned())
-            } else {
-                Ok(Value::Int64(1))
-            };
+            let parsed = if row == 2 { Err("`x` is no number".to_owned()) } else { Ok(Value::Int64(1)) };
             batch.put(0, parsed, || "x".to_owned());
         }
         batch.retain(|row| row != 0);

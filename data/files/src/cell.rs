@@ -77,9 +77,10 @@ fn infer_value(text: &str, decimal: Decimal) -> Value {
         _ => {}
     }
     if decimal == Decimal::Given(DecimalSeparator::Comma) && number::shape(text) != NumberShape::Plain {
-        let parsed = match text.contains(',') {
-            true => number::parse_f64(text, decimal).map(Value::Float64),
-            false => number::parse_i64(text, decimal).map(Value::Int64),
+        let parsed = if text.contains(',') {
+            number::parse_f64(text, decimal).map(Value::Float64)
+        } else {
+            number::parse_i64(text, decimal).map(Value::Int64)
         };
         return parsed.unwrap_or_else(|_| Value::String(text.to_owned()));
     }

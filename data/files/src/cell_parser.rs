@@ -155,9 +155,10 @@ impl CellParser {
         let Some(ambiguity) = Ambiguity::of(text, target) else {
             return cell::parse_with(text, target, self.given(column));
         };
-        let conventions = match self.given(column).settle(ambiguity) {
-            true => self.given(column),
-            false => self.decide(column, notation(target)),
+        let conventions = if self.given(column).settle(ambiguity) {
+            self.given(column)
+        } else {
+            self.decide(column, notation(target))
         };
         let parsed = cell::parse_with(text, target, conventions);
         if matches!(conventions.unit, Unit::Doubted(_)) {

@@ -39,9 +39,10 @@ impl Decimal {
                 Self::Shown(DecimalSeparator::Comma) | Self::Suggested(DecimalSeparator::Comma)
             )
         };
-        match earlier == Self::Conflicting || is_comma(self) != is_comma(earlier) {
-            true => Self::Conflicting,
-            false => self,
+        if earlier == Self::Conflicting || is_comma(self) != is_comma(earlier) {
+            Self::Conflicting
+        } else {
+            self
         }
     }
 
@@ -118,9 +119,10 @@ impl Unit {
             Self::Alone => {
                 let mut votes = UnitVotes::default();
                 votes.add(number);
-                let reason = match votes.is_empty() {
-                    true => "is not a timestamp (possibly a spreadsheet serial date)",
-                    false => "may be a date and time without separators or milliseconds since 1970",
+                let reason = if votes.is_empty() {
+                    "is not a timestamp (possibly a spreadsheet serial date)"
+                } else {
+                    "may be a date and time without separators or milliseconds since 1970"
                 };
                 let error = || format!("{reason}; write it as 2024-03-04T08:30:00Z");
                 return votes.unit().ok_or_else(error);

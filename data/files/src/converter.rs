@@ -215,16 +215,18 @@ pub(crate) fn metadata(options: &FormatOptions, survey: &Survey) -> Vec<(String,
 }
 
 fn encode(survey: &Survey) -> String {
-    match *survey == Survey::default() {
-        true => "{}".to_owned(),
-        false => serde_json::to_string(survey).expect("a survey has only string keys"),
+    if *survey == Survey::default() {
+        "{}".to_owned()
+    } else {
+        serde_json::to_string(survey).expect("a survey has only string keys")
     }
 }
 
 fn scalar_type(data_type: DataType) -> DataType {
-    match data_type.is_sequence() {
-        true => crate::sequence::item_type(Some(data_type)),
-        false => data_type,
+    if data_type.is_sequence() {
+        crate::sequence::item_type(Some(data_type))
+    } else {
+        data_type
     }
 }
 

@@ -222,9 +222,10 @@ impl DelimitedReader {
             let text = self.layout.strip_padding(&text);
             // A number's notation is known, but its unit as a time is a convention of its column.
             let is_time = matches!(target, Some(DataType::Timestamp | DataType::Date));
-            let parsed = match kind == CellKind::Number && !is_time {
-                true => cell::parse_with(text, target, &Conventions::CANONICAL),
-                false => state.parser.parse(&batch.names[position], text, target),
+            let parsed = if kind == CellKind::Number && !is_time {
+                cell::parse_with(text, target, &Conventions::CANONICAL)
+            } else {
+                state.parser.parse(&batch.names[position], text, target)
             };
             batch.put(position, parsed, || text.to_owned());
         }
@@ -245,15 +246,15 @@ impl DelimitedReader {
             let text = self.layout.strip_padding(&text);
             let number = || (kind == CellKind::Number).then(|| sheet::exact_number(text))?;
             let is_time = matches!(target, Some(DataType::Timestamp | DataType::Date));
-            let typed = match kind == CellKind::Number && !is_time {
-                true => number(),
-                false => position
+            let typed = if kind == CellKind::Number && !is_time {
+                number()
+            } else {
+                position
                     .and_then(|position| batch.settled_value(position, text))
-                    .or_else(number),
+                    .or_else(number)
             };
-            let cell = typed.unwrap_or_else(|| match is_missing(text, Some(DataType::String)) {
-                true => Json::Null,
-                false => text.into(),
+            let cell = typed.unwrap_or_else(|| {
+                if is_missing(text, Some(DataType::String)) { Json::Null } else { text.into() }
             });
             if !name.trim().is_empty() {
                 cells.insert(name.clone(), cell);
@@ -267,9 +268,10 @@ impl DelimitedReader {
         let delimiter = char::from(self.records.dialect.delimiter);
         let quoted = |bytes: &[u8]| {
             let text = self.layout.text(bytes);
-            match text.contains([delimiter, '"']) {
-                true => format!("\"{}\"", text.replace('"', "\"\"")),
-                false => text.into_owned(),
+            if text.contains([delimiter, '"']) {
+                format!("\"{}\"", text.replace('"', "\"\""))
+            } else {
+                text.into_owned()
             }
         };
         let mut line = String::new();

@@ -167,12 +167,13 @@ fn check_orientation(first: &str, selection: &ColumnSelection) -> Result<(), Fil
         return Ok(());
     };
     let has_paths = selection.renames.iter().any(|(from, _)| from.contains('.'));
-    match !has_paths && !object.is_empty() && object.values().all(Json::is_object) {
-        true => Err(FileReadError::new(
+    if !has_paths && !object.is_empty() && object.values().all(Json::is_object) {
+        Err(FileReadError::new(
             "the file is column-oriented, not row-oriented",
             "write one object per row: in pandas with to_json(orient=\"records\", lines=True), \
              or select nested fields with a rename such as `parent.field`",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

@@ -84,10 +84,7 @@ impl Counted {
         let column = self.column.as_ref().filter(|column| !column.is_empty());
         let column = column.map(|column| format!("column `{column}`: "));
         let lines: Vec<String> = self.first_lines.iter().map(u64::to_string).collect();
-        let more = match self.count > lines.len() as u64 {
-            true => " and others",
-            false => "",
-        };
+        let more = if self.count > lines.len() as u64 { " and others" } else { "" };
         let (kind, count, lines) = (self.kind, self.count, lines.join(", "));
         format!(
             "{}{kind}: {count}, line {lines}{more}",

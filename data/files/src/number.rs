@@ -67,9 +67,10 @@ pub(super) fn parse_i64(text: &str, decimal: Decimal) -> Result<i64, String> {
     if let Some((mantissa, _)) = text.split_once(['e', 'E']) {
         let integer = exact_integer(float).filter(|_| !is_changed_by_float(&text));
         let integer = integer.ok_or_else(not_an_integer)?;
-        return match is_rounded(&text, mantissa, integer.unsigned_abs()) {
-            true => Err(lost_digits()),
-            false => Ok(integer),
+        return if is_rounded(&text, mantissa, integer.unsigned_abs()) {
+            Err(lost_digits())
+        } else {
+            Ok(integer)
         };
     }
     let (digits, decimals) = text.split_once('.').unwrap_or((&*text, ""));
@@ -87,9 +88,10 @@ fn is_rounded(text: &str, mantissa: &str, magnitude: u64) -> bool {
     let digits = mantissa.bytes().filter(u8::is_ascii_digit);
     let written = digits.skip_while(|digit| *digit == b'0').count();
     let has_omitted_digits = written < magnitude.to_string().len();
-    let is_suspect = match text.contains("E+") {
-        true => magnitude >= ROUNDED_IF_NARROW_FROM,
-        false => magnitude >= ROUNDED_FROM && (2..=ROUNDED_DIGITS_MAX).contains(&written),
+    let is_suspect = if text.contains("E+") {
+        magnitude >= ROUNDED_IF_NARROW_FROM
+    } else {
+        magnitude >= ROUNDED_FROM && (2..=ROUNDED_DIGITS_MAX).contains(&written)
     };
     has_omitted_digits && is_suspect
 }
@@ -201,9 +203,10 @@ fn not_a_number() -> String {
 
 /// Removes grouping and normalizes the decimal separator to a dot. The result may still be invalid, as in `1-2`.
 fn normalize(text: &str, is_integer: bool, decimal: Decimal) -> Result<Cow<'_, str>, String> {
-    let text = match text.contains('\u{2212}') {
-        true => Cow::Owned(text.trim().replace('\u{2212}', "-")),
-        false => Cow::Borrowed(text.trim()),
+    let text = if text.contains('\u{2212}') {
+        Cow::Owned(text.trim().replace('\u{2212}', "-"))
+    } else {
+        Cow::Borrowed(text.trim())
     };
     if !text.bytes().any(|byte| byte.is_ascii_digit()) {
         return Err(not_a_number());
@@ -267,11 +270,7 @@ fn strip_grouping(text: &str) -> Result<String, String> {
     let is_grouped = (1..=3).contains(&first.len())
         && first.bytes().all(|byte| byte.is_ascii_digit())
         && groups[1..].iter().all(is_group);
-    if is_grouped {
-        Ok(groups.concat())
-    } else {
-        Err(not_a_number())
-    }
+    if is_grouped { Ok(groups.concat()) } else { Err(not_a_number()) }
 }
 
 #[cfg(test)]

@@ -238,11 +238,7 @@ impl FormatOptions {
             if !is_read_by(option, types.get(column).copied()) {
                 let valid = types.iter().filter(|(_, kind)| is_read_by(option, Some(**kind)));
                 let valid: Vec<String> = valid.map(|(name, _)| format!("`{name}`")).collect();
-                let valid = if valid.is_empty() {
-                    "none".to_owned()
-                } else {
-                    valid.join(", ")
-                };
+                let valid = if valid.is_empty() { "none".to_owned() } else { valid.join(", ") };
                 return Err(format!(
                     "`{option}` is set for column `{column}`; the columns that it applies to are: {valid}"
                 ));

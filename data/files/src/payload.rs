@@ -39,10 +39,7 @@ fn dictionary_payloads(array: &dyn Array) -> Option<Vec<usize>> {
     if values.is_empty() {
         return None;
     }
-    let all = match values.len() <= array.len() {
-        true => Some(row_payloads(values)?),
-        false => None,
-    };
+    let all = if values.len() <= array.len() { Some(row_payloads(values)?) } else { None };
     let payload = |(row, key): (usize, usize)| match &all {
         _ if array.is_null(row) => Some(0),
         Some(all) => Some(all[key]),

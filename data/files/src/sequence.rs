@@ -51,12 +51,11 @@ pub(super) fn parse(text: &str, target: DataType, parser: &mut ColumnParser<'_>)
     );
     let mut values = Vec::with_capacity(items.len());
     for item in items {
-        values.push(match is_read_from_digits(item, element) {
-            true => parser.number(item, Some(element))?,
-            false => {
-                let json = serde_json::from_str(item).map_err(|_| malformed())?;
-                cell::from_json(&json, Some(element), parser)?
-            }
+        values.push(if is_read_from_digits(item, element) {
+            parser.number(item, Some(element))?
+        } else {
+            let json = serde_json::from_str(item).map_err(|_| malformed())?;
+            cell::from_json(&json, Some(element), parser)?
         });
     }
     build(&values, target).map_err(|reason| cell::format_error(text, &reason))

@@ -275,9 +275,10 @@ impl TableFile {
             return Ok(false);
         };
         let Extracted { file, warning, .. } = sheet.as_ref().map_err(Clone::clone)?;
-        let (input, warning) = match is_blank(file) {
-            true => (Input::Empty, warning.clone()),
-            false => (Input::Sheet(Arc::clone(file)), warning.clone()),
+        let (input, warning) = if is_blank(file) {
+            (Input::Empty, warning.clone())
+        } else {
+            (Input::Sheet(Arc::clone(file)), warning.clone())
         };
         let (selection, raw_rows) = (self.state.selection.clone(), self.state.raw_rows);
         (self.source, self.state) = input.start(selection, &self.options, raw_rows)?;

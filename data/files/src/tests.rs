@@ -78,11 +78,7 @@ fn rendered(batches: &[Batch], name: &str) -> Vec<String> {
                 .bad_cells
                 .iter()
                 .any(|cell| cell.row == row && cell.column == name);
-            values.push(if is_invalid {
-                "-".to_owned()
-            } else {
-                cell::format_value(value)
-            });
+            values.push(if is_invalid { "-".to_owned() } else { cell::format_value(value) });
         }
     }
     values

@@ -116,9 +116,10 @@ pub(crate) fn parse_with(text: &str, conventions: &Conventions) -> Result<Time, 
     }
     let order = conventions.dates.order_of(text);
     parse_in_order(text, order).map_err(|reason| {
-        match order.is_none() && parse_in_order(text, Some(DateOrder::DayFirst)).is_ok() {
-            true => format!("{reason}, or set `date_order` (--date-order) to dmy or mdy"),
-            false => reason,
+        if order.is_none() && parse_in_order(text, Some(DateOrder::DayFirst)).is_ok() {
+            format!("{reason}, or set `date_order` (--date-order) to dmy or mdy")
+        } else {
+            reason
         }
     })
 }

@@ -138,11 +138,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
         scorer: Scorer::Graph(Graph {
             plan: Arc::new(plan),
             feeds,
-            block: if fixed {
-                1
-            } else {
-                (CELLS_MAX / 4 / cells_per_row).clamp(1, BLOCK_ROWS_MAX)
-            },
+            block: if fixed { 1 } else { (CELLS_MAX / 4 / cells_per_row).clamp(1, BLOCK_ROWS_MAX) },
         }),
     })
 }
@@ -175,13 +171,11 @@ fn output_names(infos: &[&ValueInfo<'_>], outputs: &[Tensor], rows: usize) -> Ve
     let names = infos.iter().zip(outputs).flat_map(|(info, output)| {
         let name = if infos.len() == 1 { "prediction" } else { info.name };
         let width = output.values.len() / rows;
-        (0..width).map(move |index| {
-            if width == 1 {
-                name.to_owned()
-            } else {
-                format!("{name}_{index}")
-            }
-        })
+        (0..width).map(
+            move |index| {
+                if width == 1 { name.to_owned() } else { format!("{name}_{index}") }
+            },
+        )
     });
     names.collect()
 }

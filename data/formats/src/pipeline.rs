@@ -61,10 +61,11 @@ impl Pipeline {
             let block = Block::evaluate(&self.steps, self.origins.len(), frame, rows)?;
             let columns = block.columns();
             for (row, is_rejected) in block.rejected.iter().enumerate() {
-                values.extend(self.outputs.iter().map(|output| match is_rejected {
-                    true => f64::NAN,
-                    false => columns.numbers(*output)[row],
-                }));
+                values.extend(
+                    self.outputs
+                        .iter()
+                        .map(|output| if is_rejected { f64::NAN } else { columns.numbers(*output)[row] }),
+                );
             }
         }
         Ok(PredictionMatrix { width, values })
@@ -98,11 +99,7 @@ impl Pipeline {
             let derived = estimator.explain(&block.columns())?;
             for (index, contributions) in derived.values.chunks_exact(targets.len()).enumerate() {
                 let first = values.len();
-                let initial = if block.rejected[index / margins] {
-                    f64::NAN
-                } else {
-                    0.0
-                };
+                let initial = if block.rejected[index / margins] { f64::NAN } else { 0.0 };
                 values.resize(first + base + 1, initial);
                 for (contribution, target) in contributions.iter().zip(&targets) {
                     values[first + target] += contribution;

@@ -40,11 +40,7 @@ fn rows() -> Frame {
 }
 
 fn trained(algorithm: &str, objective: &str, label: &str) -> Artifact {
-    let numbers: &[(&str, f64)] = if label == "several" {
-        &[("num_class", 4.0)]
-    } else {
-        &[]
-    };
+    let numbers: &[(&str, f64)] = if label == "several" { &[("num_class", 4.0)] } else { &[] };
     let numbers = numbers
         .iter()
         .map(|(name, value)| ((*name).to_owned(), *value))

@@ -49,9 +49,10 @@ impl Decoder for MessageDecoder {
 
 impl BatchDecoder for PreparedDecoder {
     fn decode(&self, partition: i32, messages: &[RawMessage]) -> Draft {
-        let local = match self.config.options.has_timezone() {
-            true => LocalTimes::Unzoned,
-            false => LocalTimes::Utc,
+        let local = if self.config.options.has_timezone() {
+            LocalTimes::Unzoned
+        } else {
+            LocalTimes::Utc
         };
         let payloads = PayloadDecoder::new(self.config.format, self.schemas.as_ref(), local);
         Draft::new(&self.config, &payloads, partition, messages)

@@ -24,9 +24,10 @@ pub(super) fn from_base64(json: &Json) -> Option<Box<[u8]>> {
 /// A decimal as a string, so that it keeps all of its digits.
 pub(super) fn decimal(number: &BigDecimal) -> Json {
     let (digits, scale) = number.as_bigint_and_exponent();
-    match scale.unsigned_abs() <= DECIMAL_SIZE_MAX && digits.bits() <= 8 * DECIMAL_SIZE_MAX {
-        true => number.to_plain_string().into(),
-        false => "decimal (out of range)".into(),
+    if scale.unsigned_abs() <= DECIMAL_SIZE_MAX && digits.bits() <= 8 * DECIMAL_SIZE_MAX {
+        number.to_plain_string().into()
+    } else {
+        "decimal (out of range)".into()
     }
 }
 

@@ -82,9 +82,10 @@ fn from_message(message: &DynamicMessage) -> Json {
     let field = |field: FieldDescriptor| {
         let has_default =
             !field.supports_presence() || field.field_descriptor_proto().default_value.is_some();
-        let json = match has_default || message.has_field(&field) {
-            true => from_value(&message.get_field(&field), &field.kind()),
-            false => Json::Null,
+        let json = if has_default || message.has_field(&field) {
+            from_value(&message.get_field(&field), &field.kind())
+        } else {
+            Json::Null
         };
         (field.name().to_owned(), json)
     };

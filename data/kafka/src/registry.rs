@@ -179,12 +179,12 @@ impl SchemaRegistry {
             return Ok(None);
         };
         let direct = document.references.take().unwrap_or_default();
-        let references = match document.schema_type.as_deref() == Some("JSON") {
-            true => Vec::new(),
-            false => self
-                .references(direct, document.schema.len())
+        let references = if document.schema_type.as_deref() == Some("JSON") {
+            Vec::new()
+        } else {
+            self.references(direct, document.schema.len())
                 .await
-                .map_err(failed)?,
+                .map_err(failed)?
         };
         let bytes = document.schema.len() + references.iter().map(|(_, text)| text.len()).sum::<usize>();
         let compiled = tokio::task::spawn_blocking(move || compile(&document, &references)).await;
@@ -261,9 +261,10 @@ impl SchemaRegistry {
                 .map_err(|_| format!("{resource} is not a schema"));
         }
         let error: Json = serde_json::from_slice(&body).unwrap_or_default();
-        match status == StatusCode::NOT_FOUND && error["error_code"] == SCHEMA_NOT_FOUND {
-            true => Ok(None),
-            false => Err(format!("{resource} has status {status}")),
+        if status == StatusCode::NOT_FOUND && error["error_code"] == SCHEMA_NOT_FOUND {
+            Ok(None)
+        } else {
+            Err(format!("{resource} has status {status}"))
         }
     }
 }

@@ -16,14 +16,13 @@ pub fn client(has_tls: bool, credentials: &Credentials, timeout: Duration) -> Re
         .redirect(Policy::none())
         .no_proxy()
         .timeout(timeout);
-    let builder = match has_tls {
-        true => {
-            let own = credentials.cert.as_deref().zip(credentials.key.as_deref());
-            let tls = covey_tls::external::client_with_certificate(credentials.ca.as_deref(), own);
-            builder.tls_backend_preconfigured(tls.map_err(|error| causes(&error))?)
-        }
+    let builder = if has_tls {
+        let own = credentials.cert.as_deref().zip(credentials.key.as_deref());
+        let tls = covey_tls::external::client_with_certificate(credentials.ca.as_deref(), own);
+        builder.tls_backend_preconfigured(tls.map_err(|error| causes(&error))?)
+    } else {
         // Plain HTTP must work without a system trust store.
-        false => builder.tls_certs_only([]),
+        builder.tls_certs_only([])
     };
     builder.build().map_err(|error| causes(&error))
 }

@@ -216,9 +216,10 @@ impl Store {
 
     /// Finds a path, and checks that it may be read.
     fn resolve(&self, path: &str) -> Result<Target, FileReadError> {
-        let location = match is_absolute(path) {
-            true => parse_absolute(path),
-            false => (path.is_empty() || is_safe_relative_path(path)).then(|| child(&self.root, path)),
+        let location = if is_absolute(path) {
+            parse_absolute(path)
+        } else {
+            (path.is_empty() || is_safe_relative_path(path)).then(|| child(&self.root, path))
         };
         let location = match location.ok_or_else(|| self.outside_error(path))? {
             StorageLocation::Local(file) => StorageLocation::Local(file.canonicalize().unwrap_or(file)),
@@ -230,9 +231,10 @@ impl Store {
             (_, root) => address.is_within(&Address::Directory(root.clone())),
         };
         let may_leave = is_absolute(path) || matches!(self.access, Access::Any);
-        match is_inside || (may_leave && self.access.allows(&address)) {
-            true => self.target(location),
-            false => Err(self.outside_error(path)),
+        if is_inside || (may_leave && self.access.allows(&address)) {
+            self.target(location)
+        } else {
+            Err(self.outside_error(path))
         }
     }
 
@@ -261,9 +263,10 @@ impl Store {
 
     fn io_error(&self, path: &str, error: &io::Error) -> FileReadError {
         let name = self.display_name(path);
-        match name.starts_with("s3") && name.contains("://") {
-            true => objects::store_error(&name, error),
-            false => FileReadError::unreadable(Path::new(&name), error),
+        if name.starts_with("s3") && name.contains("://") {
+            objects::store_error(&name, error)
+        } else {
+            FileReadError::unreadable(Path::new(&name), error)
         }
     }
 }

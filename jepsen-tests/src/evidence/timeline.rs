@@ -24,11 +24,7 @@ pub(crate) fn render_timeline(verdict: &Verdict, injected: &[InjectedFault], his
         .max()
         .unwrap_or(1)
         .max(1);
-    let (class, word) = if verdict.passed {
-        ("passed", "passed")
-    } else {
-        ("failed-run", "failed")
-    };
+    let (class, word) = if verdict.passed { ("passed", "passed") } else { ("failed-run", "failed") };
     let mut problems: Vec<String> = verdict.vacuous.iter().chain(&verdict.trouble).cloned().collect();
     problems.extend(
         verdict
@@ -36,12 +32,13 @@ pub(crate) fn render_timeline(verdict: &Verdict, injected: &[InjectedFault], his
             .iter()
             .flat_map(|findings| findings.anomalies.clone()),
     );
-    let problems = match problems.is_empty() {
-        true => String::new(),
-        false => format!(
+    let problems = if problems.is_empty() {
+        String::new()
+    } else {
+        format!(
             "<h2>Problems</h2><pre>{}</pre>",
             escape_html(&problems.join("\n"))
-        ),
+        )
     };
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Covey under faults, seed {seed}</title>\

@@ -41,11 +41,7 @@ pub(super) async fn flip(
     duration: Duration,
     rng: &mut Xoshiro256PlusPlus,
 ) -> Result<Effect> {
-    let state = if rng.gen_bool(RUNNING_PROBABILITY) {
-        Node::Running
-    } else {
-        Node::Stopped
-    };
+    let state = if rng.gen_bool(RUNNING_PROBABILITY) { Node::Running } else { Node::Stopped };
     let mut node = fleet.node(victim).await;
     if state == Node::Stopped {
         node.kill().await;
@@ -74,11 +70,7 @@ pub(super) async fn flip(
             flipped.offset,
             flipped.file_name(),
             flipped.role.name(),
-            if state == Node::Running {
-                "running"
-            } else {
-                "stopped"
-            },
+            if state == Node::Running { "running" } else { "stopped" },
         ),
         took_effect: report.is_some(),
         evidence: report.map_or_else(

@@ -113,10 +113,7 @@ impl<'a> Disaster<'a> {
         let fenced_at = Instant::now();
         for number in &self.victims {
             let mut node = fleet.node(*number).await;
-            match self.is_paused {
-                true => node.resume()?,
-                false => node.start(None).await?,
-            }
+            if self.is_paused { node.resume()? } else { node.start(None).await? }
         }
         pause(PHASE).await;
         await_writes(&probe, &groups, fenced_at)
@@ -154,10 +151,7 @@ impl<'a> Disaster<'a> {
         }
         for number in &self.victims {
             let mut node = self.fleet.node(*number).await;
-            match self.is_paused {
-                true => node.pause()?,
-                false => drop(node.kill().await),
-            }
+            if self.is_paused { node.pause()? } else { drop(node.kill().await) }
         }
         if !self.isolation.is_zero() {
             network.heal(PARTITION, &rules).await?;

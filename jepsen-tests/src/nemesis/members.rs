@@ -169,11 +169,7 @@ pub(super) async fn set_state(fleet: &Fleet, id: &str, state: v1::NodeState) -> 
     let condition = format!("node {id} becomes {state:?}");
     let is_leaving = [v1::NodeState::Decommissioning, v1::NodeState::Removed].contains(&state);
     // A removal is rejected until the node's replicas and artifacts have moved.
-    let limit = if state == v1::NodeState::Removed {
-        MOVE_TIMEOUT
-    } else {
-        COMMAND_TIMEOUT
-    };
+    let limit = if state == v1::NodeState::Removed { MOVE_TIMEOUT } else { COMMAND_TIMEOUT };
     retry_request(&condition, limit, async || {
         let mut errors = Vec::new();
         for number in 1..=fleet.size() {

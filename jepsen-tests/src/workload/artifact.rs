@@ -108,11 +108,7 @@ fn models(client: &Client) -> [String; MODELS] {
 
 /// A valid model file, padded with random whitespace so that it shares no chunk with another file.
 fn content(number: u64, rng: &mut impl Rng) -> Vec<u8> {
-    let sizes = if number.is_multiple_of(LARGE_EVERY) {
-        LARGE
-    } else {
-        SMALL
-    };
+    let sizes = if number.is_multiple_of(LARGE_EVERY) { LARGE } else { SMALL };
     let padding = rng.gen_range(sizes);
     let mut content = versions::linear_model().to_string().into_bytes();
     content.extend((0..padding).map(|_| b" \t\r\n"[rng.next_u32() as usize % 4]));

@@ -79,9 +79,10 @@ fn stateright_agrees_on_small_valid_and_invalid_histories() {
             "seed {seed}: {history:#?}"
         );
         assert!(!matches!(ours, Verdict::Unknown(_)));
-        match ours.passes() {
-            true => valid += 1,
-            false => invalid += 1,
+        if ours.passes() {
+            valid += 1;
+        } else {
+            invalid += 1;
         }
     }
     assert!(valid >= 500 && invalid >= 500, "{valid} valid, {invalid} invalid");

@@ -43,11 +43,7 @@ pub(crate) fn register(seed: u64, shape: Shape) -> RegisterHistory {
         }
         _ => {
             fresh += 1;
-            let expected = if rng.gen_bool(0.7) {
-                *state
-            } else {
-                rng.gen_range(0..=fresh)
-            };
+            let expected = if rng.gen_bool(0.7) { *state } else { rng.gen_range(0..=fresh) };
             RegisterCall::CompareAndSet { expected, new: fresh }
         }
     };

@@ -103,11 +103,7 @@ impl NamedConstraints {
         let directions = features
             .iter()
             .map(|feature| direction(feature).unwrap_or(Monotone::Free));
-        Ok(if self.monotone.is_empty() {
-            Vec::new()
-        } else {
-            directions.collect()
-        })
+        Ok(if self.monotone.is_empty() { Vec::new() } else { directions.collect() })
     }
 
     /// One weight per class; empty if unweighted.

@@ -46,11 +46,7 @@ impl NodeAssignment {
         self.out_of_bag.clear();
         for row in 0..rows.count() {
             let sampled = rows.is_training(row) && is_sampled(row);
-            let list = if sampled {
-                &mut self.rows
-            } else {
-                &mut self.out_of_bag
-            };
+            let list = if sampled { &mut self.rows } else { &mut self.out_of_bag };
             list.push(row as u32);
         }
         self.nodes.clear();

@@ -249,11 +249,7 @@ fn cuts(points: &[Point]) -> Vec<f64> {
 /// A cut in `(low, high]`, at the midpoint if possible.
 fn midpoint(low: f64, high: f64) -> f64 {
     let middle = low / 2.0 + high / 2.0;
-    if middle > low && middle <= high {
-        middle
-    } else {
-        high
-    }
+    if middle > low && middle <= high { middle } else { high }
 }
 
 #[cfg(test)]

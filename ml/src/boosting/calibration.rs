@@ -134,9 +134,10 @@ impl Margins {
         }
         // Calibration never reverses the ranking. For a model that ranks worse than chance, the best fit is the base rate.
         let base_rate = (positives * high + negatives * low) / (positives + negatives);
-        let (slope, intercept) = match current.0 < 0.0 {
-            true => (0.0, libm::log(base_rate / (1.0 - base_rate))),
-            false => current,
+        let (slope, intercept) = if current.0 < 0.0 {
+            (0.0, libm::log(base_rate / (1.0 - base_rate)))
+        } else {
+            current
         };
         Calibration::Sigmoid { slope, intercept }
     }

@@ -364,11 +364,7 @@ impl Coordinator {
     /// The ensemble of the best rounds.
     pub fn grown(&self) -> GrownForest {
         let rounds = &self.rounds[..self.best()];
-        let averaged = if self.plan.is_averaged() {
-            rounds.len().max(1)
-        } else {
-            0
-        };
+        let averaged = if self.plan.is_averaged() { rounds.len().max(1) } else { 0 };
         GrownForest {
             columns: self.plan.columns.iter().map(ColumnBins::finished).collect(),
             objective: self.plan.settings.objective,

@@ -164,11 +164,7 @@ impl TreeGrower {
         let split = |(index, (node, best)): (usize, (u32, Candidate))| {
             let parent = &self.nodes[node as usize];
             let left_is_smaller = 2 * best.left.curvature <= parent.total.curvature;
-            let smaller = if left_is_smaller {
-                Child::Left
-            } else {
-                Child::Right
-            };
+            let smaller = if left_is_smaller { Child::Left } else { Child::Right };
             let can_grow = !is_last && parent.depth + 1 < plan.settings.depth_max;
             NodeSplit {
                 node,

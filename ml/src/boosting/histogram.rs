@@ -89,11 +89,7 @@ impl Scale {
 /// The exponent of the smallest power of two above `value`; 0 for 0.
 fn exponent(value: f64) -> i32 {
     // The lower bound keeps the scale factor finite for tiny values.
-    if value == 0.0 {
-        0
-    } else {
-        libm::frexp(value).1.max(-900)
-    }
+    if value == 0.0 { 0 } else { libm::frexp(value).1.max(-900) }
 }
 
 /// 2 to the power of an integer.

@@ -238,11 +238,7 @@ impl Objective {
             Objective::Absolute => (score - label).abs(),
             Objective::Quantile { share } => {
                 let error = label - score;
-                if error >= 0.0 {
-                    share * error
-                } else {
-                    (share - 1.0) * error
-                }
+                if error >= 0.0 { share * error } else { (share - 1.0) * error }
             }
             Objective::Poisson => exp(score) - label * score,
             Objective::Tweedie { power } => {

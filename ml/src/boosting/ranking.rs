@@ -144,11 +144,7 @@ impl Queries {
                 if label(one) == label(other) {
                     continue;
                 }
-                let (high, low) = if label(one) > label(other) {
-                    (one, other)
-                } else {
-                    (other, one)
-                };
+                let (high, low) = if label(one) > label(other) { (one, other) } else { (other, one) };
                 let score_diff = score(high) - score(low);
                 let gain_diff = gain(label(high)) - gain(label(low));
                 let mut delta_ndcg = gain_diff * (self.discounts[one] - self.discounts[other]) / ideal_dcg;

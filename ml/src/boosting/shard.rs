@@ -173,9 +173,10 @@ impl Shard {
                 Child::Right => (split.children + 1, split.children),
             };
             let rows = |node: u32| self.tree.nodes[node as usize].len();
-            let (first, second) = match parent.is_some() && rows(sibling) < rows(wanted) {
-                true => (sibling, wanted),
-                false => (wanted, sibling),
+            let (first, second) = if parent.is_some() && rows(sibling) < rows(wanted) {
+                (sibling, wanted)
+            } else {
+                (wanted, sibling)
             };
             accumulated.push(first);
             requests.push((wanted, second, parent));

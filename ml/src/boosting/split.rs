@@ -77,11 +77,7 @@ impl Weights {
     /// The optimal leaf value for these sums.
     pub(super) fn leaf(&self, sums: Sums) -> f64 {
         let (gradient, curvature) = self.regularize(sums);
-        if curvature > 0.0 {
-            -gradient / curvature
-        } else {
-            0.0
-        }
+        if curvature > 0.0 { -gradient / curvature } else { 0.0 }
     }
 
     /// The gain of both leaves, given the left sums and the total. Uses a single division and assumes no L1 penalty.
@@ -236,11 +232,7 @@ impl Search<'_> {
                 outputs[*one].total_cmp(&outputs[*other]).then(one.cmp(other))
             });
         }
-        let set_len_max = if single {
-            1
-        } else {
-            SET_MAX.min(order.len().div_ceil(2))
-        };
+        let set_len_max = if single { 1 } else { SET_MAX.min(order.len().div_ceil(2)) };
         let mut best = (f64::NEG_INFINITY, [0_u64; 4], Sums::default());
         let mut consider = |members: &mut dyn Iterator<Item = usize>| {
             let (mut left, mut set, mut added_rows) = (Sums::default(), [0_u64; 4], 0.0);

@@ -65,13 +65,11 @@ pub fn histogram(sorted: &[f64], edges: &[f64]) -> Vec<u64> {
     let last = edges.len() - 1;
     let below = |position: usize| {
         let edge = edges[position];
-        sorted.partition_point(|value| {
-            if position == last {
-                *value <= edge
-            } else {
-                *value < edge
-            }
-        }) as u64
+        sorted.partition_point(
+            |value| {
+                if position == last { *value <= edge } else { *value < edge }
+            },
+        ) as u64
     };
     (0..last).map(|bin| below(bin + 1) - below(bin)).collect()
 }

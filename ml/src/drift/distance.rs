@@ -11,13 +11,11 @@ pub fn shares(counts: &[u64]) -> Vec<f64> {
     let total: u64 = counts.iter().sum();
     counts
         .iter()
-        .map(|count| {
-            if total == 0 {
-                0.0
-            } else {
-                *count as f64 / total as f64
-            }
-        })
+        .map(
+            |count| {
+                if total == 0 { 0.0 } else { *count as f64 / total as f64 }
+            },
+        )
         .collect()
 }
 
@@ -29,11 +27,7 @@ pub fn fill_empty(shares: &[f64]) -> Vec<f64> {
         .copied()
         .filter(|share| *share > 0.0)
         .fold(f64::INFINITY, f64::min);
-    let fill = if min <= EMPTY_SHARE {
-        min / 1e6
-    } else {
-        EMPTY_SHARE
-    };
+    let fill = if min <= EMPTY_SHARE { min / 1e6 } else { EMPTY_SHARE };
     shares
         .iter()
         .map(|share| if *share == 0.0 { fill } else { *share })

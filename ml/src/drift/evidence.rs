@@ -173,24 +173,13 @@ fn share_tests(table: &Table) -> Vec<Test> {
     let mut shares: Vec<(Reason, Share)> = points
         .map(|(cell, _)| (Reason::Value, Share::new(*cell, rows).rarer_side()))
         .collect();
-    let value_change_min = if shares.len() <= FEW_VALUES {
-        RARE_CHANGE_MIN
-    } else {
-        VALUE_CHANGE_MIN
-    };
+    let value_change_min = if shares.len() <= FEW_VALUES { RARE_CHANGE_MIN } else { VALUE_CHANGE_MIN };
     let mut below = Cell::default();
     for cell in table.cells.iter().filter(|_| table.is_ordered) {
         below += *cell;
         let share = Share::new(below, rows).rarer_side();
         let is_tail = share.reference() <= TAIL_SHARE_MAX;
-        shares.push((
-            if is_tail {
-                Reason::Tail
-            } else {
-                Reason::Distribution
-            },
-            share,
-        ));
+        shares.push((if is_tail { Reason::Tail } else { Reason::Distribution }, share));
     }
     // The tail next to a point mass is the same test as the point mass.
     let mut seen = BTreeSet::new();

@@ -120,11 +120,7 @@ fn numeric_bins(shape: &NumericShape, reference: &NumericCounts, current: &Numer
                 continue;
             }
             let (lower, upper) = (bound(index), bound(index + 1));
-            let open = if point(index.checked_sub(1)).is_some() {
-                '('
-            } else {
-                '['
-            };
+            let open = if point(index.checked_sub(1)).is_some() { '(' } else { '[' };
             let close = if index + 1 == points.len() { ']' } else { ')' };
             let label = format!("{open}{}, {}{close}", shorten(lower), shorten(upper));
             bins.push(bin(label, (Some(lower), Some(upper)), cell));

@@ -143,11 +143,7 @@ fn outside_band(rows: u64, other_rows: u64, divisor: u64, height: u64) -> f64 {
     outside[..inside_first].fill(0.0);
     for column in 1..=rows {
         let centre = rise * column;
-        let low = if centre >= height {
-            ((centre - height) / run + 1).min(other_rows)
-        } else {
-            0
-        };
+        let low = if centre >= height { ((centre - height) / run + 1).min(other_rows) } else { 0 };
         let high = (centre + height).div_ceil(run).min(other_rows + 1);
         if high <= low {
             return 1.0;
@@ -162,9 +158,5 @@ fn outside_band(rows: u64, other_rows: u64, divisor: u64, height: u64) -> f64 {
 }
 
 fn gcd(left: u64, right: u64) -> u64 {
-    if right == 0 {
-        left
-    } else {
-        gcd(right, left % right)
-    }
+    if right == 0 { left } else { gcd(right, left % right) }
 }

@@ -193,11 +193,7 @@ impl Table {
         let rows = counts.rows();
         let unseen = |unseen: Cell| {
             // The Good-Turing estimate varies more than a plain count, about like one from half as many rows.
-            let divisor = if counts.training.is_some() && unseen.reference > 0 {
-                2
-            } else {
-                1
-            };
+            let divisor = if counts.training.is_some() && unseen.reference > 0 { 2 } else { 1 };
             let reduce = |cell: Cell| Cell::new(cell.reference.div_ceil(divisor), cell.current);
             Share::new(reduce(unseen), reduce(rows))
         };
@@ -217,11 +213,7 @@ impl Table {
         let rows = Cell::sum(&self.cells);
         let is_current_smaller = rows.current <= rows.reference;
         let smaller = |cell: Cell| {
-            if is_current_smaller {
-                cell.current
-            } else {
-                cell.reference
-            }
+            if is_current_smaller { cell.current } else { cell.reference }
         };
         let total_min = EXPECTED_ROWS_MIN * rows.total() as f64 / smaller(rows).max(1) as f64;
         let (mut pooled, mut sparse) = (Vec::new(), Cell::default());

@@ -126,11 +126,7 @@ impl ClassSums {
 /// The most probable class, the first on a tie.
 pub(crate) fn argmax(probabilities: &[f64]) -> usize {
     let greater = |best: usize, class: usize| {
-        if probabilities[class] > probabilities[best] {
-            class
-        } else {
-            best
-        }
+        if probabilities[class] > probabilities[best] { class } else { best }
     };
     (1..probabilities.len()).fold(0, greater)
 }

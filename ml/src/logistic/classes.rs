@@ -15,11 +15,7 @@ use super::LogisticSums;
 
 /// The maximum number of design columns for the given number of classes.
 pub(crate) fn columns_max(classes: usize) -> usize {
-    if classes > 2 {
-        DESIGN_COLUMNS_MAX / classes
-    } else {
-        DESIGN_COLUMNS_MAX
-    }
+    if classes > 2 { DESIGN_COLUMNS_MAX / classes } else { DESIGN_COLUMNS_MAX }
 }
 
 /// The sums of one partition at a point; `labels` are class indices.

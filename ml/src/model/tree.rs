@@ -45,11 +45,7 @@ impl Tree {
             right,
         } = &self.nodes[position]
         {
-            let child = if dense[*column as usize] < *threshold {
-                left
-            } else {
-                right
-            };
+            let child = if dense[*column as usize] < *threshold { left } else { right };
             position = *child as usize;
         }
         position

@@ -236,11 +236,9 @@ impl Encoder {
                     Source::Numeric(slot, values) => {
                         let value = values[row];
                         let missing = !value.is_finite();
-                        design.numeric.push(if missing {
-                            0.0
-                        } else {
-                            (value - slot.mean) / slot.scale
-                        });
+                        design
+                            .numeric
+                            .push(if missing { 0.0 } else { (value - slot.mean) / slot.scale });
                         design.set.extend(slot.missing.filter(|_| missing));
                     }
                     Source::Categorical(slot, values) => design.set.extend(slot.column(values.at(row))),

@@ -73,11 +73,7 @@ impl NumericSums {
 
     /// Population variance; 0 when there are no values.
     pub fn variance(&self) -> f64 {
-        if self.count == 0 {
-            0.0
-        } else {
-            self.squared_deviations / self.count as f64
-        }
+        if self.count == 0 { 0.0 } else { self.squared_deviations / self.count as f64 }
     }
 
     /// Adds the sums of the next partition.

@@ -168,11 +168,7 @@ mod tests {
         let partition = |partition: usize| {
             let rows = partition * rows..(partition + 1) * rows;
             let number = |row: usize| {
-                if row % 9 == 4 {
-                    f64::NAN
-                } else {
-                    (row * 7_919 % 1_000_003) as f64
-                }
+                if row % 9 == 4 { f64::NAN } else { (row * 7_919 % 1_000_003) as f64 }
             };
             let text = |row: usize| (row % 7 != 3).then(|| (row * row % 40_009).to_string());
             let numbers = |name| Column::float(name, rows.clone().map(number).collect());

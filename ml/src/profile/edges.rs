@@ -38,11 +38,7 @@ pub(super) fn choose(sums: &NumericSums) -> Vec<f64> {
     edges.dedup();
     if let [only] = edges[..] {
         let above = only.next_up();
-        return if above.is_finite() {
-            vec![only, above]
-        } else {
-            vec![only.next_down(), only]
-        };
+        return if above.is_finite() { vec![only, above] } else { vec![only.next_down(), only] };
     }
     edges
 }

@@ -69,9 +69,12 @@ pub(super) fn macro_f1(sample: &Sample<'_>) -> Influence {
 /// The label and the predicted class of each row.
 fn classify<'a>(sample: &Sample<'a>, threshold: f64) -> impl Iterator<Item = (usize, usize)> + use<'a> {
     let is_binary = sample.output == Output::Probability;
-    sample.rows().map(move |(label, prediction)| match is_binary {
-        true => (usize::from(label > 0.5), usize::from(prediction >= threshold)),
-        false => (label as usize, prediction as usize),
+    sample.rows().map(move |(label, prediction)| {
+        if is_binary {
+            (usize::from(label > 0.5), usize::from(prediction >= threshold))
+        } else {
+            (label as usize, prediction as usize)
+        }
     })
 }
 

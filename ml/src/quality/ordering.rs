@@ -41,9 +41,10 @@ pub(super) fn auc(sample: &Sample<'_>) -> Result<Influence> {
     for (term, (label, score)) in terms.iter_mut().zip(sample.rows()) {
         if label != rare_label {
             let start = rare.partition_point(|rare| *rare < score);
-            let end = match rare.get(start) == Some(&score) {
-                true => rare.partition_point(|rare| *rare <= score),
-                false => start,
+            let end = if rare.get(start) == Some(&score) {
+                rare.partition_point(|rare| *rare <= score)
+            } else {
+                start
             };
             below[start] += 1;
             below[end] += 1;
@@ -59,15 +60,17 @@ pub(super) fn auc(sample: &Sample<'_>) -> Result<Influence> {
     let (rare_count, common_count) = (rare.len() as f64, (rows - rare.len()) as f64);
     let pairs = 2.0 * rare_count * common_count;
     let ordered: f64 = below[..rare.len()].iter().map(|count| *count as f64).sum();
-    let (value, sign) = match rare_label == 1.0 {
-        true => (ordered / pairs, 1.0),
-        false => ((pairs - ordered) / pairs, -1.0),
+    let (value, sign) = if rare_label == 1.0 {
+        (ordered / pairs, 1.0)
+    } else {
+        ((pairs - ordered) / pairs, -1.0)
     };
     let (rare_mean, common_mean) = (ordered / rare_count, ordered / common_count);
     for (term, (label, score)) in terms.iter_mut().zip(sample.rows()) {
-        let deviation = match label == rare_label {
-            true => below[rare.partition_point(|rare| *rare < score)] as f64 - rare_mean,
-            false => *term - common_mean,
+        let deviation = if label == rare_label {
+            below[rare.partition_point(|rare| *rare < score)] as f64 - rare_mean
+        } else {
+            *term - common_mean
         };
         *term = sign * deviation / pairs;
     }

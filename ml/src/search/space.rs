@@ -82,11 +82,7 @@ impl Range {
             Values::Among(values) => values[(uniform * values.len() as f64) as usize],
             Values::Between(low, high) => {
                 // Widen the bounds, so that each integer gets an equally wide interval.
-                let (low, high) = if self.whole {
-                    (low - 0.5, high + 0.5)
-                } else {
-                    (*low, *high)
-                };
+                let (low, high) = if self.whole { (low - 0.5, high + 0.5) } else { (*low, *high) };
                 let value = if low > 0.0 && high / low >= LOG_SCALE_RATIO {
                     libm::exp(libm::log(low) + uniform * (libm::log(high) - libm::log(low)))
                 } else {

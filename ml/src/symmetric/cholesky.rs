@@ -53,11 +53,7 @@ impl CholeskyFactor {
         let mut solution = rhs.to_vec();
         for row in 0..self.order {
             let (pivot, others) = self.row(row);
-            solution[row] = if pivot == 0.0 {
-                0.0
-            } else {
-                (solution[row] - sums[row]) / pivot
-            };
+            solution[row] = if pivot == 0.0 { 0.0 } else { (solution[row] - sums[row]) / pivot };
             for (sum, factor) in sums[row + 1..].iter_mut().zip(others) {
                 *sum += factor * solution[row];
             }
@@ -94,17 +90,9 @@ impl CholeskyFactor {
         let start = matrix.start(row);
         let elements = &matrix.upper[start..start + self.order - row];
         let residual = elements[0] - line[row];
-        let pivot = if residual > ALIASED_PIVOT * elements[0] {
-            residual.sqrt()
-        } else {
-            0.0
-        };
+        let pivot = if residual > ALIASED_PIVOT * elements[0] { residual.sqrt() } else { 0.0 };
         for (sum, element) in line[row..].iter_mut().zip(elements) {
-            *sum = if pivot == 0.0 {
-                0.0
-            } else {
-                (element - *sum) / pivot
-            };
+            *sum = if pivot == 0.0 { 0.0 } else { (element - *sum) / pivot };
         }
         line[row] = pivot;
     }

@@ -20,11 +20,7 @@ impl Curve {
         let train_losses = rounds.iter().map(|round| round.learnt_loss);
         let is_known = rounds.iter().any(|round| round.learnt_loss != 0.0);
         Curve {
-            learnt: if is_known {
-                train_losses.collect()
-            } else {
-                Vec::new()
-            },
+            learnt: if is_known { train_losses.collect() } else { Vec::new() },
             held_out: rounds.iter().filter_map(|round| round.loss).collect(),
         }
     }

@@ -183,11 +183,7 @@ impl PreparedTask {
         let (rows, is_held_out) = report_rows(spec, partition, span)?;
         let outputs = self.report_outputs(&rows, cache)?;
         Ok(Partial::Evaluate {
-            sums: if is_held_out {
-                evaluate()?.0
-            } else {
-                sums(&rows, outputs)?
-            },
+            sums: if is_held_out { evaluate()?.0 } else { sums(&rows, outputs)? },
             predictions: NumericSums::of(&reference_predictions(spec, (&rows, span), outputs)),
         })
     }

@@ -157,12 +157,7 @@ fn a_million_rare_categories_do_not_displace_frequent_ones() {
     let names: Vec<Option<String>> = (0..rows).map(|row| Some(name(row))).collect();
     let label = |row: usize| {
         f64::from(u8::from(
-            uniform(row as u64)
-                < if row.is_multiple_of(3) && row % 7 < 3 {
-                    0.8
-                } else {
-                    0.2
-                },
+            uniform(row as u64) < if row.is_multiple_of(3) && row % 7 < 3 { 0.8 } else { 0.2 },
         ))
     };
     let labels: Vec<f64> = (0..rows).map(label).collect();

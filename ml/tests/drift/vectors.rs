@@ -33,11 +33,7 @@ impl Embeddings {
         let mut columns = vec![Vec::new(); DIMENSION];
         for _ in 0..rows {
             let known = (self.random.uniform() * TOPICS as f64) as usize;
-            let topic = if self.random.uniform() < new {
-                TOPICS
-            } else {
-                known
-            };
+            let topic = if self.random.uniform() < new { TOPICS } else { known };
             let centre = self.topics[topic].iter();
             let point: Vec<f64> = centre.map(|number| number + self.random.normal()).collect();
             let length = point.iter().map(|number| number * number).sum::<f64>().sqrt();

@@ -59,9 +59,10 @@ pub(crate) fn may_describe(visibility: &Visibility, rule: &str) -> bool {
 /// Checks that the caller may change the rule with this name.
 fn authorize(visibility: &Visibility, rule: &str) -> Result<(), Failure> {
     let (cluster, project) = (Object::all(ObjectKind::Cluster), project_of(rule));
-    match project == DEFAULT_PROJECT || visibility.allows(Action::Alter, &cluster) {
-        true => visibility.require(Action::Alter, cluster),
-        false => visibility.require(Action::Alter, Object::in_project(ObjectKind::Deployment, project)),
+    if project == DEFAULT_PROJECT || visibility.allows(Action::Alter, &cluster) {
+        visibility.require(Action::Alter, cluster)
+    } else {
+        visibility.require(Action::Alter, Object::in_project(ObjectKind::Deployment, project))
     }
 }
 
@@ -75,9 +76,12 @@ fn listed(
         let watch = listed.rule.as_ref().map_or("", |rule| rule.watch.as_str());
         let quotes_data = matches!(watch, "drift" | "quality" | "owner");
         listed.raised.retain(|alert| {
-            references::of_subject(&alert.subject).is_none_or(|(kind, name)| match quotes_data {
-                true => visibility.describes(kind, name),
-                false => visibility.knows(kind, name),
+            references::of_subject(&alert.subject).is_none_or(|(kind, name)| {
+                if quotes_data {
+                    visibility.describes(kind, name)
+                } else {
+                    visibility.knows(kind, name)
+                }
             })
         });
         for alert in listed.raised.iter_mut().filter(|_| watch == "owner") {

@@ -100,9 +100,10 @@ impl Cluster for ClusterApi {
         request: Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsReply>, Status> {
         let caller = Caller::of(&request);
-        let replicas = match request.into_inner().all_nodes {
-            true => admin::all_replicas(&self.context, &caller).await,
-            false => report::local_replicas(&self.context),
+        let replicas = if request.into_inner().all_nodes {
+            admin::all_replicas(&self.context, &caller).await
+        } else {
+            report::local_replicas(&self.context)
         };
         Ok(Response::new(v1::ListGroupsReply { replicas }))
     }

@@ -45,11 +45,7 @@ impl DefinitionsApi {
         let visibility = Guard::visibility(request.extensions())?;
         let (caller, mut request) = (Caller::of(&request), request.into_inner());
         fill_namespaces(visibility.rules(), &request.projects, &mut request.entities);
-        let mode = if request.atomic {
-            Mode::Atomic
-        } else {
-            Mode::Sequential
-        };
+        let mode = if request.atomic { Mode::Atomic } else { Mode::Sequential };
         let catalog = self.context.control.current();
         let bindings = std::mem::take(&mut request.bindings);
         let mut commands = commands(request, catalog.version());
@@ -60,9 +56,10 @@ impl DefinitionsApi {
             }
         }
         let valid: Vec<Command> = commands.iter().flatten().cloned().collect();
-        let dependencies = match valid.iter().any(needs_graph) {
-            true => Dependencies::read(&self.context, &caller).await?,
-            false => Dependencies::default(),
+        let dependencies = if valid.iter().any(needs_graph) {
+            Dependencies::read(&self.context, &caller).await?
+        } else {
+            Dependencies::default()
         };
         let run = dry_run::run(&self.context, &caller, valid, mode).await?;
         let (impact, mut edits) = (

@@ -102,9 +102,10 @@ impl Features for FeaturesApi {
         )?;
         masking::check_services(&declared.services, &pii_policy)?;
         crate::impact::check_views(&self.ctx, &caller, &declared).await?;
-        let applied = match is_atomic || declared.expected_version.is_some() {
-            true => catalog::apply_atomically(&self.ctx, &caller, declared).await?,
-            false => catalog::apply(&self.ctx, &caller, declared).await?,
+        let applied = if is_atomic || declared.expected_version.is_some() {
+            catalog::apply_atomically(&self.ctx, &caller, declared).await?
+        } else {
+            catalog::apply(&self.ctx, &caller, declared).await?
         };
         let applied = applied.into_iter().map(|it| v1::Applied {
             kind: it.kind.to_owned(),
@@ -218,11 +219,12 @@ impl Features for FeaturesApi {
     ) -> Result<Response<v1::EndLoadReply>, Status> {
         let caller = Caller::of(&request);
         let v1::EndLoadRequest { view, load, abandon } = request.into_inner();
-        let schema_version = match abandon {
-            true => load::abandon(&self.ctx, &caller, &view, ViewId::new(load))
+        let schema_version = if abandon {
+            load::abandon(&self.ctx, &caller, &view, ViewId::new(load))
                 .await
-                .map(|()| 0)?,
-            false => load::switch(&self.ctx, &caller, &view, ViewId::new(load)).await?,
+                .map(|()| 0)?
+        } else {
+            load::switch(&self.ctx, &caller, &view, ViewId::new(load)).await?
         };
         Ok(Response::new(v1::EndLoadReply { schema_version }))
     }
@@ -365,10 +367,7 @@ impl Features for FeaturesApi {
             .hidden_in_dataset(&self.ctx, &caller, &manifest)
             .await?
             .is_empty();
-        let mask = |digest: Digest| match is_visible {
-            true => digest.to_string(),
-            false => String::new(),
-        };
+        let mask = |digest: Digest| if is_visible { digest.to_string() } else { String::new() };
         Ok(Response::new(v1::VerifyDatasetReply {
             identical,
             recorded_sha256: mask(manifest.content),
@@ -513,11 +512,7 @@ pub async fn scan(
     request: v1::ReadRowsRequest,
     pii_policy: &PiiPolicy,
 ) -> Result<Scan, Failure> {
-    let extent = if request.history {
-        ScanScope::History
-    } else {
-        ScanScope::Newest
-    };
+    let extent = if request.history { ScanScope::History } else { ScanScope::Newest };
     let from = request.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
     let until = request
         .until_micros

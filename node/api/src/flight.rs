@@ -69,9 +69,10 @@ struct Session {
 impl Session {
     /// The session of a join or scoring. Without a quorum, it uses stale state if the request allows that, and otherwise fails.
     async fn for_exchange(mut self) -> Result<Self, Failure> {
-        match self.accepts_stale {
-            true => self.caller = self.caller.allowing_stale(),
-            false => quorum::require(&self).await?,
+        if self.accepts_stale {
+            self.caller = self.caller.allowing_stale();
+        } else {
+            quorum::require(&self).await?;
         }
         Ok(self)
     }

@@ -91,11 +91,7 @@ impl Impact<'_> {
         check_replaced(edit, visibility)?;
         let Some(before) = &edit.before else {
             // A share without projects has no record.
-            let action = if edit.after.is_some() {
-                "create"
-            } else {
-                "unchanged"
-            };
+            let action = if edit.after.is_some() { "create" } else { "unchanged" };
             return Ok(v1::PlannedChange {
                 action: action.to_owned(),
                 ..Default::default()

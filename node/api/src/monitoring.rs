@@ -292,11 +292,7 @@ impl Monitoring for MonitoringApi {
             .filter(|micros| *micros != 0)
             .map(Timestamp::from_micros);
         let as_of = requested.unwrap_or_else(|| self.context.clock.now());
-        let trigger = if reason.is_empty() {
-            format!("started by {}", caller.by)
-        } else {
-            reason
-        };
+        let trigger = if reason.is_empty() { format!("started by {}", caller.by) } else { reason };
         let run = pipelines::start(&self.context, &caller, &name, as_of, trigger).await?;
         Ok(Response::new(run.into()))
     }

@@ -81,11 +81,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::PutChunkRequest>,
     ) -> Result<Response<node_v1::PutChunkReply>, Status> {
         let node_v1::PutChunkRequest { data, repair } = request.into_inner();
-        let kind = if repair {
-            WriteKind::Repair
-        } else {
-            WriteKind::Upload
-        };
+        let kind = if repair { WriteKind::Repair } else { WriteKind::Upload };
         let digest = self.context.artifacts.put_local(data, kind).await?;
         Ok(Response::new(node_v1::PutChunkReply {
             digest: bytes::Bytes::copy_from_slice(digest.as_bytes()),

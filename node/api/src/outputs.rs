@@ -35,9 +35,10 @@ pub(crate) async fn open(
     } else {
         let job = covey_training::job(ctx, caller, &request.job).await?;
         let (Some(batch), [artifact]) = (&job.spec.batch, job.output.as_slice()) else {
-            let reason = match job.output.len() > 1 {
-                true => format!("the result of `{}` predates exports; download it instead", job.id),
-                false => format!("`{}` is not a batch prediction that has succeeded", job.id),
+            let reason = if job.output.len() > 1 {
+                format!("the result of `{}` predates exports; download it instead", job.id)
+            } else {
+                format!("`{}` is not a batch prediction that has succeeded", job.id)
             };
             return Err(Failure::invalid("job", reason));
         };

@@ -256,11 +256,7 @@ impl Registry for RegistryApi {
         Guard::visibility(request.extensions())?
             .require_admin_of(ObjectKind::Model, &request.get_ref().model)?;
         let v1::ProtectAliasRequest { model, alias, lift } = request.into_inner();
-        let step = if lift {
-            ProtectionStep::Unprotect
-        } else {
-            ProtectionStep::Protect
-        };
+        let step = if lift { ProtectionStep::Unprotect } else { ProtectionStep::Protect };
         registry::protect(&self.context, &caller, ProtectionCommand { model, alias, step }).await?;
         Ok(Response::new(v1::ProtectAliasReply {}))
     }

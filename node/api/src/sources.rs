@@ -36,9 +36,10 @@ impl SourcesApi {
     ) -> Result<v1::GetSourceReply, Failure> {
         let found = sources::get(&self.context, caller, name).await?;
         let source = found.source.as_ref().and_then(|listed| listed.source.as_ref());
-        match source.is_some_and(|source| visibility.describes_destination(&source.view)) {
-            true => Ok(found),
-            false => Err(Failure::not_found("source", name)),
+        if source.is_some_and(|source| visibility.describes_destination(&source.view)) {
+            Ok(found)
+        } else {
+            Err(Failure::not_found("source", name))
         }
     }
 

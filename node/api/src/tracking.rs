@@ -75,9 +75,10 @@ impl TrackingApi {
         let default = caller.scope().resolve_label(Experiment::DEFAULT_NAME);
         let name = if name.is_empty() { &*default } else { name };
         visibility.require(Action::Write, Object::named(ObjectKind::Experiment, name))?;
-        match name == default {
-            true => covey_tracking::ensure_experiment(&self.context, caller, name).await,
-            false => covey_tracking::experiment_named(&self.context, caller, name).await,
+        if name == default {
+            covey_tracking::ensure_experiment(&self.context, caller, name).await
+        } else {
+            covey_tracking::experiment_named(&self.context, caller, name).await
         }
     }
 
@@ -142,11 +143,7 @@ fn parse_search(request: &v1::SearchRunsRequest, experiments: &[Experiment]) -> 
             .map_err(|reason| Failure::invalid("filter", reason))?,
         order: filter::parse_run_order(&request.order_by)
             .map_err(|reason| Failure::invalid("order_by", reason))?,
-        lifecycle: if request.deleted {
-            Lifecycle::Deleted
-        } else {
-            Lifecycle::Active
-        },
+        lifecycle: if request.deleted { Lifecycle::Deleted } else { Lifecycle::Active },
     })
 }
 
@@ -208,11 +205,7 @@ impl Tracking for TrackingApi {
         let experiment = self
             .experiment_for_run((&caller, &visibility), &request.experiment)
             .await?;
-        let name = if request.name.is_empty() {
-            format!("run-{}", &id[..8])
-        } else {
-            request.name
-        };
+        let name = if request.name.is_empty() { format!("run-{}", &id[..8]) } else { request.name };
         let spec = RunSpec {
             name,
             experiment: experiment.id,

@@ -254,9 +254,10 @@ impl Training for TrainingApi {
             .into_iter()
             .filter(|job| include_builds || job.spec.build.is_none())
         {
-            let progress = match include_builds && job.spec.has_parts() {
-                true => covey_training::progress(&self.context, &job).await,
-                false => None,
+            let progress = if include_builds && job.spec.has_parts() {
+                covey_training::progress(&self.context, &job).await
+            } else {
+                None
             };
             let visible = without_chunks(self.masked_job(&caller, job, &pii_policy, &errors).await?);
             jobs.push(v1::Job { progress, ..visible });

@@ -76,12 +76,11 @@ impl Requester {
 
     /// A likely cause of a denial, to append to its reason; usually empty.
     pub fn denial_hint(&self) -> &'static str {
-        match self.has_group_overage {
-            true => {
-                "; the identity provider omitted this user's groups because there are too many (group overage): \
+        if self.has_group_overage {
+            "; the identity provider omitted this user's groups because there are too many (group overage): \
                  use app roles with the `roles` claim, or emit only the groups assigned to the application"
-            }
-            false => "",
+        } else {
+            ""
         }
     }
 
@@ -119,10 +118,11 @@ impl Authorizer {
         let token = control.access.tokens.get(secret);
         let token = token.ok_or_else(|| {
             let reason = "the token is unknown to this cluster".to_owned();
-            match self.0.context.control.is_caught_up() {
-                true => Failure::Unauthenticated { reason },
+            if self.0.context.control.is_caught_up() {
+                Failure::Unauthenticated { reason }
+            } else {
                 // It may have been created while this node was down.
-                false => Failure::unavailable("the list of tokens"),
+                Failure::unavailable("the list of tokens")
             }
         })?;
         let ended = token.ended(self.0.context.clock.now());
@@ -219,9 +219,10 @@ impl Authorizer {
         }
         let control = self.control_state();
         let rules = &control.access.rules;
-        let name = match scope.is_default() {
-            true => rules.only_project(&requester.principal),
-            false => Some(scope.project()),
+        let name = if scope.is_default() {
+            rules.only_project(&requester.principal)
+        } else {
+            Some(scope.project())
         };
         let Some(project) = name.and_then(|name| rules.project(name)) else {
             return Ok(permit);
@@ -253,9 +254,10 @@ impl Authorizer {
     }
 
     fn limits(&self, requester: &Requester) -> Limits {
-        match requester.is_authenticated() {
-            true => self.control_state().access.rules.limits(&requester.principal),
-            false => Limits::default(),
+        if requester.is_authenticated() {
+            self.control_state().access.rules.limits(&requester.principal)
+        } else {
+            Limits::default()
         }
     }
 

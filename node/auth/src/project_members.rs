@@ -16,9 +16,10 @@ impl Visibility {
             .principal()
             .into_iter()
             .flat_map(|it| self.rules().roles_of(it));
-        match held.any(|it| self.holds(it.project, action, ObjectKind::Access)) {
-            true => Ok(()),
-            false => self.require(action, Object::all(ObjectKind::Access)),
+        if held.any(|it| self.holds(it.project, action, ObjectKind::Access)) {
+            Ok(())
+        } else {
+            self.require(action, Object::all(ObjectKind::Access))
         }
     }
 
@@ -33,9 +34,10 @@ impl Visibility {
         stored: &[RoleBinding],
         mut binding: RoleBinding,
     ) -> Result<AccessCommand, Failure> {
-        match self.manages_all(Action::Describe) && !self.manages_binding(Action::Alter, &binding) {
-            true => Ok(put_cluster_wide(stored, &mut binding)),
-            false => self.admit_binding(stored, &mut binding),
+        if self.manages_all(Action::Describe) && !self.manages_binding(Action::Alter, &binding) {
+            Ok(put_cluster_wide(stored, &mut binding))
+        } else {
+            self.admit_binding(stored, &mut binding)
         }
     }
 

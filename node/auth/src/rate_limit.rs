@@ -101,9 +101,10 @@ impl RateLimiter {
         limits: Limits,
         (free, now): (usize, Instant),
     ) -> Result<RatePermit, Failure> {
-        let key = match requester.is_authenticated() {
-            true => (requester.principal.method, requester.principal.name.clone()),
-            false => (Method::Claimed, requester.source.clone()),
+        let key = if requester.is_authenticated() {
+            (requester.principal.method, requester.principal.name.clone())
+        } else {
+            (Method::Claimed, requester.source.clone())
         };
         let describe: Describe = |name, limit, max| format!("`{name}`, whose limit `{limit}` is {max},");
         self.admit((key, describe), limits, (free, now))

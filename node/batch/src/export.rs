@@ -188,11 +188,7 @@ impl Columns {
             .map(|(name, data_type)| ((*name).to_owned(), *data_type));
         let others = self.0.iter().map(|(name, data_type)| {
             let is_taken = FIXED_COLUMNS.iter().any(|(fixed, _)| fixed == name);
-            let name = if is_taken {
-                format!("asked__{name}")
-            } else {
-                name.clone()
-            };
+            let name = if is_taken { format!("asked__{name}") } else { name.clone() };
             (name, *data_type)
         });
         let field = |(name, data_type): (String, DataType)| Field::new(name, arrow_type(data_type), true);
@@ -204,9 +200,10 @@ impl Columns {
 
     /// The name of the last column. It yields to a feature with the same name, which earlier releases exported unchanged.
     fn source_name(&self) -> String {
-        match self.0.iter().any(|(name, _)| name == SOURCE_COLUMN) {
-            true => format!("covey__{SOURCE_COLUMN}"),
-            false => SOURCE_COLUMN.to_owned(),
+        if self.0.iter().any(|(name, _)| name == SOURCE_COLUMN) {
+            format!("covey__{SOURCE_COLUMN}")
+        } else {
+            SOURCE_COLUMN.to_owned()
         }
     }
 }
@@ -256,11 +253,7 @@ impl RowGroup {
         versions.extend(vec![Value::Int64(rows.version.number.cast_signed()); count]);
         // A model with typed columns may return no score.
         let score = |score: f64| {
-            if score.is_nan() {
-                Value::Null
-            } else {
-                Value::Float64(score)
-            }
+            if score.is_nan() { Value::Null } else { Value::Float64(score) }
         };
         predictions.extend(rows.scores.into_iter().map(score));
         for label in labels {

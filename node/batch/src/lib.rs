@@ -85,14 +85,13 @@ pub async fn submit(
     }
     check_cluster(&context.control.current())?;
     let mut spec = requested.clone();
-    let batch = match spec.dataset.is_empty() {
-        true => batch,
-        false => {
-            let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
-            let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
-            spec.dataset_version = dataset.version;
-            with_dataset(batch, dataset)
-        }
+    let batch = if spec.dataset.is_empty() {
+        batch
+    } else {
+        let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
+        let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
+        spec.dataset_version = dataset.version;
+        with_dataset(batch, dataset)
     };
     // The job's home must be allowed to hold the training set before this node caches any of it for the job.
     let flows = Flow::of_job(id, &spec);

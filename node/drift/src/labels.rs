@@ -145,13 +145,14 @@ async fn submit_to_home(
 ) -> Result<CommandOutput, Failure> {
     let group = context.groups.group_of_name(&batch.deployment);
     let pair = |label: SubmittedLabel| (label.id, label.number);
-    let command = match batch.correct {
-        true => Command::SubmitLabels(batch),
-        false => Command::RecordLabels {
+    let command = if batch.correct {
+        Command::SubmitLabels(batch)
+    } else {
+        Command::RecordLabels {
             deployment: batch.deployment,
             window_micros: batch.window_micros,
             labels: batch.labels.into_iter().map(pair).collect(),
-        },
+        }
     };
     match context.groups.propose(caller, group, id, command).await {
         Err(Failure::Rejected(rejection)) if log_routing::is_already_spread(&rejection) => Err(

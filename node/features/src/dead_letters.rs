@@ -54,14 +54,11 @@ pub async fn list(
         .views
         .get(view)
         .ok_or_else(|| ctx.control.missing("view", view))?;
-    let limit = if limit == 0 {
-        LETTERS_DEFAULT
+    let limit = if limit == 0 { LETTERS_DEFAULT } else { limit.min(LETTERS_MAX) };
+    let query = if catalog.version() >= ClusterVersion::V3 {
+        Query::LetterDetails(LetterQuery::Newest(view.id, limit))
     } else {
-        limit.min(LETTERS_MAX)
-    };
-    let query = match catalog.version() >= ClusterVersion::V3 {
-        true => Query::LetterDetails(LetterQuery::Newest(view.id, limit)),
-        false => Query::Letters { view: view.id, limit },
+        Query::Letters { view: view.id, limit }
     };
     let bounds = Bounds::fresh(Consistency::Linearizable);
     let groups = groups_of(ctx, caller, view).await?;

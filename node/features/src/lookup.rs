@@ -312,11 +312,7 @@ fn coerce(name: &str, data_type: DataType, row: usize, value: &Value) -> Result<
 }
 
 pub(super) fn status_of(value: &Value) -> FeatureStatus {
-    if value.is_null() {
-        FeatureStatus::Null
-    } else {
-        FeatureStatus::Present
-    }
+    if value.is_null() { FeatureStatus::Null } else { FeatureStatus::Present }
 }
 
 #[cfg(test)]

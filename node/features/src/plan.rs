@@ -28,10 +28,11 @@ pub async fn resolve(
         return Ok(plan);
     }
     let plan = Arc::new(
-        match service.revision.is_some() && catalog.version() >= ClusterVersion::V3 {
-            true => ServicePlan::from_catalog(&catalog, service)
-                .map_err(|failure| ctx.control.adjust_not_found(failure))?,
-            false => with_usable_schemas(ctx, caller, service.name).await?,
+        if service.revision.is_some() && catalog.version() >= ClusterVersion::V3 {
+            ServicePlan::from_catalog(&catalog, service)
+                .map_err(|failure| ctx.control.adjust_not_found(failure))?
+        } else {
+            with_usable_schemas(ctx, caller, service.name).await?
         },
     );
     // A revocation changes the catalog, and so ends the use of the cached plan.
@@ -54,9 +55,10 @@ async fn with_usable_schemas(ctx: &Context, caller: &Caller, name: &str) -> Resu
     // An atomic apply changes a service before its views are active. Every schema version can read the stored rows.
     ServicePlan::resolve(&service, &schemas).or_else(|failure| {
         let catalog = ctx.control.current();
-        match catalog.version() >= ClusterVersion::V3 {
-            true => ServicePlan::from_catalog(&catalog, ServiceRef::current(name)),
-            false => Err(failure),
+        if catalog.version() >= ClusterVersion::V3 {
+            ServicePlan::from_catalog(&catalog, ServiceRef::current(name))
+        } else {
+            Err(failure)
         }
     })
 }

@@ -72,13 +72,16 @@ fn profile(
         oldest_micros: times().map(|(oldest, _)| oldest.micros()).min(),
         newest_micros: times().map(|(_, newest)| newest.micros()).max(),
         columns: columns
-            .map(|(position, column)| match is_hidden(&column.name) {
-                true => v1::ColumnProfile {
-                    column: column.name.clone(),
-                    masked: true,
-                    ..v1::ColumnProfile::default()
-                },
-                false => describe(column, &weighted_values(groups, position)),
+            .map(|(position, column)| {
+                if is_hidden(&column.name) {
+                    v1::ColumnProfile {
+                        column: column.name.clone(),
+                        masked: true,
+                        ..v1::ColumnProfile::default()
+                    }
+                } else {
+                    describe(column, &weighted_values(groups, position))
+                }
             })
             .collect(),
     }
@@ -110,11 +113,7 @@ fn describe(column: &Column, values: &[(&Value, u64)]) -> v1::ColumnProfile {
         nulls: rows(&Value::is_null),
         masked: false,
         bins: if is_numeric { bins(values) } else { Vec::new() },
-        frequent: if is_categorical {
-            top_values(values)
-        } else {
-            Vec::new()
-        },
+        frequent: if is_categorical { top_values(values) } else { Vec::new() },
     }
 }
 

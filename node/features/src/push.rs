@@ -150,9 +150,10 @@ impl Push {
     /// The memory that is needed while the rows are written, in addition to the push itself.
     fn memory_bytes(&self, ctx: &Context) -> u64 {
         let catalog = ctx.control.current();
-        let views = match catalog.views.contains_key(&self.view) {
-            true => 1,
-            false => stream::members(catalog.views.values(), &self.view).count(),
+        let views = if catalog.views.contains_key(&self.view) {
+            1
+        } else {
+            stream::members(catalog.views.values(), &self.view).count()
         };
         memory_bytes(&self.rows) * views as u64
     }

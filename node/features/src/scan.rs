@@ -73,13 +73,11 @@ impl Scan {
     ) -> Result<Self, Failure> {
         let view = schema::usable(ctx, caller, view).await?;
         let columns = view.columns();
-        let columns = columns.map(|(position, column)| {
-            if is_hidden(&column.name) {
-                usize::MAX
-            } else {
-                position
-            }
-        });
+        let columns = columns.map(
+            |(position, column)| {
+                if is_hidden(&column.name) { usize::MAX } else { position }
+            },
+        );
         Ok(Self {
             page: SpinePage {
                 view: view.id,

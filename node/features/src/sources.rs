@@ -180,9 +180,10 @@ pub(crate) fn decode_rows(
 
 /// Drops the columns that the `rename` of a stream's source produces for its other views.
 fn for_view((source, view): (&Source, &InstalledView), batch: Batch) -> Batch {
-    match source.view == view.definition.name {
-        true => batch,
-        false => session::project(view, &batch),
+    if source.view == view.definition.name {
+        batch
+    } else {
+        session::project(view, &batch)
     }
 }
 

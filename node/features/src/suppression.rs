@@ -79,9 +79,10 @@ async fn update_family(
 ) -> Result<(), Failure> {
     let mut walk = GroupWalk::new(root);
     while let Some(group) = walk.current() {
-        let known = match caller.skips(group) {
-            true => revision,
-            false => header(ctx, caller, group).await?.unwrap_or_default().revision,
+        let known = if caller.skips(group) {
+            revision
+        } else {
+            header(ctx, caller, group).await?.unwrap_or_default().revision
         };
         if known < revision {
             let all = loaded.get_or_try_init(|| list(ctx, caller)).await?;

@@ -46,9 +46,10 @@ pub(super) async fn apply(
         }
         Ok(vectors)
     };
-    match operations > INLINE_OPERATIONS_MAX {
-        true => ctx.compute.run_now(work).await,
-        false => work(),
+    if operations > INLINE_OPERATIONS_MAX {
+        ctx.compute.run_now(work).await
+    } else {
+        work()
     }
 }
 

@@ -234,12 +234,13 @@ impl IndexState {
 impl Spec {
     fn new(view: &InstalledView, index: &VectorIndex) -> Option<Self> {
         let (column, dimension) = vector_column(view, &index.column).ok()?;
-        let held = view
-            .columns()
-            .filter(|(_, column)| match index.filter_columns.is_empty() {
-                true => !matches!(column.data_type, DataType::Vector(_) | DataType::Bytes),
-                false => index.filter_columns.contains(&column.name),
-            });
+        let held = view.columns().filter(|(_, column)| {
+            if index.filter_columns.is_empty() {
+                !matches!(column.data_type, DataType::Vector(_) | DataType::Bytes)
+            } else {
+                index.filter_columns.contains(&column.name)
+            }
+        });
         let mut positions: Vec<usize> = held.map(|(position, _)| position).collect();
         positions.sort_unstable();
         let keys = (0..view.join_keys.len()).map(Source::Key);
@@ -303,9 +304,10 @@ impl Index {
         let is_tracked = self.groups().iter().all(|group| self.feed.is_tracked(*group));
         let table = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let unlinked = table.unlinked + listed;
-        let state = match is_tracked {
-            true => IndexState::of_backlog(unlinked, table.rows),
-            false => IndexState::Building,
+        let state = if is_tracked {
+            IndexState::of_backlog(unlinked, table.rows)
+        } else {
+            IndexState::Building
         };
         Progress {
             state: state.max(table.state),

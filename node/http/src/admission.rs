@@ -219,10 +219,7 @@ pub async fn admit(
 
 /// Waits for the signing key of a request's JWT, if it is new. The request has no slot yet, so it cannot delay others.
 async fn await_keys(authorizer: &Authorizer, call: &Call, headers: &HeaderMap) -> Result<(), Failure> {
-    match call.is_public() {
-        true => Ok(()),
-        false => authorizer.await_keys(headers).await,
-    }
+    if call.is_public() { Ok(()) } else { authorizer.await_keys(headers).await }
 }
 
 /// Adds the request ID and the staleness to a response.
@@ -239,9 +236,10 @@ fn annotate(admission: &AdmissionControl, (caller, id): (&Caller, &str), headers
 /// part of a small read. Its warnings and errors are logged in [`Caller::log_span`].
 fn request_span(call: &Call, id: &str, by: &str) -> Span {
     let method = call.method.as_str();
-    match call.is_online_read {
-        true => tracing::debug_span!("request", %method, %id, %by),
-        false => tracing::info_span!("request", %method, %id, %by),
+    if call.is_online_read {
+        tracing::debug_span!("request", %method, %id, %by)
+    } else {
+        tracing::info_span!("request", %method, %id, %by)
     }
 }
 
@@ -272,9 +270,10 @@ async fn handle(
         request = request.map(|body| slot::charged(body, charge, call.streams.request));
     }
     let is_read = guard.as_ref().is_some_and(|guard| guard.reads_messages());
-    let budget = match call.is_limited {
-        true => &admission.context.memory.requests,
-        false => &admission.operator_budget,
+    let budget = if call.is_limited {
+        &admission.context.memory.requests
+    } else {
+        &admission.operator_budget
     };
     let resources = (budget, &admission.context.compute);
     // The conversions are boxed, so that they do not enlarge the future of every gRPC request.
@@ -322,11 +321,7 @@ fn bounds(call: &Call) -> BodyLimits {
     BodyLimits {
         // A bidirectional stream may be idle between requests.
         idle_timeout: idle_timeout.filter(|_| !(call.streams.request && call.streams.reply)),
-        bytes: if call.is_public() {
-            PUBLIC_REQUEST_BYTES_MAX
-        } else {
-            bytes
-        },
+        bytes: if call.is_public() { PUBLIC_REQUEST_BYTES_MAX } else { bytes },
     }
 }
 

@@ -45,9 +45,10 @@ pub enum TableFormat {
 impl TableFormat {
     /// The format of a request's table.
     pub fn of(table: Option<&v1::Table>) -> Self {
-        match table.is_some_and(|table| !table.arrow.is_empty()) {
-            true => Self::Arrow,
-            false => Self::Columns,
+        if table.is_some_and(|table| !table.arrow.is_empty()) {
+            Self::Arrow
+        } else {
+            Self::Columns
         }
     }
 

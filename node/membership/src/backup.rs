@@ -270,10 +270,7 @@ impl Source {
                     is_open = parts.blocking_send(Ok(part)).is_ok();
                 }
             }
-            match is_open {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
+            if is_open { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         Ok(is_open)
     }

@@ -120,11 +120,12 @@ impl PeerCalls for NodeCalls {
         let prepared = durability::prepare_voters(&self.context, group, voters).await;
         prepared.map_err(|failure| to_obstacle(&failure))?;
         // A long copy can outlive the plan that the step was derived from.
-        match planned() == before {
-            true => Ok(()),
-            false => Err(MembershipError::Unavailable(format!(
+        if planned() == before {
+            Ok(())
+        } else {
+            Err(MembershipError::Unavailable(format!(
                 "a stable placement of group {group}"
-            ))),
+            )))
         }
     }
 

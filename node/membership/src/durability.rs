@@ -31,11 +31,7 @@ pub(crate) async fn prepare_voters(
 ) -> Result<(), Failure> {
     let current: BTreeSet<NodeId> = context.groups.members(group).into_iter().collect();
     // Checksums are verified once per move, before the voters change.
-    let check = if current == *voters {
-        Check::Presence
-    } else {
-        Check::Checksum
-    };
+    let check = if current == *voters { Check::Presence } else { Check::Checksum };
     let findings = Survey::new(context, group, voters.clone(), check)
         .repair()
         .await?;

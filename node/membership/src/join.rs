@@ -202,11 +202,13 @@ pub fn persist_seeds(
                 }
                 identity.cluster_version = version.max(identity.cluster_version);
                 let (data, identity) = (Arc::clone(&data), identity.clone());
-                let store = move || match former.is_empty() {
-                    true => data.store(&identity),
-                    false => data
-                        .record_former_addresses(former)
-                        .and_then(|()| data.store(&identity)),
+                let store = move || {
+                    if former.is_empty() {
+                        data.store(&identity)
+                    } else {
+                        data.record_former_addresses(former)
+                            .and_then(|()| data.store(&identity))
+                    }
                 };
                 match spawn_blocking(store).await {
                     Ok(Ok(())) => {}

@@ -24,9 +24,10 @@ pub async fn list(
 ) -> Result<v1::ListNamespacesReply, Failure> {
     let catalog = fresh_catalog(context, caller).await?;
     let is_checked = request.check_residency && catalog.restricted().next().is_some();
-    let reports = match is_checked {
-        true => Some(Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await),
-        false => None,
+    let reports = if is_checked {
+        Some(Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await)
+    } else {
+        None
     };
     let mut namespaces = Vec::new();
     for namespace in catalog.namespaces.values() {

@@ -61,9 +61,10 @@ pub(crate) async fn pending(
         {
             continue;
         }
-        let state = match reports.has_responded(node.id) {
-            true => "has not removed its data yet",
-            false => "does not respond, and may hold data",
+        let state = if reports.has_responded(node.id) {
+            "has not removed its data yet"
+        } else {
+            "does not respond, and may hold data"
         };
         reasons.push(format!("node {} in region {} {state}", node.id, node.region));
     }

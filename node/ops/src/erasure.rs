@@ -203,9 +203,10 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
             .unsearched
             .add_general(format!("group {group}, which has no quorum"));
     }
-    let nodes = match run.options.dry_run {
-        true => Vec::new(),
-        false => purge::purge_cluster(run.ctx, &run.node_caller(), report.positions()).await,
+    let nodes = if run.options.dry_run {
+        Vec::new()
+    } else {
+        purge::purge_cluster(run.ctx, &run.node_caller(), report.positions()).await
     };
     Ok(report.into_reply(nodes))
 }
@@ -249,15 +250,14 @@ impl<'a> Run<'a> {
     /// The caller for a step on every node. It skips no group, because garbage collection must know all references, so it gives
     /// up early if one may be lost.
     fn node_caller(&self) -> Caller {
-        match self.caller.skipped().is_empty() {
-            true => self.caller.clone(),
-            false => {
-                let limit = PROBE_TIMEOUT.min(self.caller.remaining() / 4);
-                self.caller
-                    .clone()
-                    .skipping(BTreeSet::new())
-                    .with_deadline(Instant::now() + limit)
-            }
+        if self.caller.skipped().is_empty() {
+            self.caller.clone()
+        } else {
+            let limit = PROBE_TIMEOUT.min(self.caller.remaining() / 4);
+            self.caller
+                .clone()
+                .skipping(BTreeSet::new())
+                .with_deadline(Instant::now() + limit)
         }
     }
 

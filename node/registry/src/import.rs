@@ -308,11 +308,7 @@ async fn start_scorer(
     }
     let name = format!("the new version of model `{}`", import.model);
     let files: Vec<&Artifact> = import.files.iter().collect();
-    let field = if scorer.is_python() {
-        "model"
-    } else {
-        "file.command"
-    };
+    let field = if scorer.is_python() { "model" } else { "file.command" };
     let started = async {
         let started = external::start(context, (name.clone(), &import.model), scorer, &files).await;
         let started = started.map_err(|failure| match failure {

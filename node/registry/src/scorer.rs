@@ -250,11 +250,7 @@ impl Scorer {
 
     /// The class names; empty unless the outputs are class probabilities.
     pub fn class_names(&self) -> &[String] {
-        if self.has_class_outputs() {
-            self.outputs()
-        } else {
-            &[]
-        }
+        if self.has_class_outputs() { self.outputs() } else { &[] }
     }
 
     /// Whether the model is known to be deterministic.

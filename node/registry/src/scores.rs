@@ -27,11 +27,7 @@ impl ModelScores {
         });
         Self {
             predictions: predictions.collect(),
-            outputs: if scores.width > 1 {
-                scores.values
-            } else {
-                Vec::new()
-            },
+            outputs: if scores.width > 1 { scores.values } else { Vec::new() },
             columns: Vec::new(),
         }
     }

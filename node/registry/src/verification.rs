@@ -132,11 +132,7 @@ fn compare(
 ) -> Result<f64, Failure> {
     let columns = comparable_columns(classes, outputs)?;
     let width = columns.len();
-    let served = if width == 1 {
-        &scores.predictions
-    } else {
-        &scores.outputs
-    };
+    let served = if width == 1 { &scores.predictions } else { &scores.outputs };
     if served.len() != width * outputs.rows() {
         let actual = (scores.outputs.len() / outputs.rows()).max(1);
         return Err(invalid(format!(
@@ -198,11 +194,12 @@ fn comparable_columns<'a>(classes: &[String], outputs: &'a Frame) -> Result<Vec<
 }
 
 fn check_size(bytes: u64) -> Result<(), Failure> {
-    match bytes > BYTES_MAX {
-        true => Err(invalid(format!(
+    if bytes > BYTES_MAX {
+        Err(invalid(format!(
             "the rows have {bytes} bytes; the limit is {BYTES_MAX}"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -221,11 +218,7 @@ mod tests {
         let classes: Vec<String> = classes.iter().map(|name| (*name).to_owned()).collect();
         let scores = ModelScores {
             predictions: vec![served[0]],
-            outputs: if served.len() > 1 {
-                served.to_vec()
-            } else {
-                Vec::new()
-            },
+            outputs: if served.len() > 1 { served.to_vec() } else { Vec::new() },
             columns: Vec::new(),
         };
         let columns = expected

@@ -157,11 +157,7 @@ impl Config {
         let (data_dir, files) = (options.data_dir(), options.certificate_files());
         let api_listen = options.api_listen.unwrap_or(([127, 0, 0, 1], API_PORT).into());
         let peer_listen = options.peer_listen.unwrap_or(([127, 0, 0, 1], PEER_PORT).into());
-        let min_version = if options.allow_tls12 {
-            MinTlsVersion::Tls12
-        } else {
-            MinTlsVersion::Tls13
-        };
+        let min_version = if options.allow_tls12 { MinTlsVersion::Tls12 } else { MinTlsVersion::Tls13 };
         let addresses = |field, locations: &[String]| {
             let parsed = locations.iter().map(|location| location.parse());
             parsed

@@ -89,11 +89,7 @@ impl Disks {
     fn update(&self, volume: Volume) {
         let full_at = f64::from(self.shared.full_at);
         let mut state = self.lock();
-        let limit = if state.is_full {
-            full_at - HYSTERESIS_PERCENT
-        } else {
-            full_at
-        };
+        let limit = if state.is_full { full_at - HYSTERESIS_PERCENT } else { full_at };
         state.local = volume;
         state.is_full = volume.used_percent() >= limit;
     }
@@ -152,9 +148,12 @@ impl Disks {
         drop(state);
         let voters = voters();
         let state = self.lock();
-        let has_space = |node: &NodeId| match *node == self.shared.node {
-            true => Some(!state.is_full),
-            false => state.has_space(*node),
+        let has_space = |node: &NodeId| {
+            if *node == self.shared.node {
+                Some(!state.is_full)
+            } else {
+                state.has_space(*node)
+            }
         };
         check(&voters, has_space)
     }

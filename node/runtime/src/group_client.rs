@@ -260,12 +260,13 @@ impl GroupClient {
 
     /// Checks that the replica was not deleted after its read point was determined; the view would then be empty.
     fn check_replica_exists(&self, point: &ReadPoint) -> Result<(), Failure> {
-        match self.parts.host.is_read_valid(point) {
-            true => Ok(()),
-            false => Err(Failure::unavailable(format!(
+        if self.parts.host.is_read_valid(point) {
+            Ok(())
+        } else {
+            Err(Failure::unavailable(format!(
                 "the replica of group {}",
                 point.group
-            ))),
+            )))
         }
     }
 
@@ -339,16 +340,15 @@ impl GroupClient {
             .group(group)
             .map(|status| status.voters)
             .unwrap_or_default();
-        let voters: BTreeSet<NodeId> = match local_voters.is_empty() {
-            false => local_voters.into_iter().collect(),
-            true => {
-                let catalog = self.parts.control.current();
-                catalog
-                    .placements
-                    .get(&group)
-                    .map(|placement| placement.voters.clone())
-                    .unwrap_or_default()
-            }
+        let voters: BTreeSet<NodeId> = if local_voters.is_empty() {
+            let catalog = self.parts.control.current();
+            catalog
+                .placements
+                .get(&group)
+                .map(|placement| placement.voters.clone())
+                .unwrap_or_default()
+        } else {
+            local_voters.into_iter().collect()
         };
         voters.into_iter().collect()
     }

@@ -106,9 +106,10 @@ impl Issuers {
             .find(|issuer| issuer.settings().issuers().contains(&claimed));
         found.map(Arc::as_ref).ok_or_else(|| {
             let trusted: Vec<&str> = self.0.iter().flat_map(|it| it.settings().issuers()).collect();
-            let hint = match claimed.starts_with(ENTRA_V1_ISSUER) {
-                true => "; to accept your tenant's Entra ID v1 tokens, list their issuer in `extra-issuers`",
-                false => "",
+            let hint = if claimed.starts_with(ENTRA_V1_ISSUER) {
+                "; to accept your tenant's Entra ID v1 tokens, list their issuer in `extra-issuers`"
+            } else {
+                ""
             };
             format!("it is not from `{}`{hint}", trusted.join("` or `"))
         })

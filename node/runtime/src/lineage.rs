@@ -100,10 +100,7 @@ pub fn of_log<'a>(
             }
             provenance.merge(versions);
         }
-        Ok(match models.len() > 1 {
-            true => provenance.with_all_revisions(),
-            false => provenance,
-        })
+        Ok(if models.len() > 1 { provenance.with_all_revisions() } else { provenance })
     })
 }
 

@@ -292,11 +292,7 @@ mod tests {
         let mut tracker = Tracker::new(start);
         for second in 0..=60 {
             // Node 1 restarts in the middle, and its counter begins at zero.
-            let reads = if second < 30 {
-                second * 10
-            } else {
-                (second - 30) * 10
-            };
+            let reads = if second < 30 { second * 10 } else { (second - 30) * 10 };
             let replica = replica(second * 100, reads);
             let round = HeartbeatRound {
                 responded: BTreeSet::from([N1]),

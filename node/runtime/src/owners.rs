@@ -82,12 +82,13 @@ impl Context {
 
     /// The denial of an owner that has this problem, such as `may not read view/cards`.
     pub fn deny_owner(&self, owner: &WorkOwner, problem: &str) -> Failure {
-        match self.control.is_caught_up() {
-            true => Failure::Denied {
+        if self.control.is_caught_up() {
+            Failure::Denied {
                 reason: format!("owner `{owner}` {problem}{TRANSFER_HINT}"),
-            },
+            }
+        } else {
             // It may have been granted access while this node was down.
-            false => Failure::unavailable("the list of roles and tokens"),
+            Failure::unavailable("the list of roles and tokens")
         }
     }
 }

@@ -178,11 +178,7 @@ impl ServicePlan {
 
     fn select(&mut self, view: &Arc<InstalledView>, selection: &ViewSelection) -> Result<(), Failure> {
         let known = view.definition.feature_names();
-        let selected = if selection.features.is_empty() {
-            &known
-        } else {
-            &selection.features
-        };
+        let selected = if selection.features.is_empty() { &known } else { &selection.features };
         let first = self.names.len();
         let mut sources = Vec::with_capacity(selected.len());
         for feature in selected {

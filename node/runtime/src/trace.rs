@@ -108,11 +108,7 @@ impl Tracer {
                     );
                 })
                 .ok()?;
-            let ratio = if *one_in == 0 {
-                0.0
-            } else {
-                1.0 / f64::from(*one_in)
-            };
+            let ratio = if *one_in == 0 { 0.0 } else { 1.0 / f64::from(*one_in) };
             let instance = KeyValue::new("service.instance.id", node.to_string());
             let provider = SdkTracerProvider::builder()
                 .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(ratio))))
@@ -210,13 +206,12 @@ impl RequestSpan {
     /// Ends the span with the response and the name of its status code.
     pub fn end<B>(self, code: &str, response: &Response<B>) {
         let SpanGuard(mut span) = self.span;
-        span.set_attribute(match self.is_grpc {
-            true => {
-                let status = response.headers().get("grpc-status");
-                let status = status.and_then(|status| status.to_str().ok()?.parse::<i64>().ok());
-                KeyValue::new("rpc.grpc.status_code", status.unwrap_or(0))
-            }
-            false => KeyValue::new("http.response.status_code", i64::from(response.status().as_u16())),
+        span.set_attribute(if self.is_grpc {
+            let status = response.headers().get("grpc-status");
+            let status = status.and_then(|status| status.to_str().ok()?.parse::<i64>().ok());
+            KeyValue::new("rpc.grpc.status_code", status.unwrap_or(0))
+        } else {
+            KeyValue::new("http.response.status_code", i64::from(response.status().as_u16()))
         });
         if code != "Ok" {
             span.set_status(Status::error(code.to_owned()));

@@ -53,9 +53,10 @@ pub(super) async fn adapt_query<'a>(
         return Ok(Cow::Borrowed(query));
     }
     reserve_copy(context, caller, query)?;
-    let rows = match tensors.in_order {
-        true => name_columns(query, &inputs)?,
-        false => query.rows.clone(),
+    let rows = if tensors.in_order {
+        name_columns(query, &inputs)?
+    } else {
+        query.rows.clone()
     };
     let vectors = inputs.iter().filter(|(_, it)| matches!(it, DataType::Vector(_)));
     let rows = vectors.fold(rows, |rows, (name, _)| {

@@ -67,17 +67,15 @@ impl BatchWindow {
         };
         let is_complete = deadlines.len() >= window.callers;
         if !is_complete && now < window.end && deadlines.all(|it| it >= window.deadline_min) {
-            return match std::mem::replace(&mut window.has_waited, true) {
-                true => Decision::KeepWaiting,
-                false => Decision::StartWaiting(window.end - now),
+            return if std::mem::replace(&mut window.has_waited, true) {
+                Decision::KeepWaiting
+            } else {
+                Decision::StartWaiting(window.end - now)
             };
         }
         if window.has_waited {
             self.skips = if is_complete { 0 } else { self.backoff };
-            self.backoff = match is_complete {
-                true => 0,
-                false => BACKOFF_MAX.min(2 * self.backoff + 1),
-            };
+            self.backoff = if is_complete { 0 } else { BACKOFF_MAX.min(2 * self.backoff + 1) };
         }
         self.open = None;
         Decision::Score

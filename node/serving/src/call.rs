@@ -34,9 +34,10 @@ pub(super) async fn score_one(
 ) -> Result<ScoredRows, Failure> {
     let part = PendingRows::new(loaded, inputs)?;
     let has_misses = part.uncached().rows() > 0;
-    let (scores, elapsed) = match has_misses {
-        true => compute(loaded, Arc::clone(part.uncached()), call_timeout).await?,
-        false => Default::default(),
+    let (scores, elapsed) = if has_misses {
+        compute(loaded, Arc::clone(part.uncached()), call_timeout).await?
+    } else {
+        Default::default()
     };
     warm_up::observe_rows(loaded, inputs);
     Ok(complete(
@@ -94,11 +95,7 @@ pub(super) async fn score(
     let scored = parts.into_iter().zip(requests).map(|(part, inputs)| {
         let rows = first..first + part.uncached().rows();
         first = rows.end;
-        let counted = if rows.is_empty() {
-            0
-        } else {
-            std::mem::take(&mut executions)
-        };
+        let counted = if rows.is_empty() { 0 } else { std::mem::take(&mut executions) };
         complete(loaded, (part, inputs), scores.slice(rows), (counted, elapsed))
     });
     Ok(scored.collect())
@@ -264,9 +261,10 @@ fn abandoned_error(loaded: &LoadedVersion, deadline: Instant) -> Failure {
         version,
         "a call is still running after requests have missed their deadlines"
     );
-    let what = match Instant::now() < deadline {
-        true => format!("{version}, which holds up other requests,"),
-        false => version,
+    let what = if Instant::now() < deadline {
+        format!("{version}, which holds up other requests,")
+    } else {
+        version
     };
     Failure::DeadlineExceeded { what }
 }

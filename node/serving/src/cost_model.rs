@@ -49,16 +49,8 @@ impl CostModel {
             rows => {
                 let (mean_rows, nanos) = self.multi_row;
                 // Outliers are capped per row, because calls differ in size.
-                let expected = if mean_rows > 0.0 {
-                    nanos / mean_rows * rows as f64
-                } else {
-                    0.0
-                };
-                let elapsed = if expected > 0.0 {
-                    elapsed.min(expected * OUTLIER_FACTOR)
-                } else {
-                    elapsed
-                };
+                let expected = if mean_rows > 0.0 { nanos / mean_rows * rows as f64 } else { 0.0 };
+                let elapsed = if expected > 0.0 { elapsed.min(expected * OUTLIER_FACTOR) } else { elapsed };
                 let alpha = if mean_rows > 0.0 { EWMA_ALPHA } else { 1.0 };
                 self.multi_row = (
                     mean_rows + (rows as f64 - mean_rows) * alpha,
@@ -136,9 +128,10 @@ impl CostModel {
 }
 
 fn average(mean: f64, newest: f64) -> f64 {
-    match mean > 0.0 {
-        true => mean + (newest.min(mean * OUTLIER_FACTOR) - mean) * EWMA_ALPHA,
-        false => newest,
+    if mean > 0.0 {
+        mean + (newest.min(mean * OUTLIER_FACTOR) - mean) * EWMA_ALPHA
+    } else {
+        newest
     }
 }
 

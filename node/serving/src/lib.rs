@@ -322,11 +322,7 @@ fn with_replicas(record: DeploymentRecord, reports: &Reports) -> v1::Deployment 
         let replica = found.and_then(|found| found.replicas.get(*position)).cloned();
         *position += 1;
         deployment.replicas.push(replica.unwrap_or_else(|| {
-            let state = if report.is_some() {
-                "starting"
-            } else {
-                "unreachable"
-            };
+            let state = if report.is_some() { "starting" } else { "unreachable" };
             v1::Replica {
                 node: node.to_string(),
                 state: state.to_owned(),

@@ -50,11 +50,7 @@ impl<'a> LogEntry<'a> {
         let LoggedColumns { keys, mut features } = self.columns;
         for (field, values) in prediction.columns.iter().zip(&prediction.scores.columns) {
             // The log has a numeric `prediction` of its own, and colons separate the parts of its names.
-            let name = if field.name == PREDICTION {
-                "value"
-            } else {
-                &field.name
-            };
+            let name = if field.name == PREDICTION { "value" } else { &field.name };
             features.push(ServedColumn {
                 name: logged_name(&format!("{PREDICTION}_{}", name.replace(':', "_")), &[]),
                 data_type: field.data_type,
@@ -71,11 +67,7 @@ impl<'a> LogEntry<'a> {
                 .is_some_and(|reason| !reason.is_empty())
         };
         let id = |row: &usize| {
-            if has_failed(*row) {
-                String::new()
-            } else {
-                query.ids[*row].clone()
-            }
+            if has_failed(*row) { String::new() } else { query.ids[*row].clone() }
         };
         let served = ServedRows {
             version: self.version.clone(),

@@ -52,10 +52,7 @@ fn from_service(plan: &ServicePlan, request_rows: &TableRows, features: &TableRo
 
 /// The inputs from the request, as the model reads them.
 fn from_inputs(inputs: &Frame) -> LoggedColumns {
-    let number = |number: &f64| match number.is_nan() {
-        true => Value::Null,
-        false => Value::Float64(*number),
-    };
+    let number = |number: &f64| if number.is_nan() { Value::Null } else { Value::Float64(*number) };
     let text = |text: Option<&str>| text.map(str::to_owned).map_or(Value::Null, Value::String);
     let columns = inputs.columns().iter().map(|column| {
         let (data_type, values) = match &column.values {

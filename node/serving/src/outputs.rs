@@ -315,10 +315,7 @@ fn evaluate<'a>(
     times: &[Timestamp],
 ) -> Result<OutputValues, Failure> {
     let rows = scores.predictions.len();
-    let number = |number: f64| match number.is_nan() {
-        true => Value::Null,
-        false => Value::Float64(number),
-    };
+    let number = |number: f64| if number.is_nan() { Value::Null } else { Value::Float64(number) };
     let class = |row: &[f64]| {
         let name = names.get(argmax(row) as usize);
         name.cloned().map_or(Value::Null, Value::String)

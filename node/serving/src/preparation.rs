@@ -52,9 +52,10 @@ pub(super) async fn prepare<'a>(
     if read.plan.is_some() {
         loaded.authorize(context, caller, &query.deployment)?;
     }
-    let inputs = match query.is_in_order(&loaded.version) {
-        true => inputs::frame_in_order(&loaded.version.spec, &read.features)?,
-        false => inputs::frame(&loaded.version.spec, &read.features)?,
+    let inputs = if query.is_in_order(&loaded.version) {
+        inputs::frame_in_order(&loaded.version.spec, &read.features)?
+    } else {
+        inputs::frame(&loaded.version.spec, &read.features)?
     };
     Ok((loaded.model.as_read(inputs), read))
 }

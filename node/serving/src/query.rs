@@ -309,10 +309,7 @@ impl PredictQuery {
 
     /// The event time of each row, or a single one for all.
     pub(super) fn event_times(&self, now: Timestamp) -> Vec<Timestamp> {
-        match self.as_of.is_empty() {
-            true => vec![now],
-            false => self.as_of.clone(),
-        }
+        if self.as_of.is_empty() { vec![now] } else { self.as_of.clone() }
     }
 
     /// The request as a protocol message.

@@ -293,12 +293,11 @@ impl Attempt {
         let keys = Receipt::keys(&self.receipt_id, self.context.clock.now());
         let (caller, group, local) = (&self.caller, self.group, Consistency::Local);
         // A thread handoff would take longer than these few point reads. On an error, `get_many` tries other replicas.
-        let inline = match groups.serves(group, local) {
-            true => {
-                let view = groups.view(group, local, caller.deadline).await;
-                view.ok().and_then(|(view, _)| view.get_many(&keys).ok())
-            }
-            false => None,
+        let inline = if groups.serves(group, local) {
+            let view = groups.view(group, local, caller.deadline).await;
+            view.ok().and_then(|(view, _)| view.get_many(&keys).ok())
+        } else {
+            None
         };
         let records = match inline {
             Some(records) => records,

@@ -143,10 +143,7 @@ impl Actor for Replica {
         }
         fail::fail_point!("serving::score");
         state.score_next_batch(&myself).await;
-        match state.queue.is_empty() {
-            true => Ok(()),
-            false => state.schedule(&myself),
-        }
+        if state.queue.is_empty() { Ok(()) } else { state.schedule(&myself) }
     }
 }
 

@@ -375,10 +375,7 @@ impl ServedDeployment {
                 return Ok((served.clone(), reservation));
             }
         }
-        Err(match is_ready {
-            true => AdmissionError::Full(Arc::clone(&served.1)),
-            false => not_ready(),
-        })
+        Err(if is_ready { AdmissionError::Full(Arc::clone(&served.1)) } else { not_ready() })
     }
 
     fn report(&self, node: NodeId, members: &[v1::replica::Member]) -> Vec<v1::Replica> {
@@ -387,10 +384,7 @@ impl ServedDeployment {
         let version = served.as_ref().map_or(0, |(loaded, _)| loaded.id.number);
         let model = served.map_or_else(String::new, |(loaded, _)| loaded.id.model.clone());
         let (revision, is_serving, pending_reason) = self.routing.report();
-        let error = match state.error.is_empty() {
-            true => pending_reason,
-            false => state.error.clone(),
-        };
+        let error = if state.error.is_empty() { pending_reason } else { state.error.clone() };
         let loaded = state.loaded.as_ref().map(|(loaded, _)| loaded);
         let health = loaded
             .and_then(|it| it.model.external())

@@ -100,11 +100,7 @@ pub(super) async fn predict(
     let comparison = split.try_compare(query, candidate.len());
     let comparing = comparison.as_ref();
     let (result, served) = if candidate.is_empty() || stable.is_empty() {
-        let side = if candidate.is_empty() {
-            Side::Stable
-        } else {
-            Side::Candidate
-        };
+        let side = if candidate.is_empty() { Side::Stable } else { Side::Candidate };
         let (result, served) = request.serve(side, query, comparing).await;
         (result, [served, None])
     } else {

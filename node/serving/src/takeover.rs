@@ -112,9 +112,10 @@ impl Shape {
         caller: &Caller,
         version: &ModelVersion,
     ) -> Result<Vec<String>, Failure> {
-        let inputs = match self.raw {
-            true => adapt::model_inputs(version),
-            false => adapt::inputs(context, caller, version).await?,
+        let inputs = if self.raw {
+            adapt::model_inputs(version)
+        } else {
+            adapt::inputs(context, caller, version).await?
         };
         Ok(inputs.into_iter().map(|(name, _)| name).collect())
     }

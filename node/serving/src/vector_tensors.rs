@@ -24,9 +24,8 @@ pub(super) fn join(rows: &TableRows, inputs: &[(String, DataType)]) -> Result<Ta
             continue;
         };
         let value = |row: usize| {
-            let number = |column: &Vec<Value>| match column[row].is_null() {
-                true => Some(f64::NAN),
-                false => column[row].as_input(),
+            let number = |column: &Vec<Value>| {
+                if column[row].is_null() { Some(f64::NAN) } else { column[row].as_input() }
             };
             let numbers: Option<Vec<f64>> = own.iter().map(number).collect();
             numbers.and_then(|it| vector(&it, dimension)).ok_or_else(|| {

@@ -96,11 +96,7 @@ impl MirrorCommand {
                     .cluster()
                     .set_fence(v1::SetFenceRequest { fenced, cluster_id })
                     .await?;
-                print_notice(if lift {
-                    "the cluster accepts writes"
-                } else {
-                    "the cluster is fenced"
-                });
+                print_notice(if lift { "the cluster accepts writes" } else { "the cluster is fenced" });
                 Ok(())
             }
         }

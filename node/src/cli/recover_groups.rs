@@ -92,9 +92,10 @@ impl RecoverGroups {
         load_all(&client, &choices, &slots).await?;
         print(&plan, &choices, access.output);
         wait_until_repaired(&client, self.wait.duration()).await?;
-        match choices.is_empty() {
-            true => print_notice("no group was lost"),
-            false => print_notice("next: add nodes if `covey status` lists too few, and create a backup"),
+        if choices.is_empty() {
+            print_notice("no group was lost");
+        } else {
+            print_notice("next: add nodes if `covey status` lists too few, and create a backup");
         }
         Ok(())
     }

@@ -70,11 +70,7 @@ impl Restore {
             clear_text::warn_about("the backup is encrypted", "the restored data", ENCRYPT_DIRECTORY);
         }
         let data_dir = config.data_dir.display().to_string();
-        let extent = if self.catalog_only {
-            Extent::Catalog
-        } else {
-            Extent::Everything
-        };
+        let extent = if self.catalog_only { Extent::Catalog } else { Extent::Everything };
         let restored = run::restore(&config, &point, erasures, (self.regions, extent))
             .await
             .map_err(|error| {

@@ -238,11 +238,7 @@ impl Mirror {
         for file in pages.values().flat_map(|page| &page.files) {
             copy::file(source, &self.stores.artifacts, file).await?;
         }
-        let until = if is_fenced && is_last {
-            Timestamp::MAX
-        } else {
-            reached
-        };
+        let until = if is_fenced && is_last { Timestamp::MAX } else { reached };
         let mut has_new_group = false;
         for (group, page) in &pages {
             replay(

@@ -138,10 +138,11 @@ async fn fetch_groups(config: &Config, address: &str) -> anyhow::Result<Vec<u64>
         .get_status(v1::GetStatusRequest {})
         .await?;
     let status = status.into_inner();
-    Ok(match status.group_ids.is_empty() {
+    Ok(if status.group_ids.is_empty() {
         // Earlier releases report only the number.
-        true => (0..=status.groups).collect(),
-        false => status.group_ids,
+        (0..=status.groups).collect()
+    } else {
+        status.group_ids
     })
 }
 

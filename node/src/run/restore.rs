@@ -90,9 +90,10 @@ pub(crate) async fn restore(
     let (settings, point) = (config.clone(), restore_point.clone());
     let restored = covey_runtime::blocking::spawn(move || {
         let restored = restore_stores(&settings, &point, &stores, (regions, extent))?;
-        let notices = match erasures.follows_newer_backups {
-            true => restore_suppression::add_newer_backup(&point, &mut erasures.list),
-            false => Vec::new(),
+        let notices = if erasures.follows_newer_backups {
+            restore_suppression::add_newer_backup(&point, &mut erasures.list)
+        } else {
+            Vec::new()
         };
         anyhow::Ok((restored, stores, erasures.list, notices))
     });
@@ -159,10 +160,7 @@ fn restore_stores(
     }
     restore_splits::reconcile(stores, &missing)?;
     let groups: BTreeSet<GroupId> = stores.statedb.groups()?.into_iter().collect();
-    let missing = match missing.is_empty() {
-        true => missing,
-        false => &created_groups(stores)? - &groups,
-    };
+    let missing = if missing.is_empty() { missing } else { &created_groups(stores)? - &groups };
     let reset = Reset {
         as_of: point.at.or((!missing.is_empty()).then(|| point.complete_until())),
         operation: Operation::new("restore", &format!("backup {}", point.base.name)),

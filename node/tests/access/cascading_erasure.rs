@@ -70,9 +70,10 @@ async fn erase(admin: &Client, person: &str, expected_left: &[&str]) -> Vec<(Str
 pub(crate) fn any_file_contains(directory: &Path, text: &str) -> bool {
     // The node is running, so files may disappear.
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).any(|path| match path.is_dir() {
-        true => any_file_contains(&path, text),
-        false => {
+    entries.map(|entry| entry.path()).any(|path| {
+        if path.is_dir() {
+            any_file_contains(&path, text)
+        } else {
             let bytes = std::fs::read(&path).unwrap_or_default();
             bytes.windows(text.len()).any(|window| window == text.as_bytes())
         }

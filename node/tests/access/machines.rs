@@ -164,11 +164,10 @@ impl Drop for Machines {
 fn ip(arguments: &[&str]) -> Result<(), String> {
     let output = Command::new("ip").args(arguments).output();
     let output = output.map_err(|error| format!("cannot run `ip`: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => {
-            let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(format!("`ip {}`: {stderr}", arguments.join(" ")))
-        }
+    if output.status.success() {
+        Ok(())
+    } else {
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        Err(format!("`ip {}`: {stderr}", arguments.join(" ")))
     }
 }

@@ -100,11 +100,7 @@ fn request(protocol: Protocol, name: &str, token: Option<&str>) -> Request<Body>
     let path: Vec<&str> = parts
         .map(|part| if part.starts_with('{') { "x" } else { part })
         .collect();
-    let path = if name == "page" {
-        String::new()
-    } else {
-        path.join("/")
-    };
+    let path = if name == "page" { String::new() } else { path.join("/") };
     let request = Request::builder().uri(format!("/{path}"));
     let request = match token {
         Some(token) => request.header("authorization", format!("Bearer {token}")),

@@ -221,23 +221,20 @@ async fn a_revoked_token_is_rejected_by_every_node_and_a_join_token_is_single_us
     let once = created["token"].as_str().unwrap();
     for (number, joins) in [(3, true), (4, false)] {
         let position = nodes.join_as(nodes.next_node().with(&["--token", once]));
-        match joins {
-            true => {
-                until("the node has joined", || async {
-                    let status = admin.cluster().get_status(v1::GetStatusRequest {}).await.ok()?;
-                    let nodes = status.into_inner().nodes;
-                    (nodes.len() == number && nodes.iter().all(|node| node.reachable)).then_some(())
-                })
-                .await;
-            }
-            false => {
-                assert!(!nodes.node_mut(position).wait_for_exit().await);
-                let log = nodes.node(position).log();
-                assert!(
-                    log.contains("does not let this node join") && !log.contains(once),
-                    "{log}"
-                );
-            }
+        if joins {
+            until("the node has joined", || async {
+                let status = admin.cluster().get_status(v1::GetStatusRequest {}).await.ok()?;
+                let nodes = status.into_inner().nodes;
+                (nodes.len() == number && nodes.iter().all(|node| node.reachable)).then_some(())
+            })
+            .await;
+        } else {
+            assert!(!nodes.node_mut(position).wait_for_exit().await);
+            let log = nodes.node(position).log();
+            assert!(
+                log.contains("does not let this node join") && !log.contains(once),
+                "{log}"
+            );
         }
     }
 }

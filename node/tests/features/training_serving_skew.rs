@@ -226,11 +226,7 @@ fn random_reading(rng: &mut Lcg, now: i64, readings: &mut Vec<(i64, String)>) ->
             (reading, *at, origin.clone(), action == 2)
         }
         action => {
-            let late = if action == 5 {
-                i64::try_from(rng.below(300)).unwrap() * MINUTE
-            } else {
-                0
-            };
+            let late = if action == 5 { i64::try_from(rng.below(300)).unwrap() * MINUTE } else { 0 };
             let origin = ["JFK", "LGA"][usize::try_from(rng.below(2)).unwrap()];
             readings.push((now - late, origin.to_owned()));
             (known, now - late, origin.to_owned(), false)
@@ -243,11 +239,7 @@ fn random_reading(rng: &mut Lcg, now: i64, readings: &mut Vec<(i64, String)>) ->
         ("reading", vec![integer(i64::try_from(reading).unwrap())]),
         (
             "wind",
-            vec![if deleted {
-                null()
-            } else {
-                float(rng.below(50) as f64 / 10.0)
-            }],
+            vec![if deleted { null() } else { float(rng.below(50) as f64 / 10.0) }],
         ),
         ("deleted", vec![flag(deleted)]),
     ])

@@ -141,11 +141,7 @@ async fn an_invalid_row_gets_an_error_and_the_others_get_predictions() {
 
     let mut batch = "customer_id,amount,channel\n".to_owned();
     for number in 0..1200 {
-        let amount = if number == 1100 {
-            "n/a".to_owned()
-        } else {
-            (10 + number % 90).to_string()
-        };
+        let amount = if number == 1100 { "n/a".to_owned() } else { (10 + number % 90).to_string() };
         writeln!(batch, "k{},{amount},shop", number % 40).unwrap();
     }
     batch.push_str(",,\n,5,shop\n");

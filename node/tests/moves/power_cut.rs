@@ -54,20 +54,16 @@ impl StepTrigger {
                     .node
                     .clone();
                 let placement = detail.placement?;
-                let to = (1..=4)
-                    .map(|number| format!("n{number}"))
-                    .find(|node| match transfers_leader {
-                        true => {
-                            placement.voters.contains(node)
-                                && ![&from, &placement.preferred_leader].contains(&node)
-                        }
+                let to = (1..=4).map(|number| format!("n{number}")).find(|node| {
+                    if transfers_leader {
+                        placement.voters.contains(node)
+                            && ![&from, &placement.preferred_leader].contains(&node)
+                    } else {
                         // A node that has just started may not have reported its replica yet.
-                        false => {
-                            let is_member =
-                                placement.voters.contains(node) || placement.learners.contains(node);
-                            !is_member && detail.replicas.iter().all(|replica| replica.node != *node)
-                        }
-                    })?;
+                        let is_member = placement.voters.contains(node) || placement.learners.contains(node);
+                        !is_member && detail.replicas.iter().all(|replica| replica.node != *node)
+                    }
+                })?;
                 Some(Self {
                     transfers_leader,
                     from,
@@ -101,9 +97,10 @@ impl StepTrigger {
             .ok()?
             .into_inner();
         let leader = detail.replicas.iter().find(|replica| replica.role == "leader")?;
-        let done = match self.transfers_leader {
-            true => leader.node == self.to,
-            false => leader.voters.contains(&self.to) && !leader.voters.contains(&self.from),
+        let done = if self.transfers_leader {
+            leader.node == self.to
+        } else {
+            leader.voters.contains(&self.to) && !leader.voters.contains(&self.from)
         };
         // The old replica must have been deleted as well.
         let erased = self.transfers_leader || detail.replicas.iter().all(|replica| replica.node != self.from);

@@ -16,11 +16,7 @@ fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {
         .output()
         .unwrap();
     let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    if output.status.success() {
-        Ok(stdout)
-    } else {
-        Err(stderr)
-    }
+    if output.status.success() { Ok(stdout) } else { Err(stderr) }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,11 +109,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<DecodedCheckpoint, Failure> {
     }
     Ok(DecodedCheckpoint {
         search: Some(search),
-        search_bytes: if trainer.is_some() {
-            bytes.len() - rest.len()
-        } else {
-            0
-        },
+        search_bytes: if trainer.is_some() { bytes.len() - rest.len() } else { 0 },
         trainer,
     })
 }

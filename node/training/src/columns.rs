@@ -105,8 +105,9 @@ pub(super) async fn classes(
     let stored = StoredDataset::open(context, dataset).await?;
     let column = stored.file().schema().field_with_name(&label);
     let is_boolean = column.is_ok_and(|column| *column.data_type() == ArrowType::Boolean);
-    Ok(match is_boolean {
-        true => ["false", "true"].map(str::to_owned).to_vec(),
-        false => Vec::new(),
+    Ok(if is_boolean {
+        ["false", "true"].map(str::to_owned).to_vec()
+    } else {
+        Vec::new()
     })
 }

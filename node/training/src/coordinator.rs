@@ -136,19 +136,11 @@ impl ClaimedJob {
     /// A new trainer.
     fn new_trainer(context: &Context, job: &Job, dataset: &DatasetManifest) -> Result<Trainer, Failure> {
         let algorithm = settings::algorithm(&job.spec, context.control.current().version())?;
-        let partitions = if algorithm.is_distributed() {
-            dataset.partitions.len()
-        } else {
-            1
-        };
+        let partitions = if algorithm.is_distributed() { dataset.partitions.len() } else { 1 };
         let features = columns::features(&context.control.current(), dataset, &job.spec)
             .map_err(|failure| context.control.adjust_not_found(failure))?;
         let is_clustering = matches!(algorithm.output(), covey_ml::algorithm::Output::Cluster);
-        let label = if is_clustering {
-            None
-        } else {
-            dataset.spec.label.clone()
-        };
+        let label = if is_clustering { None } else { dataset.spec.label.clone() };
         let spec = TrainingSpec {
             algorithm: algorithm.with_sampling(settings::sampling(dataset)),
             features,

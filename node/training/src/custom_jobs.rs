@@ -141,11 +141,7 @@ fn resolve_role(
         let reason = format!("`{name}` may not run {job}");
         return Err(Failure::Denied { reason });
     };
-    let role = if requested.is_empty() {
-        role
-    } else {
-        requested.to_owned()
-    };
+    let role = if requested.is_empty() { role } else { requested.to_owned() };
     let project = rules.project_of(ObjectKind::Job, job.name.as_deref().unwrap_or_default());
     let holds = |limit: Option<&str>| {
         let mut roles = rules.roles_of(principal);

@@ -130,9 +130,10 @@ async fn run_on_node(
     order: &WorkerTask,
     request: &node_v1::TrainRequest,
 ) -> WorkerResult {
-    let size = match node == context.groups.node() {
-        true => assigned.len().max(1),
-        false => order.request_partitions(),
+    let size = if node == context.groups.node() {
+        assigned.len().max(1)
+    } else {
+        order.request_partitions()
     };
     let mut partials = Vec::with_capacity(assigned.len());
     for first in (0..assigned.len()).step_by(size) {

@@ -108,11 +108,7 @@ async fn grow_rounds(
     on_progress(rounds);
     while coordinator.next_command().is_some() {
         let sums = pool.execute(&coordinator).await?;
-        coordinator.set_lookahead(if pool.is_local_only() {
-            LOOKAHEAD_LOCAL
-        } else {
-            lookahead
-        });
+        coordinator.set_lookahead(if pool.is_local_only() { LOOKAHEAD_LOCAL } else { lookahead });
         let advance = move || coordinator.advance(sums).map(|()| coordinator);
         coordinator = context.compute.run(advance).await.map_err(data_error)?;
         if let Some(round) = coordinator.rounds().get(rounds) {

@@ -129,10 +129,7 @@ impl Measurements {
             output: self.output,
             labels: self.labels,
             predictions: self.scores.predictions,
-            probabilities: match self.scorer.has_class_outputs() {
-                true => self.scores.outputs,
-                false => Vec::new(),
-            },
+            probabilities: if self.scorer.has_class_outputs() { self.scores.outputs } else { Vec::new() },
             queries,
             classes: self.scorer.class_names().to_vec(),
         };
@@ -144,11 +141,7 @@ impl Measurements {
         self.check()?;
         let scores = ModelOutputs {
             predictions: self.scores.predictions,
-            probabilities: if self.scorer.has_class_outputs() {
-                self.scores.outputs
-            } else {
-                Vec::new()
-            },
+            probabilities: if self.scorer.has_class_outputs() { self.scores.outputs } else { Vec::new() },
         };
         let (labels, predictions) = (&self.labels, &scores.predictions);
         let mut measured = EvaluationSums::of_sample(

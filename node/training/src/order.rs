@@ -50,10 +50,6 @@ impl WorkerTask {
 
     /// The number of partitions to compute.
     pub(super) fn partitions(&self) -> usize {
-        if self.whole {
-            1
-        } else {
-            self.dataset.partitions.len()
-        }
+        if self.whole { 1 } else { self.dataset.partitions.len() }
     }
 }

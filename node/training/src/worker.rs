@@ -183,11 +183,7 @@ impl WorkerState {
             }
             decoded => Arc::new(decoded?),
         };
-        let slot = if whole {
-            &mut cached.whole
-        } else {
-            &mut cached.partitions
-        };
+        let slot = if whole { &mut cached.whole } else { &mut cached.partitions };
         Ok(Arc::clone(slot.insert(rows)))
     }
 

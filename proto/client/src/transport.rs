@@ -196,11 +196,7 @@ impl Shared {
             let allowed = HeaderValue::from_static("true");
             headers.entry(metadata::ALLOW_STALE).or_insert(allowed);
         }
-        let timeout = if streams {
-            STREAM_TIMEOUT
-        } else {
-            self.settings.timeout
-        };
+        let timeout = if streams { STREAM_TIMEOUT } else { self.settings.timeout };
         headers.entry(TIMEOUT).or_insert_with(|| timeout_header(timeout));
     }
 

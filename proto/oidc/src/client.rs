@@ -124,11 +124,12 @@ impl Client {
                 .post(endpoint, headers, form.into_bytes())
                 .await?
                 .status();
-            match status.is_success() {
-                true => Ok(true),
-                false => Err(Error::Rejected(format!(
+            if status.is_success() {
+                Ok(true)
+            } else {
+                Err(Error::Rejected(format!(
                     "the revocation endpoint returned {status}"
-                ))),
+                )))
             }
         })
     }

@@ -58,9 +58,10 @@ fn every_path_resolves_to_a_message_field_or_route_parameter() {
             .flat_map(|permission| [permission.name, permission.when])
         {
             let is_route = !row.call.split('/').next().unwrap_or_default().contains('.');
-            let resolves = match is_route {
-                true => row.call.contains(&format!("{{{path}}}")),
-                false => messages.numbers(row.call, path).is_some(),
+            let resolves = if is_route {
+                row.call.contains(&format!("{{{path}}}"))
+            } else {
+                messages.numbers(row.call, path).is_some()
             };
             assert!(
                 path.is_empty() || resolves,

@@ -17,10 +17,7 @@ impl From<v1::BackupSchedule> for BackupSchedule {
             destination: wire.destination,
             schedule: Schedule {
                 cron: wire.cron,
-                time_zone: match wire.time_zone.is_empty() {
-                    true => "UTC".to_owned(),
-                    false => wire.time_zone,
-                },
+                time_zone: if wire.time_zone.is_empty() { "UTC".to_owned() } else { wire.time_zone },
                 since: Timestamp::default(),
             },
             keep: wire.keep.unwrap_or(KEEP_DEFAULT),

@@ -171,10 +171,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
             partitions: manifest.partitions,
             content: digest(&manifest.content_sha256, "content_sha256")?,
             created_at: Timestamp::from_micros(manifest.created_at_micros),
-            cutoff: match manifest.before {
-                true => Cutoff::Before,
-                false => Cutoff::UpTo,
-            },
+            cutoff: if manifest.before { Cutoff::Before } else { Cutoff::UpTo },
             masked: manifest.masked,
             service_revision: Some(manifest.service_revision).filter(|number| *number > 0),
             erased_at: manifest.erased_at_micros.map(Timestamp::from_micros),

@@ -112,9 +112,10 @@ fn unsupported(syntax: &dyn std::fmt::Display) -> String {
 }
 
 fn negated(is_negated: bool, expression: Expression) -> Expression {
-    match is_negated {
-        true => Expression::Call(Function::Not, vec![expression]),
-        false => expression,
+    if is_negated {
+        Expression::Call(Function::Not, vec![expression])
+    } else {
+        expression
     }
 }
 

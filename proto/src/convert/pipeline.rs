@@ -101,10 +101,7 @@ fn written(run: v1::PipelineRun, job: String, (rows, skipped_rows): (u64, u64)) 
 
 /// Defaults an empty time zone to UTC.
 fn or_utc(time_zone: String) -> String {
-    match time_zone.is_empty() {
-        true => "UTC".to_owned(),
-        false => time_zone,
-    }
+    if time_zone.is_empty() { "UTC".to_owned() } else { time_zone }
 }
 
 /// Omits `since`, which is internal to the cluster.

@@ -146,9 +146,10 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
                 **other == field || oneof.is_some() && other.containing_oneof() == oneof
             };
             if let Some(other) = seen.iter().find(conflicts) {
-                let reason = match *other == field {
-                    true => format!("duplicate field `{}`", field.name()),
-                    false => format!("only one of `{}` and `{}` may be set", other.name(), field.name()),
+                let reason = if *other == field {
+                    format!("duplicate field `{}`", field.name())
+                } else {
+                    format!("only one of `{}` and `{}` may be set", other.name(), field.name())
                 };
                 return Err(M::Error::custom(reason));
             }
@@ -263,9 +264,10 @@ impl<'de> Visitor<'de> for Items<'_, '_> {
     fn visit_seq<S: SeqAccess<'de>>(self, items: S) -> Result<(), S::Error> {
         let Self { field, kind, encoder } = self;
         let number = field.number();
-        match field.is_packed() {
-            true => encoder.length_delimited(number, |encoder| write_items((None, kind), encoder, items)),
-            false => write_items((Some(number), kind), encoder, items),
+        if field.is_packed() {
+            encoder.length_delimited(number, |encoder| write_items((None, kind), encoder, items))
+        } else {
+            write_items((Some(number), kind), encoder, items)
         }
     }
 }

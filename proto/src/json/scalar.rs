@@ -79,9 +79,10 @@ pub(super) fn encode_scalar<'t>(kind: &Kind, scalar: JsonScalar<'t>) -> Option<W
         (Kind::Bool, JsonScalar::Bool(flag)) => WireValue::Varint(flag.into()),
         (Kind::String, JsonScalar::Str(text)) => WireValue::Bytes(text.as_bytes().into()),
         (Kind::Bytes, JsonScalar::Str(text)) => {
-            let bytes = match text.contains(['-', '_']) {
-                true => URL_BASE64.decode(text),
-                false => BASE64.decode(text),
+            let bytes = if text.contains(['-', '_']) {
+                URL_BASE64.decode(text)
+            } else {
+                BASE64.decode(text)
             };
             WireValue::Bytes(bytes.ok()?.into())
         }

@@ -223,12 +223,13 @@ fn every_allocation_is_reserved_first() {
         "{reserved}"
     );
     let mut remaining = 1_000;
-    let mut reserve = |bytes| match bytes <= remaining {
-        true => {
+    let mut reserve = |bytes| {
+        if bytes <= remaining {
             remaining -= bytes;
             Ok(())
+        } else {
+            Err("no more".into())
         }
-        false => Err("no more".into()),
     };
     let result = to_message(
         &find_descriptor("covey.v1.PushRequest"),

@@ -140,9 +140,12 @@ mod tests {
         let mut accepted = accept(listener, identity.clone(), Callers::Nodes);
         let expecting = |name: &'static str| {
             let connector = Connector::new(HttpConnector::new(), identity.clone());
-            connector.with_subject_check(move |presented| match presented.node() == Some(name) {
-                true => Ok(()),
-                false => Err(format!("this is {presented}").into()),
+            connector.with_subject_check(move |presented| {
+                if presented.node() == Some(name) {
+                    Ok(())
+                } else {
+                    Err(format!("this is {presented}").into())
+                }
             })
         };
         expecting("covey-2").call(address.clone()).await.unwrap();

@@ -121,9 +121,10 @@ impl HttpsResource {
 }
 
 fn reject_redirection(status: StatusCode) -> Result<(), BoxError> {
-    match status.is_redirection() {
-        true => Err(format!("the server returned {status}, and redirections are not followed").into()),
-        false => Ok(()),
+    if status.is_redirection() {
+        Err(format!("the server returned {status}, and redirections are not followed").into())
+    } else {
+        Ok(())
     }
 }
 

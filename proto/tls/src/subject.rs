@@ -84,10 +84,7 @@ impl Subject {
         let (cluster, is_node, name) = found.ok_or_else(|| foreign("it names neither a node nor a user"))?;
         Ok(Self {
             cluster,
-            holder: match is_node {
-                true => Holder::Node(name),
-                false => Holder::User { name, groups },
-            },
+            holder: if is_node { Holder::Node(name) } else { Holder::User { name, groups } },
             expires_at: parsed.validity().not_after.timestamp(),
         })
     }
@@ -101,8 +98,9 @@ pub(crate) fn uri(cluster: &str, kind: &str, name: &str) -> String {
 /// Rejects names that would be ambiguous in a SAN URI.
 pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._@-".contains(c);
-    match !name.is_empty() && name.len() <= NAME_MAX && name.chars().all(is_allowed) {
-        true => Ok(()),
-        false => Err(Error::Name(name.escape_debug().to_string())),
+    if !name.is_empty() && name.len() <= NAME_MAX && name.chars().all(is_allowed) {
+        Ok(())
+    } else {
+        Err(Error::Name(name.escape_debug().to_string()))
     }
 }

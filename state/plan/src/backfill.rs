@@ -160,11 +160,7 @@ impl Step<'_> {
                 if self.rows >= self.rows_max {
                     return Ok(Some((entity, Timestamp::MAX)));
                 }
-                let newest = if entity == self.cursor.entity {
-                    self.cursor.newest
-                } else {
-                    Timestamp::MAX
-                };
+                let newest = if entity == self.cursor.entity { self.cursor.newest } else { Timestamp::MAX };
                 let (rows, times) = self.next_rows(draft, &entity, newest)?;
                 self.sealer.reseal(draft, &entity, &times, &self.cleared)?;
                 if !self.cleared.is_empty() {
@@ -190,9 +186,10 @@ impl Step<'_> {
         first: &EntityKey,
     ) -> Result<(Vec<EntityKey>, Option<EntityKey>), Fault> {
         let id = self.id;
-        let from = match self.cursor.is_second_pass {
-            false => Key::Latest(first.clone(), id),
-            true => Key::Replacement(first.clone(), id),
+        let from = if self.cursor.is_second_pass {
+            Key::Replacement(first.clone(), id)
+        } else {
+            Key::Latest(first.clone(), id)
         };
         let (mut entities, mut next, mut scanned) = (Vec::new(), None, 0);
         draft.view().glance(&from, &mut |key, _| {

@@ -124,9 +124,10 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
     let existing = draft.get::<InstalledView>(&key)?;
     let previous = existing.as_ref().map(|view| &view.definition);
     stream::check(draft, (&entity.join_keys, definition), previous)?;
-    let definition = &match draft.version >= ClusterVersion::V3 {
-        true => evolution::round_constants(existing.as_ref(), definition),
-        false => definition.clone(),
+    let definition = &if draft.version >= ClusterVersion::V3 {
+        evolution::round_constants(existing.as_ref(), definition)
+    } else {
+        definition.clone()
     };
     let kept_since = existing
         .as_ref()
@@ -143,9 +144,10 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
             return Ok(CommandOutput::View(existing.id, existing.schema_version));
         }
         Some(existing) => {
-            match draft.version >= ClusterVersion::V3 {
-                true => storage = Some(Box::new(evolution::evolve(&existing, definition)?)),
-                false => feature_view::check_compatible(&existing.definition, definition)?,
+            if draft.version >= ClusterVersion::V3 {
+                storage = Some(Box::new(evolution::evolve(&existing, definition)?));
+            } else {
+                feature_view::check_compatible(&existing.definition, definition)?;
             }
             check_services_keep_their_features(draft, definition)?;
             transformations::check_view_change(draft, definition)?;
@@ -222,18 +224,17 @@ fn check_request_type(
     let (name, data_type) = (&feature.name, feature.data_type);
     let has_sequences = version >= ClusterVersion::V3;
     let is_supported = data_type.is_legacy() || (has_sequences && data_type.is_sequence());
-    ensure(
-        is_supported,
-        &format!("{field}.data_type"),
-        || match has_sequences {
-            true => format!(
+    ensure(is_supported, &format!("{field}.data_type"), || {
+        if has_sequences {
+            format!(
                 "`{name}` is {data_type}; a request feature is int64, float64, string, timestamp, bool, a vector or a list"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "`{name}` is {data_type}; what comes with requests is int64, float64, string, timestamp or bool"
-            ),
-        },
-    )?;
+            )
+        }
+    })?;
     let DataType::Vector(dimension) = data_type else {
         return Ok(());
     };
@@ -366,11 +367,7 @@ fn check_selection(
         }
     }
     let available = view.definition.feature_names();
-    let requested = if selection.features.is_empty() {
-        &available
-    } else {
-        &selection.features
-    };
+    let requested = if selection.features.is_empty() { &available } else { &selection.features };
     for feature in requested {
         if !available.contains(feature) {
             return Err(Rejection::NotFound {
@@ -420,12 +417,13 @@ fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> 
 
 /// The rejection of a view that no longer fits a service.
 fn breaks_service(draft: &Draft<'_>, reason: String) -> Rejection {
-    match draft.version >= ClusterVersion::V3 {
-        true => invalid(
+    if draft.version >= ClusterVersion::V3 {
+        invalid(
             "features",
             format!("{reason}; change the service first, or both with `covey apply --atomic`"),
-        ),
-        false => invalid("aggregates", reason),
+        )
+    } else {
+        invalid("aggregates", reason)
     }
 }
 

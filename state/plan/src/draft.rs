@@ -294,11 +294,7 @@ impl<'a> Draft<'a> {
         let clock = GroupClock {
             deleted: deleted.or(clock.deleted),
             next_due: clock.next_due.min(self.next_due),
-            erased: if self.erases {
-                self.position.index
-            } else {
-                clock.erased
-            },
+            erased: if self.erases { self.position.index } else { clock.erased },
             is_fenced: self.fence.unwrap_or(clock.is_fenced),
             has_suppressions: self.has_suppressions,
             ..clock

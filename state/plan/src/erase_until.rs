@@ -37,11 +37,7 @@ pub(crate) fn rows(
     let stored_events = events_of(draft, (entity, view))?;
     let refilled = refill(draft, (entity, view), &stored_events, until, sealer.oldest)?;
     // A changed row may be anywhere in history, and in any tile.
-    let rewritten_until = if refilled.is_empty() {
-        until
-    } else {
-        Timestamp::MAX
-    };
+    let rewritten_until = if refilled.is_empty() { until } else { Timestamp::MAX };
     let (newest, mut kept, mut erased) = (RowVersion::newest_at(rewritten_until), Vec::new(), 0);
     // The first of these entries may be a block that also has later rows.
     history::entries(draft.view(), (entity, view), newest, &mut |_, entry| {

@@ -185,9 +185,10 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
                 keys.push(key);
                 ControlFlow::Continue(())
             })?;
-            match keys.len() > POINT_DELETES_MAX {
-                true => draft.delete_range(from, until),
-                false => keys.into_iter().for_each(|key| draft.delete(key)),
+            if keys.len() > POINT_DELETES_MAX {
+                draft.delete_range(from, until)
+            } else {
+                keys.into_iter().for_each(|key| draft.delete(key))
             }
         }
     }

@@ -190,9 +190,10 @@ fn reserve_name(draft: &mut Draft<'_>, project: &Project) -> Result<Option<Times
     let tombstone = Key::DeletedProject(name.clone());
     if draft.view().get(&tombstone)?.is_some() {
         draft.delete(tombstone);
-        return match draft.version >= ClusterVersion::V4 {
-            true => succession::separate(draft, name).map(Some),
-            false => Ok(None),
+        return if draft.version >= ClusterVersion::V4 {
+            succession::separate(draft, name).map(Some)
+        } else {
+            Ok(None)
         };
     }
     let live = draft.list(&Key::Project(String::new()))?.len();

@@ -40,10 +40,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Plan
                 draft.require::<ModelVersion>(&key, "version", &format!("{name}/{number}"))?;
             }
             let by = draft.by.to_owned();
-            let creators = match counts_creators(name) {
-                true => draft.creators.to_vec(),
-                false => Vec::new(),
-            };
+            let creators = if counts_creators(name) { draft.creators.to_vec() } else { Vec::new() };
             protection.approval = Some(Approval {
                 version,
                 by,
@@ -65,10 +62,13 @@ pub(crate) fn consume_approval(
         return Ok(None);
     };
     let (name, pending) = (&model.name, approval.take().filter(|it| it.version == version));
-    let is_valid = |pending: &Approval| match counts_creators(name) {
-        true => draft.is_second_person(&pending.by, &pending.creators),
-        // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
-        false => pending.by != draft.by && draft.is_from_client,
+    let is_valid = |pending: &Approval| {
+        if counts_creators(name) {
+            draft.is_second_person(&pending.by, &pending.creators)
+        } else {
+            // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
+            pending.by != draft.by && draft.is_from_client
+        }
     };
     let hint = match pending {
         Some(approval) if is_valid(&approval) => {
@@ -77,12 +77,13 @@ pub(crate) fn consume_approval(
             return Ok(Some(approval.by));
         }
         Some(Approval { by, .. }) if draft.is_from_client && draft.version >= ClusterVersion::V3 => {
-            match by == draft.by {
-                true => format!("`{by}` has approved this move, so another person must make it"),
-                false => format!(
+            if by == draft.by {
+                format!("`{by}` has approved this move, so another person must make it")
+            } else {
+                format!(
                     "`{}` and the approver `{by}` count as one person, so another person must make the move",
                     draft.by
-                ),
+                )
             }
         }
         Some(_) | None => {

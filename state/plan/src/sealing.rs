@@ -139,9 +139,10 @@ impl Sealer {
                 rewrite.entries.insert((oldest, is_single));
                 rewrite.add(entry.rows()?);
             }
-            Ok(match is_included && is_single {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            Ok(if is_included && is_single {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             })
         })?;
         if is_first {
@@ -187,10 +188,7 @@ impl Sealer {
             }
             let is_single = matches!(entry, HistoryEntry::Row(_));
             let is_misshapen = is_single || !self.shares_span(oldest.event_time, entry.newest_time());
-            let mut rows = match is_misshapen || !cleared.is_empty() {
-                true => entry.rows()?,
-                false => Vec::new(),
-            };
+            let mut rows = if is_misshapen || !cleared.is_empty() { entry.rows()? } else { Vec::new() };
             let changed: usize = rows.iter_mut().map(|row| usize::from(cleared.clear(row))).sum();
             let is_included = is_misshapen || changed > 0;
             if is_included && !is_open {

@@ -41,9 +41,10 @@ pub(crate) fn check_owned(
     };
     let entities = rows.chunk_by(|one, next| one.has_same_key(next));
     let mut slots = entities.filter_map(|rows| slot_of_key(&rows[0].key, &schema.join_keys));
-    match slots.all(|slot| shard.contains(slot)) {
-        true => Ok(Some(shard)),
-        false => Err(Rejection::Moved(draft.position.group).into()),
+    if slots.all(|slot| shard.contains(slot)) {
+        Ok(Some(shard))
+    } else {
+        Err(Rejection::Moved(draft.position.group).into())
     }
 }
 

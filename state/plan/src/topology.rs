@@ -329,12 +329,13 @@ fn check_can_decommission(draft: &Draft<'_>, leaving: &Node) -> Result<(), PlanE
         let (before, after) = (voters(&with), voters(&without));
         if after < before {
             let state = format!("needed: without it each group would have {after} of {before} voters");
-            let hint = match regions.is_anywhere() {
-                true => "add a node first".to_owned(),
-                false => format!(
+            let hint = if regions.is_anywhere() {
+                "add a node first".to_owned()
+            } else {
+                format!(
                     "add a node in {regions} first, for namespace `{}`",
                     namespace.name
-                ),
+                )
             };
             return Err(reject(state, &hint).into());
         }

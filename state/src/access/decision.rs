@@ -173,9 +173,10 @@ impl fmt::Display for Verdict {
             } => {
                 let assigned = assigned_roles.iter().map(|(role, project)| held(role, project));
                 let assigned: Vec<_> = assigned.collect();
-                match assigned.is_empty() {
-                    true => f.write_str("no role is bound to it")?,
-                    false => write!(f, "its roles do not allow it: {}", assigned.join(", "))?,
+                if assigned.is_empty() {
+                    f.write_str("no role is bound to it")?;
+                } else {
+                    write!(f, "its roles do not allow it: {}", assigned.join(", "))?;
                 }
                 let sufficient: Vec<_> = sufficient_roles.iter().map(|role| held(role, &None)).collect();
                 let is_limited = assigned_roles.iter().any(|(_, project)| project.is_some());
@@ -435,9 +436,10 @@ impl Rules {
         if let Some(held) = self.roles_in(principal, None).find(allows) {
             return Some(held);
         }
-        match self.ownership.crosses_projects(permission) {
-            true => self.roles_of(principal).find(allows),
-            false => self.roles_in(principal, Some(permission.project()?)).find(allows),
+        if self.ownership.crosses_projects(permission) {
+            self.roles_of(principal).find(allows)
+        } else {
+            self.roles_in(principal, Some(permission.project()?)).find(allows)
         }
     }
 

@@ -71,10 +71,7 @@ impl Ownership {
             ObjectKind::Column => !prefix.contains("__"),
             _ => true,
         };
-        match is_qualifier {
-            true => (prefix, local),
-            false => (DEFAULT_PROJECT, stored),
-        }
+        if is_qualifier { (prefix, local) } else { (DEFAULT_PROJECT, stored) }
     }
 
     pub(super) fn permission<'a>(&self, action: Action, object: &'a Object) -> Permission<'a> {

@@ -121,11 +121,7 @@ impl Secret {
         let Some(public) = rest.get(start..end) else {
             return format!("{scheme}://{mask}");
         };
-        let user = if start > 0 {
-            format!("{mask}@")
-        } else {
-            String::new()
-        };
+        let user = if start > 0 { format!("{mask}@") } else { String::new() };
         let tail = if end < rest.len() { mask } else { "" };
         format!("{scheme}://{user}{public}{tail}")
     }

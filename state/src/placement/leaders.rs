@@ -98,11 +98,7 @@ fn eligible(fleet: &Fleet<'_>, group: &Group<'_>, voters: &BTreeSet<NodeId>) -> 
         group.policy.home().is_some() && region == group.policy.home()
     };
     let home_voters: BTreeSet<NodeId> = open().filter(is_home).collect();
-    if home_voters.is_empty() {
-        open().collect()
-    } else {
-        home_voters
-    }
+    if home_voters.is_empty() { open().collect() } else { home_voters }
 }
 
 impl Leadership<'_> {

@@ -102,11 +102,7 @@ pub fn moves(
         let (from, to) = (current.preferred_leader, planned.preferred_leader);
         if from != to {
             let votes = from.is_some_and(|from| planned.voters.contains(&from));
-            let reason = if votes {
-                explainer.other(from, to)
-            } else {
-                MoveReason::Missing
-            };
+            let reason = if votes { explainer.other(from, to) } else { MoveReason::Missing };
             moves.push(Move {
                 group: *group,
                 role: "leader",

@@ -41,11 +41,7 @@ pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], factor: usize) -> 
     }
     for (position, group) in groups.iter().enumerate() {
         // One node creates a group alone; the other voters are added when the group exists.
-        let desired = if group.is_created() {
-            group.policy.voters(factor)
-        } else {
-            1
-        };
+        let desired = if group.is_created() { group.policy.voters(factor) } else { 1 };
         assignment.resize(position, desired);
         if group.is_created() {
             while assignment.improve_spread(position) {}

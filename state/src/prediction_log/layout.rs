@@ -111,9 +111,10 @@ mod tests {
         table.cuts.insert(parent, vec![cut]);
         let layout = LogLayout::new("fraud", Span::initial(1), &table);
         for id in (0..100).map(|number| format!("p{number}")) {
-            let expected = match shard.contains(slot_of_prediction("fraud", &id)) {
-                true => vec![child, parent],
-                false => vec![parent],
+            let expected = if shard.contains(slot_of_prediction("fraud", &id)) {
+                vec![child, parent]
+            } else {
+                vec![parent]
             };
             assert_eq!(layout.owners(&id), expected);
         }

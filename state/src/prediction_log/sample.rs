@@ -72,9 +72,10 @@ impl LogSample {
     /// contain slashes.
     pub fn may_contain(self, id: &str) -> bool {
         let mut requests = id.match_indices('/').map(|(end, _)| &id[..end]);
-        match self.is_by_request && id.contains('/') {
-            true => requests.any(|request| self.keeps(request)),
-            false => self.keeps(id),
+        if self.is_by_request && id.contains('/') {
+            requests.any(|request| self.keeps(request))
+        } else {
+            self.keeps(id)
         }
     }
 

@@ -66,9 +66,10 @@ impl Scope {
 
     /// The name in a response for a stored name: the inverse of [`Self::resolve`].
     pub fn display<'a>(&self, stored: &'a str) -> Cow<'a, str> {
-        match self.is_default() || stored.is_empty() || stored.contains(SEPARATOR) {
-            true => self.display_label(stored).into(),
-            false => format!("{DEFAULT_PROJECT}{SEPARATOR}{stored}").into(),
+        if self.is_default() || stored.is_empty() || stored.contains(SEPARATOR) {
+            self.display_label(stored).into()
+        } else {
+            format!("{DEFAULT_PROJECT}{SEPARATOR}{stored}").into()
         }
     }
 

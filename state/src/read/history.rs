@@ -64,9 +64,12 @@ impl<'a> History<'a> {
             read_time,
             through: self.through,
         });
-        let visit = &mut |row: &Row| match visibility.is_visible(row.created_time, row.log_index) {
-            true => visit(row),
-            false => ControlFlow::Continue(()),
+        let visit = &mut |row: &Row| {
+            if visibility.is_visible(row.created_time, row.log_index) {
+                visit(row)
+            } else {
+                ControlFlow::Continue(())
+            }
         };
         let scope = (entity, installed.id);
         if self.sees_all_replacements(&visibility)? {
@@ -135,11 +138,12 @@ pub fn rows(
     let mut replaced = ReplacedCursor::new(view, installed);
     replaced.seek(from);
     let mut merge = Merge::new(has_versions.then_some(&mut replaced), &visibility);
-    let visit = &mut |entity: &EntityKey, row: &Row| match scan.times.contains(&row.event_time)
-        && visibility.is_visible(row.created_time, row.log_index)
-    {
-        true => visit(entity, row),
-        false => ControlFlow::Continue(()),
+    let visit = &mut |entity: &EntityKey, row: &Row| {
+        if scan.times.contains(&row.event_time) && visibility.is_visible(row.created_time, row.log_index) {
+            visit(entity, row)
+        } else {
+            ControlFlow::Continue(())
+        }
     };
     let (start, mut buffer) = (
         Key::History(from.0.clone(), installed.id, Reverse(from.1)),

@@ -192,10 +192,7 @@ impl<'a> KeptValues<'a> {
                 let settled: Vec<_> = open.extract_if(.., is_settled).collect();
                 lookups.extend(settled);
             }
-            match open.is_empty() {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            }
+            if open.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         lookups.extend(open);
         Ok(())

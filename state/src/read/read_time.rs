@@ -30,11 +30,7 @@ impl Cutoff {
 
     /// The cutoff of new reads in a cluster at `version`.
     pub fn of(version: ClusterVersion) -> Self {
-        if version < ClusterVersion::V2 {
-            Self::UpTo
-        } else {
-            Self::Before
-        }
+        if version < ClusterVersion::V2 { Self::UpTo } else { Self::Before }
     }
 
     /// The read time for a read as of `at`.

@@ -117,9 +117,10 @@ impl<'a> Sweep<'a> {
         self.rows.reserve(2 * self.read_times.len() + 16);
         let (scope, columns) = ((entity, plan.installed.id), Columns::Only(&plan.columns));
         view.history(scope, last.newest(), columns, &mut |row| {
-            let (budget, exceeded) = match row.event_time > first.newest() {
-                true => (&mut later_budget, Scanned::TooManyRows),
-                false => (&mut earlier_budget, Scanned::LaterRows),
+            let (budget, exceeded) = if row.event_time > first.newest() {
+                (&mut later_budget, Scanned::TooManyRows)
+            } else {
+                (&mut earlier_budget, Scanned::LaterRows)
             };
             if *budget == 0 || bytes > ROWS_BYTES_MAX {
                 outcome = exceeded;
@@ -133,9 +134,10 @@ impl<'a> Sweep<'a> {
             bytes += kept.bytes();
             self.rows.push(kept);
             // The oldest row needed is the one current at the first read time, or the one before its windows.
-            match row.event_time < start && first.sees(row) {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if row.event_time < start && first.sees(row) {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         })?;
         plan.spare_values.set(spare);

@@ -68,10 +68,7 @@ impl<'a> WindowPlan<'a> {
         Ok(Self {
             installed,
             layout,
-            tiling: match windows.is_empty() {
-                true => Tiling::COLUMNAR,
-                false => Tiling::of(view, installed)?,
-            },
+            tiling: if windows.is_empty() { Tiling::COLUMNAR } else { Tiling::of(view, installed)? },
             windows,
             requested,
             columns,

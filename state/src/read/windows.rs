@@ -108,10 +108,7 @@ impl<'a> Windows<'a> {
             cover.starts.len(),
         );
         let use_cache = self.shares_sums(cover)?;
-        let shared = match use_cache {
-            true => self.view.window_sums(scope)?,
-            false => None,
-        };
+        let shared = if use_cache { self.view.window_sums(scope)? } else { None };
         self.newest = None;
         let cached = shared.as_ref().and_then(|sums| sums.parts(plan, cover));
         // Empty tiles allocate nothing until a row falls into them.

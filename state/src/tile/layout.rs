@@ -325,11 +325,7 @@ impl<'a> Source<'a> {
 
     /// Converts between a row's version and the version under which a [`Recent`] part keeps its value.
     pub(super) const fn rank(&self, version: RowVersion) -> RowVersion {
-        if self.kept.is_oldest {
-            version.inverted()
-        } else {
-            version
-        }
+        if self.kept.is_oldest { version.inverted() } else { version }
     }
 
     /// The value to aggregate; `None` if the row has none or does not meet the conditions.

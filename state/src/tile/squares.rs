@@ -22,9 +22,10 @@ pub struct Squares {
 impl Squares {
     /// Adds a value, clamped to [`SQUARED_MAGNITUDE_MAX`]. Rows that predate the window's declaration may exceed it.
     pub(super) fn add(&mut self, number: f64) {
-        let number = match number.abs() < SQUARED_MAGNITUDE_MIN {
-            true => 0.0,
-            false => number.clamp(-SQUARED_MAGNITUDE_MAX, SQUARED_MAGNITUDE_MAX),
+        let number = if number.abs() < SQUARED_MAGNITUDE_MIN {
+            0.0
+        } else {
+            number.clamp(-SQUARED_MAGNITUDE_MAX, SQUARED_MAGNITUDE_MAX)
         };
         self.count += 1;
         self.sum.add(number);

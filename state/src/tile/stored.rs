@@ -132,11 +132,7 @@ impl ByteCursor<'_> {
     /// Reads a length, bounded by the remaining bytes.
     fn length(&mut self) -> Result<usize, MalformedTile> {
         let length = usize::try_from(self.varint()?).map_err(|_| MalformedTile)?;
-        if length <= self.0.len() {
-            Ok(length)
-        } else {
-            Err(MalformedTile)
-        }
+        if length <= self.0.len() { Ok(length) } else { Err(MalformedTile) }
     }
 
     /// Reads a zigzag-encoded timestamp.

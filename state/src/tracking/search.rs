@@ -128,10 +128,13 @@ impl ValuePredicate {
             Self::Like {
                 pattern,
                 any_case: ignore_case,
-            } => match ignore_case {
-                true => like(&pattern.to_lowercase(), &text.to_lowercase()),
-                false => like(pattern, text),
-            },
+            } => {
+                if ignore_case {
+                    like(&pattern.to_lowercase(), &text.to_lowercase())
+                } else {
+                    like(pattern, text)
+                }
+            }
             Self::OneOf(expected) => expected.iter().any(|expected| expected == text),
             Self::NoneOf(others) => others.iter().all(|other| other != text),
             Self::Present => true,

@@ -65,11 +65,7 @@ impl TimeUnit {
             Self::Micros(micros) => at.micros().div_euclid(micros.min(DAY)),
         };
         let count = number(end).checked_sub(number(start))?;
-        Some(if self == Self::Micros(WEEK) {
-            count / 7
-        } else {
-            count
-        })
+        Some(if self == Self::Micros(WEEK) { count / 7 } else { count })
     }
 }
 

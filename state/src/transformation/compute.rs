@@ -40,13 +40,11 @@ pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>)
     };
     let extreme = |direction: Ordering| {
         let non_null = values().filter(|value| !value.is_null());
-        non_null.reduce(|best, next| {
-            if order(&next, &best) == Some(direction) {
-                next
-            } else {
-                best
-            }
-        })
+        non_null.reduce(
+            |best, next| {
+                if order(&next, &best) == Some(direction) { next } else { best }
+            },
+        )
     };
     let found = match function {
         F::Case => Some(select_branch(0, &|condition| *condition == Bool(true))),

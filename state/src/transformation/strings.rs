@@ -23,9 +23,10 @@ pub(super) fn substring(text: &str, first: i64, length: i64) -> Option<String> {
 /// The part with this number, counted from the end if it is negative.
 pub(super) fn split_part(text: &str, delimiter: &str, number: i64) -> Option<String> {
     let index = usize::try_from(number.unsigned_abs().checked_sub(1)?).ok()?;
-    let part = match number.is_negative() {
-        true => text.rsplit(delimiter).nth(index),
-        false => text.split(delimiter).nth(index),
+    let part = if number.is_negative() {
+        text.rsplit(delimiter).nth(index)
+    } else {
+        text.split(delimiter).nth(index)
     };
     (!delimiter.is_empty()).then(|| part.unwrap_or_default().to_owned())
 }
@@ -63,18 +64,15 @@ pub(super) fn pad(function: F, text: &str, length: i64, padding: &str) -> Option
         return None;
     }
     let padding: String = padding.chars().cycle().take(missing).collect();
-    concat(if function == F::LeftPad {
-        [padding, kept]
-    } else {
-        [kept, padding]
-    })
+    concat(if function == F::LeftPad { [padding, kept] } else { [kept, padding] })
 }
 
 /// Replaces every occurrence of `old`, unless it is empty.
 pub(super) fn replace(text: &str, old: &str, new: &str) -> Option<String> {
-    match old.is_empty() {
-        true => Some(text.to_owned()),
-        false => concat(text.split(old).flat_map(|part| [new, part]).skip(1)),
+    if old.is_empty() {
+        Some(text.to_owned())
+    } else {
+        concat(text.split(old).flat_map(|part| [new, part]).skip(1))
     }
 }
 

@@ -43,11 +43,7 @@ pub fn conflict(kind: &str, name: &str, expected: impl Into<String>, found: impl
 
 /// Rejects a field whose condition does not hold.
 pub fn ensure(condition: bool, field: &str, reason: impl FnOnce() -> String) -> Result<(), Rejection> {
-    if condition {
-        Ok(())
-    } else {
-        Err(invalid(field, reason()))
-    }
+    if condition { Ok(()) } else { Err(invalid(field, reason())) }
 }
 
 /// Rejects a `count` above `limit`.

@@ -241,15 +241,12 @@ impl Limits {
             magnitude,
             unruled: column.rules.is_empty().then_some(column.data_type),
             rounds_bounds: version >= ClusterVersion::V3,
-            unchecked: match column.data_type == DataType::Float64 && column.rules.is_empty() {
-                true => magnitude.unwrap_or(f64::MAX),
-                false => -1.0,
-            },
-            bytes: if is_listed {
-                LISTED_BYTES_MAX
+            unchecked: if column.data_type == DataType::Float64 && column.rules.is_empty() {
+                magnitude.unwrap_or(f64::MAX)
             } else {
-                VALUE_BYTES_MAX
+                -1.0
             },
+            bytes: if is_listed { LISTED_BYTES_MAX } else { VALUE_BYTES_MAX },
         }
     }
 }

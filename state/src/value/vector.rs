@@ -71,10 +71,7 @@ impl Similarity {
             Self::Euclidean => sum(left, right, |left, right| (left - right) * (left - right)).sqrt(),
             Self::Cosine => {
                 let norms = (sum(left, left, product) * sum(right, right, product)).sqrt();
-                match norms > 0.0 {
-                    true => sum(left, right, product) / norms,
-                    false => 0.0,
-                }
+                if norms > 0.0 { sum(left, right, product) / norms } else { 0.0 }
             }
         }
     }

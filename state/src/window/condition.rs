@@ -220,9 +220,10 @@ fn parse_constant(text: &str) -> Result<(Value, &str), String> {
 }
 
 fn syntax_error(text: &str, expected: &str) -> String {
-    match text.is_empty() {
-        true => format!("unexpected end of input: expected {expected}"),
-        false => format!("`{text}` does not begin with {expected}"),
+    if text.is_empty() {
+        format!("unexpected end of input: expected {expected}")
+    } else {
+        format!("`{text}` does not begin with {expected}")
     }
 }
 

@@ -131,10 +131,7 @@ mod tests {
         let (store, keys) = (Store::Disk, keys());
         let blobs = BackupBlobs::new(&store, root, &keys);
         let is_signed = authenticity == Authenticity::Authenticated;
-        let stored = match is_signed {
-            true => blobs.put_group_chunk(ROWS),
-            false => blobs.put(ROWS),
-        };
+        let stored = if is_signed { blobs.put_group_chunk(ROWS) } else { blobs.put(ROWS) };
         let file = GroupFile {
             name: "000000-records.sst".to_owned(),
             table: "records".to_owned(),

@@ -221,18 +221,20 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
         && earlier.manifest.missing_groups.is_empty()
         && cut_micros.is_some()
     {
-        match writer.continue_from(source, earlier).await? {
-            true => continues = Some(earlier.original_name()),
-            false => source.notice(
+        if writer.continue_from(source, earlier).await? {
+            continues = Some(earlier.original_name());
+        } else {
+            source.notice(
                 "the logs do not reach back to the previous backup, so point-in-time restore between the two is not possible",
-            ),
+            )
         }
     }
     let downloaded = writer.artifacts.download(source, &blobs, &current).await?;
     Ok(Manifest {
-        format: match ClusterVersion::new(catalog.cluster_version) >= ClusterVersion::V4 {
-            true => FORMAT,
-            false => FORMAT_BEFORE_V4,
+        format: if ClusterVersion::new(catalog.cluster_version) >= ClusterVersion::V4 {
+            FORMAT
+        } else {
+            FORMAT_BEFORE_V4
         },
         missing_groups: writer.lost,
         cluster: (catalog.cluster_id, catalog.cluster_name),

@@ -135,10 +135,7 @@ impl Keys {
             secret(word).map(Key::new).ok_or_else(invalid)
         });
         let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;
-        match keys.is_empty() {
-            true => Err("it is empty".to_owned()),
-            false => Ok(Self(keys)),
-        }
+        if keys.is_empty() { Err("it is empty".to_owned()) } else { Ok(Self(keys)) }
     }
 
     /// The ID of the key for new files, or `None` if they are not encrypted.

@@ -113,9 +113,10 @@ impl Store {
             let Some(name) = directory.strip_suffix(UNFINISHED) else {
                 continue;
             };
-            match self.has_writer(&root.join(&directory))? {
-                true => alive = Some(name.to_owned()),
-                false => self.abandon(&root.join(name))?,
+            if self.has_writer(&root.join(&directory))? {
+                alive = Some(name.to_owned());
+            } else {
+                self.abandon(&root.join(name))?
             }
         }
         Ok(alive)
@@ -125,11 +126,7 @@ impl Store {
         let is_within = |modified: SystemTime, limit| modified.elapsed().unwrap_or_default() < limit;
         if let Self::Bucket(..) = self {
             let limit = |bytes| {
-                if bytes == 0 {
-                    UNTENDED_TIMEOUT
-                } else {
-                    HEARTBEAT_TIMEOUT
-                }
+                if bytes == 0 { UNTENDED_TIMEOUT } else { HEARTBEAT_TIMEOUT }
             };
             return Ok(self
                 .files(directory)?

@@ -258,9 +258,10 @@ impl Backup {
 
     /// The backup at `path`, or all in that directory, oldest first.
     pub fn all_at(path: &Path) -> Result<Vec<Self>, BackupError> {
-        match Self::exists_at(&Store::for_path(path)?, path)? {
-            true => Ok(vec![Self::open(path)?]),
-            false => Self::all(path),
+        if Self::exists_at(&Store::for_path(path)?, path)? {
+            Ok(vec![Self::open(path)?])
+        } else {
+            Self::all(path)
         }
     }
 
@@ -279,9 +280,10 @@ impl Backup {
 
     /// The name that it was created with. Backups are ordered and linked by this one, so renaming one changes neither.
     fn original_name(&self) -> String {
-        match self.manifest.begun_at.ends_with('Z') {
-            true => create::name_of(&self.manifest.begun_at, self.manifest.scheduled.as_ref()),
-            false => self.name.clone(),
+        if self.manifest.begun_at.ends_with('Z') {
+            create::name_of(&self.manifest.begun_at, self.manifest.scheduled.as_ref())
+        } else {
+            self.name.clone()
         }
     }
 
@@ -367,9 +369,10 @@ impl Backup {
         group: u64,
         file: &'a GroupFile,
     ) -> std::io::Result<Box<dyn Read + 'a>> {
-        match file.pieces.is_empty() && file.bytes > 0 {
-            true => self.read(&self.unchunked_path(group, file)),
-            false => Ok(Box::new(self.chunk_reader(&file.pieces))),
+        if file.pieces.is_empty() && file.bytes > 0 {
+            self.read(&self.unchunked_path(group, file))
+        } else {
+            Ok(Box::new(self.chunk_reader(&file.pieces)))
         }
     }
 

@@ -88,9 +88,10 @@ impl Store {
                 return Ok(names.collect());
             };
             let names = bucket.list_directories(key(root, directory)?)?;
-            match names.is_empty() {
-                true => Err(io::Error::new(io::ErrorKind::NotFound, "no backup found")),
-                false => Ok(names),
+            if names.is_empty() {
+                Err(io::Error::new(io::ErrorKind::NotFound, "no backup found"))
+            } else {
+                Ok(names)
             }
         };
         list().map_err(|error| self.io_error(directory, &error))

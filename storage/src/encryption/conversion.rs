@@ -33,11 +33,7 @@ pub fn unlock(directory: &Path, stores: &[&str], keys: &[OperatorKey]) -> Result
     let (encrypting, encrypted) = (directory.join(ENCRYPTING), directory.join(ENCRYPTED));
     if encrypted.exists() {
         // The keyring is the last to be moved.
-        let keyring_dir = if Keyring::exists_in(directory) {
-            directory
-        } else {
-            &encrypted
-        };
+        let keyring_dir = if Keyring::exists_in(directory) { directory } else { &encrypted };
         Keyring::open(keyring_dir, keys)?;
         finish(directory, &encrypted)?;
     }

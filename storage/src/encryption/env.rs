@@ -84,11 +84,7 @@ unsafe extern "C" fn open(
     reason_size: usize,
 ) -> *mut c_void {
     // An empty C++ slice may have a null pointer.
-    let header = if size == 0 {
-        ptr::NonNull::dangling().as_ptr()
-    } else {
-        header
-    };
+    let header = if size == 0 { ptr::NonNull::dangling().as_ptr() } else { header };
     // SAFETY: the environment holds a reference to the keyring, and both buffers are valid for their lengths.
     let (ring, header, reason) = unsafe {
         (

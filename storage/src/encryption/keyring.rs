@@ -117,9 +117,10 @@ impl Keyring {
         let mut bytes = 0;
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
-            let size = match path.is_dir() {
-                true => self.old_key_bytes(&path),
-                false => self.0.old_key_length(&path),
+            let size = if path.is_dir() {
+                self.old_key_bytes(&path)
+            } else {
+                self.0.old_key_length(&path)
             };
             match size {
                 // The databases remove files at any time.

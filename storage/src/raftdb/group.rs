@@ -183,10 +183,7 @@ impl GroupLog {
     /// Rejects a read that starts before the first entry.
     fn check_unpurged(&self, memory: &LogMemory, index: u64) -> Result<(), Error> {
         let (group, first) = (self.cell.group, memory.first_index());
-        match first > index {
-            true => Err(Error::Purged { group, index, first }),
-            false => Ok(()),
-        }
+        if first > index { Err(Error::Purged { group, index, first }) } else { Ok(()) }
     }
 
     /// Verifies about `bytes_max` of the entries that were on disk at open, starting at `from`; opening does not verify them.

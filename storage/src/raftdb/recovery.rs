@@ -184,9 +184,10 @@ pub(super) fn check(
             return Ok((next, bytes));
         }
     }
-    match next == range.end {
-        true => Ok((next, bytes)),
-        false => Err(missing(group, next, range.end)),
+    if next == range.end {
+        Ok((next, bytes))
+    } else {
+        Err(missing(group, next, range.end))
     }
 }
 

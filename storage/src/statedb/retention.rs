@@ -91,9 +91,8 @@ pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, (stored_key, val
 pub(super) fn install_filter(table: Table, expired: &Arc<RetentionFilter>, options: &mut Options) {
     if matches!(table, Table::History | Table::Tiles) {
         let expired = Arc::clone(expired);
-        let decide = move |_: u32, key: &[u8], value: &[u8]| match expired.should_drop(key, value) {
-            true => Decision::Remove,
-            false => Decision::Keep,
+        let decide = move |_: u32, key: &[u8], value: &[u8]| {
+            if expired.should_drop(key, value) { Decision::Remove } else { Decision::Keep }
         };
         options.set_compaction_filter("retention", decide);
     }

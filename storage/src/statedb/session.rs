@@ -106,9 +106,10 @@ impl<'a> Session<'a> {
         let hot: Vec<_> = keys.iter().map(|key| find(key)).collect();
         let cold = keys.iter().zip(&hot).filter(|(_, hot)| hot.is_none());
         let cold: Vec<&Vec<u8>> = cold.map(|(key, _)| key).collect();
-        let mut read = match cold.is_empty() {
-            true => Vec::new(),
-            false => db.batched_multi_get_cf_opt(super::family(db, table), cold, false, &self.options),
+        let mut read = if cold.is_empty() {
+            Vec::new()
+        } else {
+            db.batched_multi_get_cf_opt(super::family(db, table), cold, false, &self.options)
         }
         .into_iter();
         for (index, (key, hot)) in keys.iter().zip(&hot).enumerate() {

@@ -93,9 +93,10 @@ fn run(task: &str, directory: &Path, point: &str) -> BTreeMap<String, u64> {
 
 /// Enables encryption if the directory has a keyring.
 fn encryption_of(directory: &Path) -> Encryption {
-    match Keyring::exists_in(directory) {
-        true => Encryption::with(Keyring::open(directory, &[key(1)]).unwrap()).unwrap(),
-        false => Encryption::default(),
+    if Keyring::exists_in(directory) {
+        Encryption::with(Keyring::open(directory, &[key(1)]).unwrap()).unwrap()
+    } else {
+        Encryption::default()
     }
 }
 

@@ -18,11 +18,14 @@ const OTHER: &str = "mP7dHs2JcUf5GnE4";
 
 fn any_file_contains(directory: &Path, text: &str) -> bool {
     let entries = fs::read_dir(directory).unwrap().map_while(Result::ok);
-    entries.map(|entry| entry.path()).any(|path| match path.is_dir() {
-        true => any_file_contains(&path, text),
-        // RocksDB deletes files in the background.
-        false => fs::read(&path)
-            .is_ok_and(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes())),
+    entries.map(|entry| entry.path()).any(|path| {
+        if path.is_dir() {
+            any_file_contains(&path, text)
+        } else {
+            // RocksDB deletes files in the background.
+            fs::read(&path)
+                .is_ok_and(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
+        }
     })
 }
 

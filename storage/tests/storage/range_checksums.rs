@@ -118,11 +118,7 @@ fn first_differing_key(one: &GroupView, other: &GroupView, ranges: &[RangeChecks
             .ranges[0]
             .keys
     };
-    let (one, other) = if key_count(one) >= key_count(other) {
-        (one, other)
-    } else {
-        (other, one)
-    };
+    let (one, other) = if key_count(one) >= key_count(other) { (one, other) } else { (other, one) };
     let mut from = from.clone();
     loop {
         let mine = one.checksums(&from, &single).unwrap().ranges.remove(0);

@@ -156,9 +156,10 @@ fn cut_leaves_a_claimed_or_skipped_child_empty() {
         assert_eq!(db.group(PARENT).copied_child().unwrap(), Some(CHILD));
         let [_, cut] = shard_records();
         let mut batch = stage(&db, &mut model, [cut]);
-        match is_claimed {
-            true => db.group(CHILD).claim().unwrap(),
-            false => batch.skip_child(),
+        if is_claimed {
+            db.group(CHILD).claim().unwrap();
+        } else {
+            batch.skip_child();
         }
         batch.commit(APPLIED).unwrap();
         assert_eq!(contents(&db, CHILD), MemoryState::default());

@@ -228,11 +228,7 @@ fn directory_size(directory: &Path) -> Result<u64> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
-        bytes += if metadata.is_dir() {
-            directory_size(&entry.path())?
-        } else {
-            metadata.len()
-        };
+        bytes += if metadata.is_dir() { directory_size(&entry.path())? } else { metadata.len() };
     }
     Ok(bytes)
 }

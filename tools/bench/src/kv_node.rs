@@ -148,11 +148,7 @@ fn open_log(path: &Path, sync_delay: Duration) -> Result<RaftDb> {
             let written = committer.write();
             #[allow(clippy::disallowed_methods, reason = "runs on a dedicated thread")]
             // sleep: simulates the slow disk.
-            std::thread::sleep(if written.is_some() {
-                sync_delay
-            } else {
-                IDLE_POLL_INTERVAL
-            });
+            std::thread::sleep(if written.is_some() { sync_delay } else { IDLE_POLL_INTERVAL });
             if let Some(written) = written {
                 written.sync();
             }
@@ -241,11 +237,7 @@ impl Kv for KvService {
 
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let RangeRequest { key, serializable } = request.into_inner();
-        let consistency = if serializable {
-            Consistency::Local
-        } else {
-            Consistency::Linearizable
-        };
+        let consistency = if serializable { Consistency::Local } else { Consistency::Linearizable };
         let group = self.group_of(&key);
         let read = self
             .host

@@ -75,11 +75,7 @@ async fn unread_streams(cluster: &DemoCluster) -> Result<Measurements> {
 async fn upload(endpoint: &str) -> Result<v1::Artifact> {
     let mut registry = connect(endpoint).await?.registry();
     let part = |number: usize| v1::UploadArtifactRequest {
-        name: if number == 0 {
-            "file".to_owned()
-        } else {
-            String::new()
-        },
+        name: if number == 0 { "file".to_owned() } else { String::new() },
         data: Bytes::from(vec![u8::try_from(number % 251).unwrap_or(0); 1 << 20]),
     };
     let parts = futures::stream::iter((0..UNREAD_BYTES >> 20).map(part));

@@ -92,11 +92,7 @@ pub(crate) fn truncate_unsynced(
     };
     let name = newest.file_name().unwrap_or_default();
     let retained = synced.get(&original.join(name)).copied().unwrap_or(0).min(length);
-    let cut = if rng.gen_bool(0.5) {
-        retained
-    } else {
-        rng.gen_range(retained, length)
-    };
+    let cut = if rng.gen_bool(0.5) { retained } else { rng.gen_range(retained, length) };
     fs::OpenOptions::new().write(true).open(&newest)?.set_len(cut)?;
     Ok(length - cut)
 }
@@ -109,11 +105,7 @@ pub(crate) fn append_in_flight(original: &Path, copied: &Path, rng: &mut SimRng)
     };
     let written = fs::read(original.join(newest.file_name().unwrap_or_default()))?;
     let late = written.len() as u64 - length.min(written.len() as u64);
-    let retained = if rng.gen_bool(0.5) {
-        0
-    } else {
-        rng.gen_range(0, late)
-    };
+    let retained = if rng.gen_bool(0.5) { 0 } else { rng.gen_range(0, late) };
     let part = written
         .iter()
         .copied()

@@ -55,11 +55,7 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> i
     }
     // SAFETY: the caller guarantees that the buffer has this length.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
-    if fill(bytes) {
-        isize::try_from(length).unwrap_or(isize::MAX)
-    } else {
-        -1
-    }
+    if fill(bytes) { isize::try_from(length).unwrap_or(isize::MAX) } else { -1 }
 }
 
 #[cfg(test)]

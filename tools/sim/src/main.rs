@@ -103,11 +103,7 @@ fn main() -> ExitCode {
             run_one(
                 seed,
                 faults,
-                if trace {
-                    Verbosity::Verbose
-                } else {
-                    Verbosity::Silent
-                },
+                if trace { Verbosity::Verbose } else { Verbosity::Silent },
             )
         }
         SimCommand::Many {
@@ -124,11 +120,7 @@ fn main() -> ExitCode {
         SimCommand::Traffic { nodes } => print_traffic(&nodes),
         SimCommand::Shrink { seed } => shrink_seed(seed),
     };
-    if passed {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Prints the cost of each operation as a Markdown table; false if a measurement failed.

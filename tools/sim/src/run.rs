@@ -63,9 +63,5 @@ pub fn run(schedule: Schedule, verbosity: Verbosity) -> Report {
 
 fn directory() -> PathBuf {
     let memory = Path::new(TMPFS_DIR);
-    if memory.is_dir() {
-        memory.to_owned()
-    } else {
-        std::env::temp_dir()
-    }
+    if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() }
 }

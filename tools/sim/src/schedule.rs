@@ -131,9 +131,10 @@ impl Schedule {
         // Some runs only test whether a leader's lease is honored after all other nodes restart.
         let only_leases = rng.gen_bool(0.12);
         let lease_reads = only_leases || rng.gen_bool(0.4);
-        let fault_phase_ms = match seed >= RECOVERY_SEEDS_FROM {
-            true => rng.gen_range(WARMUP_MS + 1_000, WARMUP_MS + 3_000),
-            false => rng.gen_range(15_000, 40_000),
+        let fault_phase_ms = if seed >= RECOVERY_SEEDS_FROM {
+            rng.gen_range(WARMUP_MS + 1_000, WARMUP_MS + 3_000)
+        } else {
+            rng.gen_range(15_000, 40_000)
         };
         // The fault rate varies between runs, from occasional to continuous.
         let pause_ms = rng.gen_range(150, 2_500);
@@ -157,11 +158,7 @@ impl Schedule {
             nodes,
             replication,
             skew: rng.gen_float(0.0, if lease_reads { 0.02 } else { 0.2 }),
-            election_min_ms: if only_leases || rng.gen_bool(0.5) {
-                120
-            } else {
-                300
-            },
+            election_min_ms: if only_leases || rng.gen_bool(0.5) { 120 } else { 300 },
             // Lease-only runs use long leases, so that a node that forgot one has time to violate it.
             election_max_ms: if only_leases { 1_500 } else { 600 },
             lease_reads,
@@ -257,20 +254,8 @@ fn random_conditions(rng: &mut SimRng) -> Weather {
     let min = rng.gen_range(1, 20);
     Weather {
         delay_ms: (min, min + rng.gen_range(1, 200)),
-        loss: if rng.gen_bool(0.6) {
-            rng.gen_float(0.0, 0.3)
-        } else {
-            0.0
-        },
-        repetition: if rng.gen_bool(0.5) {
-            rng.gen_float(0.0, 0.3)
-        } else {
-            0.0
-        },
-        disorder: if rng.gen_bool(0.5) {
-            rng.gen_float(0.0, 0.5)
-        } else {
-            0.0
-        },
+        loss: if rng.gen_bool(0.6) { rng.gen_float(0.0, 0.3) } else { 0.0 },
+        repetition: if rng.gen_bool(0.5) { rng.gen_float(0.0, 0.3) } else { 0.0 },
+        disorder: if rng.gen_bool(0.5) { rng.gen_float(0.0, 0.5) } else { 0.0 },
     }
 }

@@ -393,9 +393,10 @@ fn config(schedule: &Schedule) -> HostConfig {
         large_timeout: Duration::from_millis(1_500),
         lease_reads: schedule.lease_reads,
         // A slow copy or purge overlaps with writes, cuts and crashes.
-        snapshot_bytes_per_second: match schedule.has_splits() {
-            true => 1 << 20,
-            false => defaults.snapshot_bytes_per_second,
+        snapshot_bytes_per_second: if schedule.has_splits() {
+            1 << 20
+        } else {
+            defaults.snapshot_bytes_per_second
         },
         ..defaults
     }

@@ -81,11 +81,7 @@ fn is_same_namespace(desired: &Object, existing: &v1::PutNamespaceRequest) -> bo
     let Object::Namespace(desired) = desired else {
         return false;
     };
-    let groups = if desired.groups == 0 {
-        existing.groups
-    } else {
-        desired.groups
-    };
+    let groups = if desired.groups == 0 { existing.groups } else { desired.groups };
     v1::PutNamespaceRequest {
         groups,
         regions: desired.regions.clone().or_else(|| existing.regions.clone()),
@@ -180,10 +176,7 @@ async fn batch_change(client: &Client, batch: &BatchPrediction) -> Result<Change
         Err(status) if status.code() == tonic::Code::NotFound => return Ok(Change::Create),
         Err(status) => return Err(status.into()),
     };
-    Ok(match batch.is_same(client, &job).await? {
-        true => Change::Keep,
-        false => Change::Update,
-    })
+    Ok(if batch.is_same(client, &job).await? { Change::Keep } else { Change::Update })
 }
 
 /// The change for a job with a program. A definition without a role matches any role.
@@ -201,11 +194,7 @@ async fn program_change(client: &Client, id: &str, desired: &v1::Program) -> Res
     if desired.role.is_empty() {
         existing.role.clear();
     }
-    Ok(if existing == *desired {
-        Change::Keep
-    } else {
-        Change::Update
-    })
+    Ok(if existing == *desired { Change::Keep } else { Change::Update })
 }
 
 /// The definitions of these kinds that the cluster holds. The client's project need not exist if it is among the `defined` objects.

@@ -26,9 +26,10 @@ pub(crate) async fn apply_objects(
     let cluster = client.in_project(ALL_PROJECTS);
     declare_namespaces(&cluster, objects, &mut on_applied).await?;
     apply_each(&cluster, objects, |kind| kind == Kind::Project, &mut on_applied).await?;
-    match is_atomic {
-        true => declare_atomically(client, objects, &mut on_applied).await?,
-        false => declare_catalog(client, objects, &mut on_applied).await?,
+    if is_atomic {
+        declare_atomically(client, objects, &mut on_applied).await?;
+    } else {
+        declare_catalog(client, objects, &mut on_applied).await?;
     }
     apply_each(
         client,
@@ -325,11 +326,7 @@ async fn apply_training(client: &Client, id: &str, spec: &v1::JobSpec) -> Result
         v1::JobState::Succeeded => Ok(finished.version),
         _ => Err(CliError::rejected(
             format!("the job did not succeed: {}", finished.reason),
-            if spec.run.is_some() {
-                "see `covey job logs`"
-            } else {
-                "see `covey job show`"
-            },
+            if spec.run.is_some() { "see `covey job logs`" } else { "see `covey job show`" },
         )),
     }
 }

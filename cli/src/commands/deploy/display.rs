@@ -85,9 +85,10 @@ pub(super) fn show(deployment: &v1::Deployment, output: Output) {
         .with("label policy", policy_json(spec.labels.as_ref()))
         .with("revision", deployment.revision)
         .with("owner", deployment.owner.clone());
-    let card = match deployment.blocked_reason.is_empty() {
-        true => card,
-        false => card.with("blocked reason", deployment.blocked_reason.clone()),
+    let card = if deployment.blocked_reason.is_empty() {
+        card
+    } else {
+        card.with("blocked reason", deployment.blocked_reason.clone())
     };
     let card = match deployment.rollout.as_ref().filter(|status| status.refused > 0) {
         Some(status) => card.with("rolled back version", status.refused),
@@ -134,8 +135,9 @@ fn log_retention(spec: &v1::DeploymentSpec) -> Json {
     let retention = spec
         .log_retention_micros
         .unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
-    match spec.log_predictions {
-        true => format_time_span(retention).into(),
-        false => Json::Null,
+    if spec.log_predictions {
+        format_time_span(retention).into()
+    } else {
+        Json::Null
     }
 }

@@ -136,9 +136,10 @@ fn weighted(text: &str) -> Result<Weighted, CliError> {
 
 /// Rejects 0, which means unset on the wire.
 fn above_zero(weight: f64) -> Result<f64, CliError> {
-    match weight > 0.0 {
-        true => Ok(weight),
-        false => Err(invalid_value(&weight.to_string(), "a weight above 0")),
+    if weight > 0.0 {
+        Ok(weight)
+    } else {
+        Err(invalid_value(&weight.to_string(), "a weight above 0"))
     }
 }
 

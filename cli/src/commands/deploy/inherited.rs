@@ -29,9 +29,10 @@ pub(super) async fn without_other_models(
             .filter(|it| is_same_model && matches!(it.answer, Some(Answer::Value(_)))),
         ..Default::default()
     };
-    let version = match ensemble.steps.is_empty() && ensemble.service.is_empty() {
-        true => None,
-        false => target_version(client, given).await?,
+    let version = if ensemble.steps.is_empty() && ensemble.service.is_empty() {
+        None
+    } else {
+        target_version(client, given).await?
     };
     let is_read = |step| version.as_ref().is_some_and(|it| reads_vector(it, step));
     if existing.retrieval.is_some() || ensemble.steps.iter().any(is_read) {

@@ -156,9 +156,10 @@ fn listing(letters: Vec<v1::DeadLetter>, output: Output) -> Result<Listing, CliE
 }
 
 fn position(origin: &v1::dead_letter::Origin) -> String {
-    match origin.file.is_empty() {
-        true => format!("partition {}, offset {}", origin.partition, origin.offset),
-        false => format!("{}, line {}", origin.file, origin.line),
+    if origin.file.is_empty() {
+        format!("partition {}, offset {}", origin.partition, origin.offset)
+    } else {
+        format!("{}, line {}", origin.file, origin.line)
     }
 }
 

@@ -79,9 +79,10 @@ impl Erase {
                 .await?;
         }
         let request = with_long_timeout(v1::EraseEntitiesRequest { entities });
-        let reply = match self.rewrite_datasets {
-            true => client.features().erase_and_rewrite(request).await?,
-            false => client.features().erase_entities(request).await?,
+        let reply = if self.rewrite_datasets {
+            client.features().erase_and_rewrite(request).await?
+        } else {
+            client.features().erase_entities(request).await?
         };
         print(reply.get_ref(), Mode::Erased, output);
         // A new backup would hold the entities too.
@@ -166,9 +167,10 @@ fn print_nodes(reply: &v1::EraseEntitiesReply) {
     let (done, pending): (Vec<_>, Vec<_>) = reply.nodes.iter().partition(|node| node.obstacle.is_empty());
     if !done.is_empty() {
         let done: Vec<&str> = done.iter().map(|node| node.node.as_str()).collect();
-        let exception = match reply.left.is_empty() && reply.unsearched.is_empty() {
-            true => "",
-            false => "except for the items listed above, ",
+        let exception = if reply.left.is_empty() && reply.unsearched.is_empty() {
+            ""
+        } else {
+            "except for the items listed above, "
         };
         print_notice(&format!(
             "{exception}the erased values are no longer in any file on {}; a join key can remain in a file list until the node restarts",

@@ -270,11 +270,7 @@ impl Push {
                 }
             }
         }
-        if tally.is_clean() {
-            Ok(())
-        } else {
-            tally.print(&self.view, output)
-        }
+        if tally.is_clean() { Ok(()) } else { tally.print(&self.view, output) }
     }
 
     /// Sends a push without rows. Returns whether all nodes split a bulk request in the same way, so that it is safe to retry.
@@ -301,9 +297,10 @@ impl Push {
         let (producer, sequence) = page.producer.unwrap_or_default();
         let request = v1::PushRequest {
             view: self.view.clone(),
-            rows: Some(match bulk {
-                true => pages::bulk_table(page.batch),
-                false => table::to_wire(page.batch.names, page.batch.columns),
+            rows: Some(if bulk {
+                pages::bulk_table(page.batch)
+            } else {
+                table::to_wire(page.batch.names, page.batch.columns)
             }),
             producer,
             sequence,

@@ -75,9 +75,10 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
         .with("future tolerance", duration_json(view.future_tolerance_micros))
         .with("event key", view.event_key.join(", "))
         .with("changed", timestamp_json(installed.changed_at_micros));
-    let card = match view.stream.is_empty() {
-        true => card,
-        false => card.with("stream", view.stream.clone()),
+    let card = if view.stream.is_empty() {
+        card
+    } else {
+        card.with("stream", view.stream.clone())
     };
     let card = with_indexes_and_grants(card, view);
     let card = match &installed.backfill {
@@ -232,11 +233,7 @@ fn all_features(catalog: &v1::Catalog, view: &str) -> Vec<String> {
 }
 
 fn duration_json(micros: i64) -> Json {
-    if micros == 0 {
-        Json::Null
-    } else {
-        format_time_span(micros).into()
-    }
+    if micros == 0 { Json::Null } else { format_time_span(micros).into() }
 }
 
 fn type_text(column: &v1::Column) -> Json {

@@ -134,9 +134,10 @@ fn qualify_lineage(mut spec: v1::VersionSpec, cluster: &str) -> v1::VersionSpec 
 /// Whether a version has these files and reads the same inputs. If its files are hidden from the caller, compares lineage instead.
 fn is_copy(version: &v1::ModelVersion, expected: &v1::VersionSpec) -> bool {
     version.spec.as_ref().is_some_and(|spec| {
-        let is_same = match version.personal.is_empty() {
-            true => spec.artifacts == expected.artifacts,
-            false => spec.lineage == expected.lineage && spec.metrics == expected.metrics,
+        let is_same = if version.personal.is_empty() {
+            spec.artifacts == expected.artifacts
+        } else {
+            spec.lineage == expected.lineage && spec.metrics == expected.metrics
         };
         let digests = [&spec.inputs_sha256, &expected.inputs_sha256];
         let has_same_inputs = digests[0] == digests[1] || digests.iter().any(|it| it.is_empty());

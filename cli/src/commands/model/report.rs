@@ -47,11 +47,7 @@ fn card(report: &v1::ModelReport) -> Card {
         format!("the {} rows that it was trained on (in-sample)", report.rows)
     };
     let metrics = |metrics| crate::metrics::format(metrics, Output::Table);
-    let title = if report.held_out {
-        "holdout metrics"
-    } else {
-        "in-sample metrics"
-    };
+    let title = if report.held_out { "holdout metrics" } else { "in-sample metrics" };
     let mut parameters = metrics(&trained_on.parameters);
     let strings = trained_on.text_parameters.iter();
     parameters.extend(strings.map(|(name, text)| (name.clone(), text.clone().into())));

@@ -36,10 +36,7 @@ fn lines(margins: &[Margin<'_>]) -> Vec<String> {
 
 /// A right-aligned number, or `-` if it is masked.
 fn amount(value: f64) -> String {
-    match value.is_nan() {
-        true => format!("{:>10}", "-"),
-        false => format!("{value:>+10.4}"),
-    }
+    if value.is_nan() { format!("{:>10}", "-") } else { format!("{value:>+10.4}") }
 }
 
 #[cfg(test)]

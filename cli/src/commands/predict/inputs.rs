@@ -71,11 +71,7 @@ impl Inputs {
                 if !is_text {
                     inputs.numeric.push(field.name.clone());
                 }
-                let data_type = if is_text {
-                    DataType::String
-                } else {
-                    DataType::Float64
-                };
+                let data_type = if is_text { DataType::String } else { DataType::Float64 };
                 inputs.types.insert(field.name, data_type);
             }
         } else if signature.is_none() {
@@ -234,10 +230,7 @@ async fn with_ensemble_inputs(
     {
         let value = switch.cases.first().and_then(|case| case.value.clone());
         let is_text = matches!(value.and_then(|value| value.kind), Some(Kind::StringValue(_)));
-        let kind = match is_text {
-            true => v1::FeatureKind::Categorical,
-            false => v1::FeatureKind::Numeric,
-        };
+        let kind = if is_text { v1::FeatureKind::Categorical } else { v1::FeatureKind::Numeric };
         primary.signature.push(v1::SignatureField {
             name: switch.feature.clone(),
             kind: kind.into(),

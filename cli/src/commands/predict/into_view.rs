@@ -21,12 +21,13 @@ const PREDICTION: &str = "prediction";
 pub(super) async fn check(client: &Client, view: &str) -> Result<(), CliError> {
     let catalog = feature::catalog(client).await?;
     let (_, declared) = feature::find_view(&catalog, view)?;
-    match declared.columns.iter().any(|column| column.name == PREDICTION) {
-        true => Ok(()),
-        false => Err(CliError::rejected(
+    if declared.columns.iter().any(|column| column.name == PREDICTION) {
+        Ok(())
+    } else {
+        Err(CliError::rejected(
             format!("view `{view}` has no column `{PREDICTION}`"),
             "declare it with the type float64, or write a file and push that with --rename",
-        )),
+        ))
     }
 }
 

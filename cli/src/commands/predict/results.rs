@@ -197,9 +197,5 @@ pub(super) fn cells_of(columns: Vec<(String, Vec<Value>)>) -> Vec<(String, Vec<J
 
 /// The listing's name for a column of the file; `prediction` is reserved for the results.
 fn display_name(name: &str) -> String {
-    if name == PREDICTION {
-        format!("given_{PREDICTION}")
-    } else {
-        name.to_owned()
-    }
+    if name == PREDICTION { format!("given_{PREDICTION}") } else { name.to_owned() }
 }

@@ -199,9 +199,10 @@ impl Database {
         };
         self.connection.authorizer(Some(read_only))?;
         let statement = self.connection.prepare(query)?;
-        match statement.readonly() && statement.column_count() > 0 {
-            true => Ok(statement),
-            false => Err(Error::InvalidQuery),
+        if statement.readonly() && statement.column_count() > 0 {
+            Ok(statement)
+        } else {
+            Err(Error::InvalidQuery)
         }
     }
 }

@@ -135,10 +135,7 @@ fn nodes(before: &Sample, now: &Sample, seconds: f64) -> Listing {
             .map(|(earlier, activity)| (activity.processor_seconds - earlier.processor_seconds).max(0.0));
         listing.row([
             node.id.clone().into(),
-            match node.reachable {
-                true => state_text(node.state),
-                false => "silent".into(),
-            },
+            if node.reachable { state_text(node.state) } else { "silent".into() },
             node.region.clone().into(),
             node.zone.clone().into(),
             format!("{} of {}", node.leaders, node.replicas).into(),

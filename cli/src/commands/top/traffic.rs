@@ -28,10 +28,7 @@ impl Traffic {
             };
             let is_same_start = earlier.running_seconds <= node.running_seconds;
             let counters = pick(node);
-            all.add(&match is_same_start {
-                true => counters.since(&pick(earlier)),
-                false => counters,
-            });
+            all.add(&if is_same_start { counters.since(&pick(earlier)) } else { counters });
         }
         all
     }

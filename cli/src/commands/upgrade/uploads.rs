@@ -52,12 +52,13 @@ impl Uploads {
         for warning in &warnings {
             warn(warning);
         }
-        match warnings.is_empty() {
-            true => Ok(()),
-            false => Err(CliError::unavailable(
+        if warnings.is_empty() {
+            Ok(())
+        } else {
+            Err(CliError::unavailable(
                 "not every node was included",
                 "start or upgrade those nodes, then repeat the command",
-            )),
+            ))
         }
     }
 }

@@ -77,11 +77,7 @@ pub(crate) fn append_unconverted(
                 return false;
             }
             let value = |number: f64| {
-                if number.is_nan() {
-                    Value::Null
-                } else {
-                    Value::Float64(number)
-                }
+                if number.is_nan() { Value::Null } else { Value::Float64(number) }
             };
             primitives::<Float64Type>(array, value, values);
         }
@@ -146,11 +142,12 @@ pub(crate) fn read(
         (kind, _) if is_binary(kind) => {
             let array = cast(array, &ArrowType::BinaryView)?;
             // Requests decode string views as binary views.
-            match holds_text(field.data_type()) && target == DataType::Bytes {
-                true => return read(field, &cast(&array, &ArrowType::Utf8View)?, Some(target), parser),
-                false => map(array.as_binary_view().iter(), |bytes| {
+            if holds_text(field.data_type()) && target == DataType::Bytes {
+                return read(field, &cast(&array, &ArrowType::Utf8View)?, Some(target), parser);
+            } else {
+                map(array.as_binary_view().iter(), |bytes| {
                     convert_bytes(bytes, target, parser)
-                }),
+                })
             }
         }
         (ArrowType::Date32, _) if target == DataType::Date => {
@@ -222,9 +219,10 @@ fn map<T>(cells: impl Iterator<Item = Option<T>>, mut read: impl FnMut(T) -> Cel
 fn convert(value: Value, target: DataType, parser: &mut ColumnParser<'_>) -> Cell {
     cell::convert(&value, Some(target), parser).map_err(|reason| CellError {
         // JSON cannot hold infinity for a replay.
-        placeholder: match value.as_number().is_some_and(f64::is_infinite) && target != DataType::String {
-            true => Value::String(value.to_string()),
-            false => value,
+        placeholder: if value.as_number().is_some_and(f64::is_infinite) && target != DataType::String {
+            Value::String(value.to_string())
+        } else {
+            value
         },
         reason,
     })
@@ -309,24 +307,23 @@ fn times(
             .checked_mul(multiplier)
             .ok_or_else(out_of_range)?
             .div_euclid(divisor);
-        let value = match is_in_zone {
-            false => Value::Timestamp(Timestamp::from_micros(micros)),
-            true => {
-                let local = Time::from_local_micros(micros).ok_or_else(out_of_range)?;
-                cell::time_value(local, target, parser.given()).map_err(|reason| {
-                    let error = CellError::new(
-                        timestamp::to_text(micros).trim_end_matches('Z').to_owned(),
-                        &reason,
-                    );
-                    match target {
-                        DataType::String => CellError {
-                            reason: error.reason,
-                            ..out_of_range()
-                        },
-                        _ => error,
-                    }
-                })?
-            }
+        let value = if is_in_zone {
+            let local = Time::from_local_micros(micros).ok_or_else(out_of_range)?;
+            cell::time_value(local, target, parser.given()).map_err(|reason| {
+                let error = CellError::new(
+                    timestamp::to_text(micros).trim_end_matches('Z').to_owned(),
+                    &reason,
+                );
+                match target {
+                    DataType::String => CellError {
+                        reason: error.reason,
+                        ..out_of_range()
+                    },
+                    _ => error,
+                }
+            })?
+        } else {
+            Value::Timestamp(Timestamp::from_micros(micros))
         };
         convert(value, target, parser)
     };
@@ -347,9 +344,10 @@ fn lists(
     if items.data_type() == &ArrowType::Boolean && has_integers {
         items = cast(&items, &ArrowType::Int64)?;
     }
-    let read_items = match has_integers && file_type(item) == Some(DataType::Timestamp) {
-        true => microseconds,
-        false => read,
+    let read_items = if has_integers && file_type(item) == Some(DataType::Timestamp) {
+        microseconds
+    } else {
+        read
     };
     let cell_error = |reason: String| CellError::new("(list)".to_owned(), &reason);
     let rows = ranges.iter().enumerate();

@@ -146,17 +146,9 @@ impl ColumnCost {
             }
             self.page_bytes = self.page_bytes.max(bytes.max(page.compressed_bytes));
             list_bytes = list_bytes.saturating_add(bytes + page.values * (width + ITEM_BYTES));
-            value_bytes = value_bytes.max(if has_prefixes {
-                bytes
-            } else {
-                bytes / page.values.max(1)
-            });
+            value_bytes = value_bytes.max(if has_prefixes { bytes } else { bytes / page.values.max(1) });
         })?;
-        let row_bytes = if self.has_lists {
-            list_bytes / rows
-        } else {
-            width + value_bytes
-        };
+        let row_bytes = if self.has_lists { list_bytes / rows } else { width + value_bytes };
         self.row_bytes = self.row_bytes.max(row_bytes);
         Ok(())
     }

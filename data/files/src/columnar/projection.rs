@@ -115,9 +115,10 @@ impl<'a> Level<'a> {
             info.has_id().then(|| info.id())
         };
         let mut children = self.children.iter();
-        match field.id.is_some() && self.children.iter().any(|child| id_of(child.0).is_some()) {
-            true => children.find(|child| id_of(child.0) == field.id),
-            false => children.find(|child| field.physical_names.iter().any(|name| name == child.0.name())),
+        if field.id.is_some() && self.children.iter().any(|child| id_of(child.0).is_some()) {
+            children.find(|child| id_of(child.0) == field.id)
+        } else {
+            children.find(|child| field.physical_names.iter().any(|name| name == child.0.name()))
         }
     }
 
@@ -140,12 +141,15 @@ impl<'a> Level<'a> {
                 None => Vec::new(),
             },
             name: Some(name.clone()),
-            stored: found.map(|(_, stored)| match field.is_some_and(|field| field.is_uuid) {
-                true => StoredColumn {
-                    field: type_choice::as_uuid(&stored.field).into(),
-                    ..stored.clone()
-                },
-                false => stored.clone(),
+            stored: found.map(|(_, stored)| {
+                if field.is_some_and(|field| field.is_uuid) {
+                    StoredColumn {
+                        field: type_choice::as_uuid(&stored.field).into(),
+                        ..stored.clone()
+                    }
+                } else {
+                    stored.clone()
+                }
             }),
         };
         let (stored, default) = match (found, field) {
@@ -210,8 +214,9 @@ fn children<'a>(
 }
 
 fn leaf_count(parquet: &Type) -> usize {
-    match parquet.is_group() {
-        true => parquet.get_fields().iter().map(|child| leaf_count(child)).sum(),
-        false => 1,
+    if parquet.is_group() {
+        parquet.get_fields().iter().map(|child| leaf_count(child)).sum()
+    } else {
+        1
     }
 }

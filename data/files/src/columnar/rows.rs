@@ -200,12 +200,13 @@ impl SelectedColumn {
             match target {
                 None if type_choice::file_type(&stored.field).is_none() => return Ok(None),
                 Some(declared) if !type_choice::is_readable_as(&stored.field, declared) => {
-                    let hint = match column.has_children {
-                        true => format!(
+                    let hint = if column.has_children {
+                        format!(
                             "select one of its fields with a rename from `{}.FIELD`",
                             column.name
-                        ),
-                        false => format!("write it as {declared}"),
+                        )
+                    } else {
+                        format!("write it as {declared}")
                     };
                     let message = format!(
                         "column `{}` is {arrow}, which cannot be read as {declared}",

@@ -63,9 +63,12 @@ impl Survey {
     fn decimal(&self, column: &str) -> Decimal {
         let own = self.numbers.get(column);
         let evidence = own.unwrap_or(&self.all_numbers);
-        let decided = |separator| match own.is_some() || evidence.is_grouped {
-            true => Decimal::Shown(separator),
-            false => Decimal::Suggested(separator),
+        let decided = |separator| {
+            if own.is_some() || evidence.is_grouped {
+                Decimal::Shown(separator)
+            } else {
+                Decimal::Suggested(separator)
+            }
         };
         let decimal = match (evidence.dot, evidence.comma) {
             (false, false) => Decimal::Unknown,
@@ -114,9 +117,10 @@ impl Survey {
             self.dates.get(column).copied().unwrap_or_default(),
             Dates::Shown(order, separator),
         );
-        let updated = match known == Dates::Unknown || known == shown {
-            true => shown,
-            false => Dates::Conflicting,
+        let updated = if known == Dates::Unknown || known == shown {
+            shown
+        } else {
+            Dates::Conflicting
         };
         if updated != known && timestamp::parse(text).is_ok() {
             self.dates.insert(column.to_owned(), updated);

@@ -18,11 +18,7 @@ pub(super) fn detect(stream: TextStream, delimiter: u8) -> io::Result<Escape> {
         let bytes = stream.fill_buf()?;
         if bytes.is_empty() {
             let is_better = backslash.errors() < quote.errors();
-            return Ok(if is_better {
-                Escape::Backslash
-            } else {
-                Escape::Quote
-            });
+            return Ok(if is_better { Escape::Backslash } else { Escape::Quote });
         }
         for byte in bytes {
             quote.step(*byte);

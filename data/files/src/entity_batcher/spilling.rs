@@ -88,10 +88,7 @@ impl<T: Clone + PartialEq> SpillingBatcher<T> {
             has_room &= place.is_some() && self.details_bytes <= DETAILS_BYTES_MAX;
             self.stored[class.index()].push(Chunk { lane, place });
         }
-        match has_room {
-            true => Ok(()),
-            false => self.release_all(sink, false),
-        }
+        if has_room { Ok(()) } else { self.release_all(sink, false) }
     }
 
     /// Releases all remaining rows.

@@ -123,11 +123,10 @@ impl<'de> Visitor<'de> for &SelectedFields {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut fields = Vec::with_capacity(self.names.as_ref().map_or(0, HashSet::len));
         while let Some(key) = map.next_key_seed(Key)? {
-            let value = match self.contains(&key) {
-                true => map.next_value::<Json>()?,
-                false => {
-                    next_nested(&mut map, &key, self.paths.iter().map(String::as_str))?.unwrap_or_default()
-                }
+            let value = if self.contains(&key) {
+                map.next_value::<Json>()?
+            } else {
+                next_nested(&mut map, &key, self.paths.iter().map(String::as_str))?.unwrap_or_default()
             };
             fields.push((key, value));
         }
@@ -142,9 +141,10 @@ fn next_nested<'de, 'p, A: MapAccess<'de>>(
     paths: impl Iterator<Item = &'p str>,
 ) -> Result<Option<Json>, A::Error> {
     let inner: Vec<&str> = paths.filter_map(|path| nested_path(path, key)).collect();
-    match inner.is_empty() {
-        true => map.next_value::<IgnoredAny>().map(|_| None),
-        false => map.next_value_seed(Nested(&inner)).map(Some),
+    if inner.is_empty() {
+        map.next_value::<IgnoredAny>().map(|_| None)
+    } else {
+        map.next_value_seed(Nested(&inner)).map(Some)
     }
 }
 
@@ -196,9 +196,10 @@ impl<'de> Visitor<'de> for Nested<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
         let mut object = Map::new();
         while let Some(key) = map.next_key_seed(Key)? {
-            let value = match self.0.iter().any(|path| **path == *key) {
-                true => Some(map.next_value::<Json>()?),
-                false => next_nested(&mut map, &key, self.0.iter().copied())?,
+            let value = if self.0.iter().any(|path| **path == *key) {
+                Some(map.next_value::<Json>()?)
+            } else {
+                next_nested(&mut map, &key, self.0.iter().copied())?
             };
             if let Some(value) = value {
                 object.insert(key.into_owned(), value);

@@ -107,13 +107,11 @@ fn with_space_before_time(text: &str) -> String {
     };
     let characters = text.char_indices();
     characters
-        .map(|(position, character)| {
-            if is_separator(position, character) {
-                ' '
-            } else {
-                character
-            }
-        })
+        .map(
+            |(position, character)| {
+                if is_separator(position, character) { ' ' } else { character }
+            },
+        )
         .collect()
 }
 
@@ -191,12 +189,13 @@ fn parse_time(text: &str) -> Result<Time, String> {
         (None, None) => (upper.as_str(), None),
     };
     let (clock, fraction) = text.split_once(['.', ',']).unwrap_or((text, "0"));
-    let parts: Vec<&str> = match clock.contains(':') {
-        true => clock.split(':').collect(),
-        false => (0..clock.len())
+    let parts: Vec<&str> = if clock.contains(':') {
+        clock.split(':').collect()
+    } else {
+        (0..clock.len())
             .step_by(2)
             .filter_map(|from| clock.get(from..from + 2))
-            .collect(),
+            .collect()
     };
     let is_part = |part: &&str| matches!(part.len(), 1 | 2) && is_digits(part, part.len());
     let is_fraction = !fraction.is_empty() && is_digits(fraction, fraction.len());

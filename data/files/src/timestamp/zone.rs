@@ -97,11 +97,7 @@ fn split_offset(text: &str) -> Result<(&str, Option<OffsetSuffix>), String> {
             ));
         }
     };
-    let seconds = if text.as_bytes()[sign] == b'-' {
-        -seconds
-    } else {
-        seconds
-    };
+    let seconds = if text.as_bytes()[sign] == b'-' { -seconds } else { seconds };
     let offset = Offset::from_seconds(seconds).map_err(|error| error.to_string())?;
     Ok((text[..sign].trim_end(), Some(OffsetSuffix::Offset(offset))))
 }

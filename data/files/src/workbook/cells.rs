@@ -151,9 +151,10 @@ impl CellReader {
         }
         Ok(Cell {
             position,
-            content: match has_value {
-                true => kind.content(&self.text, style, position)?,
-                false => Content::Empty,
+            content: if has_value {
+                kind.content(&self.text, style, position)?
+            } else {
+                Content::Empty
             },
             formula,
         })

@@ -69,9 +69,10 @@ impl Formulas {
         match cell.content {
             Content::Number { text: "0", .. } if is_calculated => {
                 column.has_zero = true;
-                return Ok(Some(match column.trusts_zeros {
-                    true => sheet::doubtful_zero(),
-                    false => sheet::uncalculated(),
+                return Ok(Some(if column.trusts_zeros {
+                    sheet::doubtful_zero()
+                } else {
+                    sheet::uncalculated()
                 }));
             }
             // XlsxWriter takes one result for an array formula, and fills its other cells with zeros.

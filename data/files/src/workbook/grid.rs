@@ -117,10 +117,7 @@ impl Grid {
     /// Counts output, or work of the same cost, against the limit for the sheet.
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), FileReadError> {
         self.total_bytes += bytes as u64;
-        match self.total_bytes <= EXPANDED_BYTES_MAX {
-            true => Ok(()),
-            false => Err(too_large()),
-        }
+        if self.total_bytes <= EXPANDED_BYTES_MAX { Ok(()) } else { Err(too_large()) }
     }
 
     /// Returns the file, and the size of its largest row.

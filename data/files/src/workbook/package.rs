@@ -100,10 +100,7 @@ impl Package {
                 list(others)
             )
         });
-        let directory = match first.part.starts_with('/') {
-            true => "",
-            false => &self.directory,
-        };
+        let directory = if first.part.starts_with('/') { "" } else { &self.directory };
         Ok((format!("{directory}{}", first.part), warning))
     }
 }
@@ -125,11 +122,12 @@ fn links(archive: &Archive, part: &str, kind: &str) -> Result<Vec<(String, Strin
 /// Counts an item of a list.
 fn charge(total: &mut usize, bytes: usize) -> Result<(), FileReadError> {
     *total += ITEM_BYTES + bytes;
-    match *total <= LIST_BYTES_MAX {
-        true => Ok(()),
-        false => Err(FileReadError::new(
+    if *total <= LIST_BYTES_MAX {
+        Ok(())
+    } else {
+        Err(FileReadError::new(
             format!("its list of sheets has more than {LIST_BYTES_MAX} bytes"),
             "save the sheet as a workbook of its own",
-        )),
+        ))
     }
 }

@@ -85,12 +85,13 @@ impl Styles {
         if format != NumberFormat::built_in(id) {
             self.custom.insert(id, format);
         }
-        match self.custom.len() <= FORMATS_MAX {
-            true => Ok(()),
-            false => Err(FileReadError::new(
+        if self.custom.len() <= FORMATS_MAX {
+            Ok(())
+        } else {
+            Err(FileReadError::new(
                 format!("the workbook has more than {FORMATS_MAX} number formats"),
                 "open it in a spreadsheet and save it",
-            )),
+            ))
         }
     }
 }

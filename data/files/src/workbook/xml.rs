@@ -102,9 +102,10 @@ impl Xml {
             let key = attribute.key.as_ref();
             let position = names.iter().position(|name| *name == local(key));
             if let Some(position) = position.filter(|_| !key.starts_with("xmlns")) {
-                values[position] = Some(match attribute.value.contains('&') {
-                    true => Cow::Owned(unescape(&attribute.value).map_err(corrupt)?.into_owned()),
-                    false => attribute.value,
+                values[position] = Some(if attribute.value.contains('&') {
+                    Cow::Owned(unescape(&attribute.value).map_err(corrupt)?.into_owned())
+                } else {
+                    attribute.value
                 });
             }
         }
@@ -128,9 +129,10 @@ impl Xml {
                     self.tag.push_str(&tag);
                     (self.name_length, self.is_empty) = (tag.name().as_ref().len(), is_empty);
                     self.depth += 1;
-                    return match self.depth <= DEPTH_MAX && self.name_length <= NAME_BYTES_MAX {
-                        true => Ok(true),
-                        false => Err(corrupt("its XML is nested too deeply, or has too long a name")),
+                    return if self.depth <= DEPTH_MAX && self.name_length <= NAME_BYTES_MAX {
+                        Ok(true)
+                    } else {
+                        Err(corrupt("its XML is nested too deeply, or has too long a name"))
                     };
                 }
                 (Event::End(_), _) => self.depth = self.depth.saturating_sub(1),

@@ -89,9 +89,5 @@ fn decimal(text: &str) -> Option<f64> {
     let power = |exponent: usize| (0..exponent).fold(1.0, |power, _| power * 10.0);
     let value = integer(whole)? + integer(fraction)? / power(fraction.len());
     let scale = power(exponent.unsigned_abs() as usize);
-    Some(if exponent < 0 {
-        value / scale
-    } else {
-        value * scale
-    })
+    Some(if exponent < 0 { value / scale } else { value * scale })
 }

@@ -41,11 +41,7 @@ pub fn write_lightgbm(model: &Artifact) -> Result<String, ExportError> {
     let trees: Vec<String> = trees
         .map(|(number, tree)| {
             let is_first = number < forest.scores.len();
-            let base_score = if is_first {
-                forest.scores[tree.output as usize]
-            } else {
-                0.0
-            };
+            let base_score = if is_first { forest.scores[tree.output as usize] } else { 0.0 };
             format!(
                 "Tree={number}\n{}\n\n",
                 TreeArrays::from_tree(forest, tree, base_score).lines()
@@ -336,11 +332,7 @@ mod tests {
                 .unwrap();
             let is_multiclass = objective == "multiclass";
             assert_eq!(is_multiclass, !predictions.probabilities.is_empty());
-            let predictions = if is_multiclass {
-                predictions.probabilities
-            } else {
-                predictions.predictions
-            };
+            let predictions = if is_multiclass { predictions.probabilities } else { predictions.predictions };
             let inputs = Frame::new(rows.columns()[..3].to_vec()).unwrap();
             let bits = |predictions: &[f64]| {
                 predictions

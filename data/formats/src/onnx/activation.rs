@@ -28,21 +28,17 @@ pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<O
         "Selu" => {
             let alpha = alpha(1.673_263_2)?;
             let gamma = node.float("gamma")?.unwrap_or(1.050_701);
-            float_only(move |x| {
-                if x > 0.0 {
-                    gamma * x
-                } else {
-                    gamma * alpha * (eigen_exp(x) - 1.0)
-                }
-            })
+            float_only(
+                move |x| {
+                    if x > 0.0 { gamma * x } else { gamma * alpha * (eigen_exp(x) - 1.0) }
+                },
+            )
         }
-        "Softplus" => float_only(|x| {
-            if x > 0.0 {
-                x + ln_1p(eigen_exp(-x))
-            } else {
-                ln_1p(eigen_exp(x))
-            }
-        }),
+        "Softplus" => float_only(
+            |x| {
+                if x > 0.0 { x + ln_1p(eigen_exp(-x)) } else { ln_1p(eigen_exp(x)) }
+            },
+        ),
         "Softsign" => float_only(|x| 1.0 / (1.0 + x.abs()) * x),
         "HardSigmoid" => {
             let (slope, offset) = (alpha(0.2)?, node.float("beta")?.unwrap_or(0.5));

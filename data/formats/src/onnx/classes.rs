@@ -19,9 +19,10 @@ pub(super) fn trace(graph: &Graph<'_>, output: &str) -> OperatorResult<Option<Ve
         if node.has("classlabels_strings") || labels.is_some() {
             let strings = node.strings("classlabels_strings")?;
             let ints = node.ints(labels.unwrap_or_default())?;
-            return Ok(Some(match strings.is_empty() {
-                true => ints.iter().map(i64::to_string).collect(),
-                false => strings.into_iter().map(str::to_owned).collect(),
+            return Ok(Some(if strings.is_empty() {
+                ints.iter().map(i64::to_string).collect()
+            } else {
+                strings.into_iter().map(str::to_owned).collect()
             }));
         }
         if let Some(names) = encoder_labels(node)? {

@@ -52,11 +52,7 @@ fn numbers<T>(values: &Values, from_double: fn(f64) -> T, from_int: fn(i64) -> T
 /// Truncates toward zero. Out-of-range values become `i64::MIN`, as with the CPU instruction that ONNX Runtime uses.
 fn truncate_to_i64(value: f64) -> i64 {
     const END: f64 = 9_223_372_036_854_775_808.0;
-    if (-END..END).contains(&value) {
-        value as i64
-    } else {
-        i64::MIN
-    }
+    if (-END..END).contains(&value) { value as i64 } else { i64::MIN }
 }
 
 fn to_strings(values: &Values) -> OperatorResult<Vec<Arc<str>>> {

@@ -46,19 +46,11 @@ pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<O
 
 /// The greater of two numbers; NaN if one is NaN.
 fn greater_f32(left: f32, right: f32) -> f32 {
-    if left.is_nan() || left > right {
-        left
-    } else {
-        right
-    }
+    if left.is_nan() || left > right { left } else { right }
 }
 
 fn greater_f64(left: f64, right: f64) -> f64 {
-    if left.is_nan() || left > right {
-        left
-    } else {
-        right
-    }
+    if left.is_nan() || left > right { left } else { right }
 }
 
 fn sign(x: f64) -> f64 {

@@ -68,20 +68,17 @@ impl Keys {
 }
 
 fn bits(value: f32) -> u32 {
-    if value.is_nan() {
-        f32::NAN.to_bits()
-    } else {
-        (value + 0.0).to_bits()
-    }
+    if value.is_nan() { f32::NAN.to_bits() } else { (value + 0.0).to_bits() }
 }
 
 /// One-hot encodes each element. Numbers are truncated to integers first.
 fn one_hot(node: &Node<'_>) -> OperatorResult<Compute> {
     let (ints, strings) = (node.ints("cats_int64s")?, node.strings("cats_strings")?);
     let count = ints.len().max(strings.len());
-    let categories = match ints.is_empty() {
-        true => Values::Text(strings.into_iter().map(Into::into).collect()),
-        false => Values::Int(ints),
+    let categories = if ints.is_empty() {
+        Values::Text(strings.into_iter().map(Into::into).collect())
+    } else {
+        Values::Int(ints)
     };
     let categories = Keys::from_values(&categories)?;
     let zeros = node.int("zeros")?.unwrap_or(1) != 0;

@@ -164,20 +164,12 @@ pub(super) fn eigen_exp(x: f32) -> f32 {
 pub(super) fn ln_1p(x: f32) -> f32 {
     let sum = x + 1.0;
     let logarithm = ln(sum);
-    if sum == 1.0 || sum == logarithm {
-        x
-    } else {
-        x * (logarithm / (sum - 1.0))
-    }
+    if sum == 1.0 || sum == logarithm { x } else { x * (logarithm / (sum - 1.0)) }
 }
 
 /// A positive number as a fraction from 0.5 to 1 and a power of two.
 fn split(x: f32) -> (f32, f32) {
-    let (x, shift) = if x < f32::MIN_POSITIVE {
-        (x * 16_777_216.0, 24.0)
-    } else {
-        (x, 0.0)
-    };
+    let (x, shift) = if x < f32::MIN_POSITIVE { (x * 16_777_216.0, 24.0) } else { (x, 0.0) };
     let bits = x.to_bits();
     let power = (bits >> 23) as f32 - 126.0 - shift;
     (f32::from_bits(bits & 0x007F_FFFF | 0x3F00_0000), power)

@@ -59,11 +59,7 @@ fn extract_features(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor
         .map(|column| resolve_index(*column, *width))
         .collect();
     let columns = columns?;
-    let mut shape = if before.is_empty() {
-        vec![1]
-    } else {
-        before.to_vec()
-    };
+    let mut shape = if before.is_empty() { vec![1] } else { before.to_vec() };
     shape.push(columns.len());
     meter.reserve(&shape)?;
     let row = |row: usize| columns.iter().map(move |column| row * width + column);
@@ -141,11 +137,7 @@ fn slice(node: &Node<'_>) -> OperatorResult<Compute> {
 fn range((start, end, step): (i64, i64, i64), length: usize) -> OperatorResult<Vec<usize>> {
     let length = length as i64;
     let offset = |value: i64| {
-        if value < 0 {
-            value.saturating_add(length)
-        } else {
-            value
-        }
+        if value < 0 { value.saturating_add(length) } else { value }
     };
     let Ok(stride) = usize::try_from(step.unsigned_abs()) else {
         return wrong("a step that is too large");

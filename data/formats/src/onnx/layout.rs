@@ -108,10 +108,8 @@ fn with_axes(
 fn squeeze(shape: &[usize], axes: &[i64]) -> OperatorResult<Vec<usize>> {
     let axes: OperatorResult<Vec<usize>> = axes.iter().map(|axis| resolve_axis(*axis, shape.len())).collect();
     let axes = axes?;
-    let is_retained = |(axis, size): &(usize, &usize)| match axes.is_empty() {
-        true => **size != 1,
-        false => !axes.contains(axis),
-    };
+    let is_retained =
+        |(axis, size): &(usize, &usize)| if axes.is_empty() { **size != 1 } else { !axes.contains(axis) };
     Ok(shape
         .iter()
         .enumerate()
@@ -128,10 +126,7 @@ fn unsqueeze(shape: &[usize], axes: &[i64]) -> OperatorResult<Vec<usize>> {
     let axes: OperatorResult<Vec<usize>> = axes.iter().map(|axis| resolve_axis(*axis, rank)).collect();
     let axes = axes?;
     let mut sizes = shape.iter();
-    let size = |axis: usize| match axes.contains(&axis) {
-        true => Some(1),
-        false => sizes.next().copied(),
-    };
+    let size = |axis: usize| if axes.contains(&axis) { Some(1) } else { sizes.next().copied() };
     match (0..rank).map(size).collect() {
         Some(sizes) => Ok(sizes),
         None => wrong("an axis is named twice"),

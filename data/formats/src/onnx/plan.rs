@@ -268,10 +268,7 @@ impl<'a> Builder<'a, '_> {
     }
 
     fn slots(&mut self, names: &[&'a str]) -> OperatorResult<Vec<Option<usize>>> {
-        let slot = |name: &&'a str| match name.is_empty() {
-            true => Ok(None),
-            false => self.slot(name).map(Some),
-        };
+        let slot = |name: &&'a str| if name.is_empty() { Ok(None) } else { self.slot(name).map(Some) };
         names.iter().map(slot).collect()
     }
 

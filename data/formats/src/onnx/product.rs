@@ -159,9 +159,10 @@ fn matrix(tensor: &Tensor, transposed: bool, packed: bool) -> OperatorResult<Opt
     let ([rows, columns], Values::Float(values)) = (&tensor.shape[..], &tensor.values) else {
         return Ok(None);
     };
-    Ok(Some(match transposed {
-        true => Matrix::transposed((*rows, *columns), values, packed),
-        false => Matrix::new((*rows, *columns), values.clone(), packed),
+    Ok(Some(if transposed {
+        Matrix::transposed((*rows, *columns), values, packed)
+    } else {
+        Matrix::new((*rows, *columns), values.clone(), packed)
     }))
 }
 
@@ -288,11 +289,7 @@ fn double_gemm(
     let ([count, width], [first, second]) = (&left.shape[..], &right.shape[..]) else {
         return wrong(format!("the shapes {:?} and {:?}", left.shape, right.shape));
     };
-    let (inner, columns) = if transposed {
-        (*second, *first)
-    } else {
-        (*first, *second)
-    };
+    let (inner, columns) = if transposed { (*second, *first) } else { (*first, *second) };
     if inner != *width {
         return wrong(format!("the shapes {:?} and {:?}", left.shape, right.shape));
     }
@@ -340,11 +337,7 @@ fn initial_sums(bias: &Tensor, beta: f32, shape: &[usize]) -> OperatorResult<Vec
         return wrong(format!("it adds {} to float", bias.values.kind()));
     };
     let value = |index: usize| {
-        if beta == 1.0 {
-            list[index]
-        } else {
-            list[index] * beta
-        }
+        if beta == 1.0 { list[index] } else { list[index] * beta }
     };
     Ok(broadcast_offsets(&bias.shape, shape)
         .into_iter()

@@ -8,18 +8,10 @@ use super::tensor::{Meter, OperatorResult, Tensor, Values, outer_and_inner, wron
 pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
         "ReduceSum" => reduce(node, |run| {
-            if run.contiguous {
-                function::sum(&run.values)
-            } else {
-                run.fold(|a, b| a + b)
-            }
+            if run.contiguous { function::sum(&run.values) } else { run.fold(|a, b| a + b) }
         }),
         "ReduceMean" => reduce(node, |run| {
-            let sum = if run.contiguous {
-                function::sum(&run.values)
-            } else {
-                run.fold(|a, b| a + b)
-            };
+            let sum = if run.contiguous { function::sum(&run.values) } else { run.fold(|a, b| a + b) };
             sum / run.values.len() as f32
         }),
         "ReduceProd" => reduce(node, |run| run.fold(|a, b| a * b)),
@@ -78,10 +70,7 @@ fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> OperatorResult<Compute> 
         meter.work(input.values.len())?;
         let shape = |kept: bool| {
             let sizes = input.shape.iter().zip(&reduced);
-            sizes.filter_map(move |(size, reduced)| match reduced {
-                true => kept.then_some(1),
-                false => Some(*size),
-            })
+            sizes.filter_map(move |(size, reduced)| if reduced { kept.then_some(1) } else { Some(*size) })
         };
         let groups = runs(input, &reduced, meter)?;
         let contiguous = reduced.last() == Some(&true);

@@ -68,11 +68,7 @@ fn imputer(node: &Node<'_>) -> OperatorResult<Compute> {
                 if $by.is_empty() {
                     return wrong("it has no values of the type of its input");
                 }
-                let by = if $by.len() == width {
-                    &$by[..]
-                } else {
-                    &$by[..1]
-                };
+                let by = if $by.len() == width { &$by[..] } else { &$by[..1] };
                 let replaced = $list.iter().zip(by.iter().cycle());
                 replaced
                     .map(|(value, by)| if $gone(value) { *by } else { *value })

@@ -55,9 +55,10 @@ impl Transform {
 /// A classifier's labels: strings, or the integers in the attribute `ints`.
 pub(super) fn classes(node: &Node<'_>, ints: &str) -> OperatorResult<Values> {
     let strings = node.strings("classlabels_strings")?;
-    Ok(match strings.is_empty() {
-        true => Values::Int(node.ints(ints)?),
-        false => Values::Text(strings.into_iter().map(Into::into).collect()),
+    Ok(if strings.is_empty() {
+        Values::Int(node.ints(ints)?)
+    } else {
+        Values::Text(strings.into_iter().map(Into::into).collect())
     })
 }
 

@@ -47,11 +47,7 @@ impl<'a> Fields<'a> {
             5 => Value::Fixed32(*take(&mut self.rest)?),
             _ => return Err(TRUNCATED),
         };
-        if number == 0 {
-            Err(TRUNCATED)
-        } else {
-            Ok((number, value))
-        }
+        if number == 0 { Err(TRUNCATED) } else { Ok((number, value)) }
     }
 }
 

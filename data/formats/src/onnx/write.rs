@@ -75,11 +75,7 @@ fn column(graph: &mut Graph, (index, name): (usize, &str), bins: &ColumnBins) ->
     let known = bins.categories().filter(|(name, _)| !name.is_empty());
     let (codes, names): (Vec<f32>, Vec<&str>) = known.map(|(name, bin)| (f32::from(bin - 1), name)).unzip();
     // An encoder without entries is rejected.
-    let (codes, names) = if names.is_empty() {
-        (vec![f32::NAN], vec![""])
-    } else {
-        (codes, names)
-    };
+    let (codes, names) = if names.is_empty() { (vec![f32::NAN], vec![""]) } else { (codes, names) };
     let encoder = Node::ml("LabelEncoder", &[name], &code);
     let encoder = encoder
         .strings("keys_strings", names)
@@ -141,11 +137,7 @@ fn positive(graph: &mut Graph, forest: &GrownForest) {
     let line = ["covey:slope", "covey:intercept"];
     match &forest.calibration {
         None => {
-            let operator = if forest.averaged > 0 {
-                "Identity"
-            } else {
-                "Sigmoid"
-            };
+            let operator = if forest.averaged > 0 { "Identity" } else { "Sigmoid" };
             graph.add(Node::new(operator, &["covey:scores"], "covey:positive"));
         }
         Some(Calibration::Sigmoid { slope, intercept }) => {

@@ -32,11 +32,7 @@ impl Objective {
     /// [`crate::ImportError::Unsupported`] if the objective is not supported.
     pub(super) fn from_name(name: &str, version: Version, outputs: usize) -> Result<Objective> {
         let single = outputs == 1;
-        let probability = if single {
-            OutputSemantics::Probability
-        } else {
-            OutputSemantics::Numbers
-        };
+        let probability = if single { OutputSemantics::Probability } else { OutputSemantics::Numbers };
         let logit = if version < [3, 2, 0] { logit } else { bounded_logit };
         let (identity, log): (Margin, Margin) = (|score| score, f32::ln);
         let link = Transform::Single;

@@ -122,11 +122,7 @@ fn check_lengths(file: &file::Tree) -> Result<(), String> {
             return Err(format!("it has {nodes} nodes and {length} {name}"));
         }
     }
-    if nodes == 0 {
-        Err("it has no nodes".to_owned())
-    } else {
-        Ok(())
-    }
+    if nodes == 0 { Err("it has no nodes".to_owned()) } else { Ok(()) }
 }
 
 /// The values of a leaf.

@@ -109,11 +109,7 @@ impl<'a> Ubjson<'a> {
         if self.open.len() == DEPTH_MAX {
             return Err(DocumentError::new(format!("values nest deeper than {DEPTH_MAX}")));
         }
-        let marker = if self.consume(b'$') {
-            Some(self.marker()?)
-        } else {
-            None
-        };
+        let marker = if self.consume(b'$') { Some(self.marker()?) } else { None };
         // Typed containers must be numeric, so that each value takes at least one byte.
         if let Some(marker) = marker.filter(|marker| !b"iUIlLdD".contains(marker)) {
             let marker = char::from(marker);
@@ -121,11 +117,7 @@ impl<'a> Ubjson<'a> {
                 "unsupported typed array of {marker:?}"
             )));
         }
-        let remaining = if self.consume(b'#') {
-            Some(self.length()?)
-        } else {
-            None
-        };
+        let remaining = if self.consume(b'#') { Some(self.length()?) } else { None };
         if marker.is_some() && remaining.is_none() {
             return Err(DocumentError::new("a typed array has no length"));
         }

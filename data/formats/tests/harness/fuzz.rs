@@ -104,11 +104,7 @@ impl Corpus {
     }
 
     fn insert(&mut self, document: Part, scored: bool, random: &mut Random) {
-        let list = if scored {
-            &mut self.models
-        } else {
-            &mut self.rejected
-        };
+        let list = if scored { &mut self.models } else { &mut self.rejected };
         if list.len() < CORPUS_MAX {
             list.push(document);
         } else {

@@ -78,11 +78,7 @@ pub(super) fn as_proto3(text: &str) -> Option<String> {
             }
             ["export" | "local", "message" | "enum", ..] if is_first => following,
             _ => {
-                rewritten.push(if is_option && *token == "default" {
-                    DEFAULT_OPTION
-                } else {
-                    token
-                });
+                rewritten.push(if is_option && *token == "default" { DEFAULT_OPTION } else { token });
                 following
             }
         };
@@ -194,9 +190,10 @@ fn lower_message(message: &mut DescriptorProto, features: &MessageFeatures, inhe
                     .iter()
                     .any(|it| is_named(it, "map_entry"))
         });
-        match is_map_entry {
-            true => map_entries.push(nested.name().to_owned()),
-            false => lower_message(nested, features, inherited),
+        if is_map_entry {
+            map_entries.push(nested.name().to_owned())
+        } else {
+            lower_message(nested, features, inherited)
         }
     }
     for (field, features) in message.field.iter_mut().zip(&features.fields) {

@@ -122,19 +122,11 @@ impl Layout {
         };
         let (mut rewrite, mut change) = (commit(CommitKind::Rewrite), commit(CommitKind::Append));
         for action in actions.added {
-            let target = if action.changes_data {
-                &mut change
-            } else {
-                &mut rewrite
-            };
+            let target = if action.changes_data { &mut change } else { &mut rewrite };
             target.added.push(self.data_file(action)?);
         }
         for action in actions.removed {
-            let target = if action.changes_data {
-                &mut change
-            } else {
-                &mut rewrite
-            };
+            let target = if action.changes_data { &mut change } else { &mut rewrite };
             target.removed.push(self.data_file(action)?);
         }
         let has_files = |commit: &Commit| !(commit.added.is_empty() && commit.removed.is_empty());
@@ -151,9 +143,12 @@ impl Layout {
     /// Decodes a path from the log, which must be inside the table.
     fn relative_path(&self, encoded: &str) -> KernelResult<String> {
         let path = percent_decode_str(encoded).decode_utf8().ok();
-        let path = path.and_then(|path| match is_absolute(&path) {
-            true => self.store.relative_path(&path),
-            false => Some(path.into_owned()),
+        let path = path.and_then(|path| {
+            if is_absolute(&path) {
+                self.store.relative_path(&path)
+            } else {
+                Some(path.into_owned())
+            }
         });
         path.filter(|path| is_safe_relative_path(path))
             .ok_or_else(|| self.outside_error(encoded))
@@ -188,13 +183,14 @@ impl Deletes for DeletionVector {
         let descriptor = self.descriptor.clone();
         engine::run(&self.store, move |engine| {
             let rows = descriptor.read(engine.storage_handler(), &engine::url("")?)?;
-            match u64::try_from(descriptor.cardinality) == Ok(rows.len()) {
-                true => Ok(rows),
-                false => Err(KernelError::generic(format!(
+            if u64::try_from(descriptor.cardinality) == Ok(rows.len()) {
+                Ok(rows)
+            } else {
+                Err(KernelError::generic(format!(
                     "a deletion vector has {} rows, but the log says {}",
                     rows.len(),
                     descriptor.cardinality
-                ))),
+                )))
             }
         })
         .await

@@ -232,12 +232,13 @@ fn table_url(base: &str, configuration: &Configuration, table: &str) -> Result<S
     let parse = |url: String| Url::parse(&url).map_err(|error| error.to_string());
     let root = parse(format!("{base}/v1/"))?;
     let url = parse(format!("{base}/v1{slash}{prefix}{resource}?snapshots=refs"))?;
-    match url.as_str().starts_with(root.as_str()) && url.path().ends_with(&resource) {
-        true => Ok(url.into()),
-        false => Err(format!(
+    if url.as_str().starts_with(root.as_str()) && url.path().ends_with(&resource) {
+        Ok(url.into())
+    } else {
+        Err(format!(
             "its prefix `{}` is not a path below its URL",
             quote(prefix)
-        )),
+        ))
     }
 }
 

@@ -169,9 +169,10 @@ fn decode_vector(blob: &[u8], rows: u64) -> Result<RoaringTreemap, Defect> {
         .strip_prefix(&VECTOR_MAGIC)
         .ok_or_else(|| invalid("header"))?;
     let positions = RoaringTreemap::deserialize_from(bitmap).map_err(|_| invalid("bitmap"))?;
-    match positions.len() == rows {
-        true => Ok(positions),
-        false => Err(invalid("number of rows")),
+    if positions.len() == rows {
+        Ok(positions)
+    } else {
+        Err(invalid("number of rows"))
     }
 }
 

@@ -140,10 +140,7 @@ async fn hinted(store: &Store) -> Result<Option<MetadataFile>, FileReadError> {
     let text = String::from_utf8_lossy(&bytes).trim().to_owned();
     let stem = metadata_stem(&text).unwrap_or(&text);
     let Ok(first) = stem.strip_prefix('v').unwrap_or(stem).parse::<u64>() else {
-        return match stem.contains('/') {
-            true => Ok(None),
-            false => find(store, stem).await,
-        };
+        return if stem.contains('/') { Ok(None) } else { find(store, stem).await };
     };
     let mut last = None;
     for version in first..first.saturating_add(HINT_LAG_MAX) {
@@ -221,12 +218,13 @@ fn check_metadata_path(
         return Ok(());
     };
     let expected = format!("{}/{}", directory.trim_end_matches('/'), file_name(&file.path));
-    match Paths::relocated(store, metadata, &file.path).resolve(&expected) == file.path {
-        true => Ok(()),
-        false => Err(ambiguous(
+    if Paths::relocated(store, metadata, &file.path).resolve(&expected) == file.path {
+        Ok(())
+    } else {
+        Err(ambiguous(
             store,
             &format!("its `write.metadata.path` is `{directory}`"),
-        )),
+        ))
     }
 }
 

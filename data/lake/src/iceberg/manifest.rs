@@ -84,9 +84,10 @@ pub(super) fn read_list(file: File) -> Result<Vec<Manifest>, Defect> {
 
 /// Rejects more files than a table may have.
 pub(super) fn check_count(files: usize) -> Result<(), Defect> {
-    match files > FILES_MAX {
-        true => Err(Defect::Unsupported(format!("more than {FILES_MAX} files"))),
-        false => Ok(()),
+    if files > FILES_MAX {
+        Err(Defect::Unsupported(format!("more than {FILES_MAX} files")))
+    } else {
+        Ok(())
     }
 }
 

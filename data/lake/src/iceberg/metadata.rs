@@ -212,11 +212,12 @@ impl Metadata {
         if metadata.schema(schema).is_none() {
             return Err(Defect::Corrupt(format!("its current schema {schema} is missing")));
         }
-        match metadata.has_snapshot(snapshot) {
-            true => Ok(metadata),
-            false => Err(Defect::Corrupt(format!(
+        if metadata.has_snapshot(snapshot) {
+            Ok(metadata)
+        } else {
+            Err(Defect::Corrupt(format!(
                 "its current snapshot {snapshot} is missing"
-            ))),
+            )))
         }
     }
 
@@ -264,10 +265,8 @@ fn from_json<T: DeserializeOwned>(mut file: &File) -> Result<T, Defect> {
     file.rewind().map_err(Defect::corrupt)?;
     let mut file = BufReader::new(file);
     let is_gzip = file.fill_buf().map_err(Defect::corrupt)?.starts_with(b"\x1f\x8b");
-    let content: Box<dyn std::io::Read + '_> = match is_gzip {
-        true => Box::new(MultiGzDecoder::new(file)),
-        false => Box::new(file),
-    };
+    let content: Box<dyn std::io::Read + '_> =
+        if is_gzip { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) };
     let mut limited = content.take(BYTES_MAX);
     let parsed = serde_json::from_reader(BufReader::new(&mut limited));
     parsed.map_err(|error| match limited.limit() {

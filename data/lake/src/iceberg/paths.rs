@@ -25,9 +25,10 @@ impl Paths {
 
     /// Derives the table's location from where its metadata file was found, so that a copy is read instead of the original.
     pub(super) fn relocated(store: &Arc<Store>, metadata: &Metadata, metadata_path: &str) -> Self {
-        let found = match is_absolute(metadata_path) {
-            true => normalize(metadata_path),
-            false => child(&store.root, metadata_path).to_string(),
+        let found = if is_absolute(metadata_path) {
+            normalize(metadata_path)
+        } else {
+            child(&store.root, metadata_path).to_string()
         };
         let configured = metadata.properties.metadata_path.as_deref();
         Self {

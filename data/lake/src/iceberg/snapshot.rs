@@ -271,16 +271,14 @@ impl IcebergSnapshot {
     ) -> Result<Commit, FileReadError> {
         let (old, new) = to_compare(before, after);
         let (old, new) = (self.list(old).await?, self.list(new).await?);
-        let name = match run.is_rollback {
-            true => format!("rollback to snapshot {}", run.last),
-            false => format!("{} in snapshot {}", run.operation, run.last),
+        let name = if run.is_rollback {
+            format!("rollback to snapshot {}", run.last)
+        } else {
+            format!("{} in snapshot {}", run.operation, run.last)
         };
         let mut commit = Commit::between(run.kind, name, &old, &new);
         if run.kind != CommitKind::Rewrite && !run.is_rollback {
-            commit.kind = match commit.removed.is_empty() {
-                true => CommitKind::Append,
-                false => CommitKind::Change,
-            };
+            commit.kind = if commit.removed.is_empty() { CommitKind::Append } else { CommitKind::Change };
         }
         Ok(commit)
     }

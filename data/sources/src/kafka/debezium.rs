@@ -100,11 +100,7 @@ pub(super) fn parse(event: Json, key: &Row) -> Result<ChangeEvent, String> {
         }
         None => return Err("it is not a Debezium change event, because it has no `op`".to_owned()),
     };
-    let evidence = if is_postgres {
-        evidence
-    } else {
-        Evidence::OtherDatabase
-    };
+    let evidence = if is_postgres { evidence } else { Evidence::OtherDatabase };
     Ok(ChangeEvent { change, at, evidence })
 }
 
@@ -150,9 +146,10 @@ fn compare(before: &Row, after: &Row, key: &Row) -> Evidence {
             (false, new) => (kept, real) = (kept + usize::from(old == new), real + 1),
         }
     }
-    match kept > filled || filled == 0 && real > 0 {
-        true => Evidence::Whole,
-        false => Evidence::None,
+    if kept > filled || filled == 0 && real > 0 {
+        Evidence::Whole
+    } else {
+        Evidence::None
     }
 }
 

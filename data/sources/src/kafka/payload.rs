@@ -57,8 +57,5 @@ pub fn text_to_json(bytes: &[u8]) -> Option<Json> {
 
 /// A float as JSON. NaN is null. Infinity is a string, which a numeric column rejects.
 pub fn float_to_json(number: f64) -> Json {
-    match number.is_infinite() {
-        true => number.to_string().into(),
-        false => number.into(),
-    }
+    if number.is_infinite() { number.to_string().into() } else { number.into() }
 }

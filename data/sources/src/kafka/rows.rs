@@ -120,9 +120,10 @@ impl RowBuilder<'_> {
             let kind = self.entries[location.row as usize].kind;
             matches!(kind, RowKind::Plain | RowKind::Insert | RowKind::Update)
         };
-        let mut warnings = match batch.locations.iter().any(has_fields) {
-            true => self.rows.rename_warnings(),
-            false => Vec::new(),
+        let mut warnings = if batch.locations.iter().any(has_fields) {
+            self.rows.rename_warnings()
+        } else {
+            Vec::new()
         };
         warnings.extend(self.rows.choices());
         warnings

@@ -59,10 +59,7 @@ impl UnsupportedLog {
 impl TableLog for UnsupportedLog {
     async fn latest(&self) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {
         let is_delta = !self.store.some_names(DELTA_LOG, 1).await?.is_empty();
-        match is_delta || self.is_iceberg().await? {
-            true => Err(self.error()),
-            false => Ok(None),
-        }
+        if is_delta || self.is_iceberg().await? { Err(self.error()) } else { Ok(None) }
     }
 
     async fn at(&self, _version: &TableVersion) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {

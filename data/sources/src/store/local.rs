@@ -79,9 +79,10 @@ pub(super) fn head(file: &Path, path: String) -> io::Result<Option<Entry>> {
 
 /// Opens a regular file. Opening a pipe would block.
 pub(super) fn open(file: &Path) -> io::Result<File> {
-    match file.metadata()?.is_file() {
-        true => File::open(file),
-        false => Err(io::Error::other("it is not a regular file")),
+    if file.metadata()?.is_file() {
+        File::open(file)
+    } else {
+        Err(io::Error::other("it is not a regular file"))
     }
 }
 

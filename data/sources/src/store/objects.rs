@@ -164,10 +164,7 @@ impl<'a> Pages<'a> {
     fn new(bucket: &'a AmazonS3, directory: &str) -> Self {
         Self {
             bucket,
-            prefix: match directory.is_empty() {
-                true => String::new(),
-                false => format!("{directory}/"),
-            },
+            prefix: if directory.is_empty() { String::new() } else { format!("{directory}/") },
             options: PaginatedListOptions::default(),
             keys: PAGE_KEYS_MAX,
         }
@@ -207,9 +204,10 @@ impl<'a> Pages<'a> {
                 continue;
             }
             // With a delimiter, the key may be a common prefix, which is returned again until all its keys are passed.
-            let after = match self.options.delimiter.is_some() && key.ends_with('/') {
-                true => format!("{key}{}", char::MAX),
-                false => key.clone(),
+            let after = if self.options.delimiter.is_some() && key.ends_with('/') {
+                format!("{key}{}", char::MAX)
+            } else {
+                key.clone()
             };
             if self
                 .options
@@ -245,9 +243,10 @@ fn parse_key(key: &str) -> io::Result<ObjectPath> {
 fn io_error(error: object_store::Error) -> io::Error {
     // The client has no typed error for a listing that is denied.
     let message = error.to_string();
-    let kind = match message.contains("403 Forbidden") {
-        true => io::ErrorKind::PermissionDenied,
-        false => io::ErrorKind::Other,
+    let kind = if message.contains("403 Forbidden") {
+        io::ErrorKind::PermissionDenied
+    } else {
+        io::ErrorKind::Other
     };
     io::Error::new(kind, message)
 }

@@ -97,9 +97,10 @@ impl Volume {
         }
         let number = self.next;
         self.next += 1;
-        let node = match is_directory {
-            true => Node::Directory(DirEntries::default()),
-            false => Node::File(FileContent::default()),
+        let node = if is_directory {
+            Node::Directory(DirEntries::default())
+        } else {
+            Node::File(FileContent::default())
         };
         self.nodes.insert(number, node);
         self.names_mut(parent)?.current.insert(name.to_owned(), number);

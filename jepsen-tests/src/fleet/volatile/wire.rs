@@ -214,21 +214,13 @@ impl FuseReply {
     }
 
     fn attributes(self, attributes: Attributes) -> Self {
-        let mode = if attributes.is_directory {
-            0o040_755
-        } else {
-            0o100_644
-        };
+        let mode = if attributes.is_directory { 0o040_755 } else { 0o100_644 };
         let sizes = self
             .u64(attributes.number)
             .u64(attributes.bytes)
             .u64(attributes.bytes.div_ceil(512));
         let times = sizes.u64(0).u64(0).u64(0).u32(0).u32(0).u32(0);
-        let links = if attributes.is_directory {
-            2
-        } else {
-            attributes.links
-        };
+        let links = if attributes.is_directory { 2 } else { attributes.links };
         times.u32(mode).u32(links).u32(0).u32(0).u32(0).u32(4_096).u32(0)
     }
 

@@ -126,11 +126,7 @@ fn make(params: &Hyperparameters) -> Result<Algorithm> {
     let positive = params.number("scale_pos_weight");
     // Libraries use 0 or -1 for unlimited depth.
     let unlimited_depth = [0.0, -1.0].contains(&params.number("max_depth"));
-    let depth_max = if unlimited_depth {
-        DEPTH_MAX
-    } else {
-        params.count("max_depth")?
-    };
+    let depth_max = if unlimited_depth { DEPTH_MAX } else { params.count("max_depth")? };
     let learning_rate = params.number("learning_rate");
     let mut settings = TreeSettings {
         ensemble: Ensemble::Boosted { learning_rate },
@@ -145,11 +141,7 @@ fn make(params: &Hyperparameters) -> Result<Algorithm> {
         row_share: params.number("subsample"),
         column_share: params.number("colsample_bytree"),
         node_column_share: params.number("colsample_bynode"),
-        class_weights: if positive == 1.0 {
-            Vec::new()
-        } else {
-            vec![1.0, positive]
-        },
+        class_weights: if positive == 1.0 { Vec::new() } else { vec![1.0, positive] },
         growth: match params.string("grow_policy") {
             "depthwise" => Growth::DepthWise,
             _ => Growth::LeafWise,

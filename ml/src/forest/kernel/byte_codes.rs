@@ -83,11 +83,7 @@ impl ByteCodes {
             .filter(|(_, right)| !right)
             .map(|(last, _)| last);
         let (above, below) = (above.max().unwrap_or(0), below.min().unwrap_or(u8::MAX));
-        let needed = if above <= below {
-            vec![above]
-        } else {
-            vec![0, u8::MAX]
-        };
+        let needed = if above <= below { vec![above] } else { vec![0, u8::MAX] };
         for byte in &needed {
             let bytes = (0..missing).map(|bin| bin.saturating_sub(low).min(RANGE) as u8);
             let bytes = bytes.chain([*byte]).collect();

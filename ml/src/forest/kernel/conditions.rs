@@ -182,11 +182,7 @@ fn key(split: &Split) -> Key {
 
 /// The half-open range of values that map to this category.
 fn category_bounds(category: u32) -> [f64; 2] {
-    let start = if category == 0 {
-        (-1.0_f64).next_up()
-    } else {
-        f64::from(category)
-    };
+    let start = if category == 0 { (-1.0_f64).next_up() } else { f64::from(category) };
     let next = if category == CATEGORY_MAX {
         f64::from(category).next_up()
     } else {

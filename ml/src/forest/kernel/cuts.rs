@@ -95,11 +95,7 @@ impl Cuts {
     pub(super) fn bin(&self, value: f64) -> u16 {
         let value = self.rounded(value);
         let bin = self.search(value, bucket(value, self.low, self.scale, self.last));
-        if self.is_missing(value) {
-            self.missing()
-        } else {
-            bin
-        }
+        if self.is_missing(value) { self.missing() } else { bin }
     }
 
     /// Bins a slice of values. Uses separate passes, so that those without a search vectorize.
@@ -122,11 +118,7 @@ impl Cuts {
                 #[inline(always)]
                 || {
                     for (bin, (value, _)) in bins.iter_mut().zip(buckets) {
-                        *bin = if self.is_missing(value) {
-                            self.missing()
-                        } else {
-                            *bin
-                        };
+                        *bin = if self.is_missing(value) { self.missing() } else { *bin };
                     }
                 },
             );
@@ -149,11 +141,7 @@ impl Cuts {
 
     #[inline(always)]
     fn rounded(&self, value: f64) -> f64 {
-        if self.round {
-            f64::from(value as f32)
-        } else {
-            value
-        }
+        if self.round { f64::from(value as f32) } else { value }
     }
 
     #[inline(always)]

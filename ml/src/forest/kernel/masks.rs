@@ -80,31 +80,20 @@ impl Column {
     /// The line of a bin.
     #[inline(always)]
     fn line(&self, bin: usize) -> usize {
-        let line = if bin == self.missing {
-            self.lines() - 1
-        } else {
-            bin >> self.shift
-        };
+        let line = if bin == self.missing { self.lines() - 1 } else { bin >> self.shift };
         self.line + line
     }
 
     /// The bin for which a line is exact.
     fn bin(&self, line: usize) -> usize {
-        if line == self.lines() - 1 {
-            self.missing
-        } else {
-            line << self.shift
-        }
+        if line == self.lines() - 1 { self.missing } else { line << self.shift }
     }
 }
 
 impl NodeMask {
     fn new(tree: usize, left: NodeSpan, in_pairs: bool) -> NodeMask {
         let leaves = (u64::MAX >> (64 - left.leaves)) << left.first;
-        let (word, leaves) = match in_pairs {
-            true => (tree / 2, leaves << (tree % 2 * 32)),
-            false => (tree, leaves),
-        };
+        let (word, leaves) = if in_pairs { (tree / 2, leaves << (tree % 2 * 32)) } else { (tree, leaves) };
         NodeMask {
             word: word as u32,
             leaves: !leaves,
@@ -125,11 +114,7 @@ impl MaskKernel {
             return None;
         }
         let in_pairs = leaves_max <= LEAVES_MAX / 2;
-        let words = if in_pairs {
-            shapes.len().div_ceil(2)
-        } else {
-            shapes.len()
-        };
+        let words = if in_pairs { shapes.len().div_ceil(2) } else { shapes.len() };
         let width = words.div_ceil(8).next_multiple_of(BLOCKS);
         let lines_max = BYTES_MAX / size_of::<Block>() / width;
         let (columns, count) = (0..=SHIFT_MAX)

@@ -105,9 +105,10 @@ fn arrow(
         .zip(kinds)
         .map(|((name, values), (data_type, statuses))| {
             let is_hidden = pii_policy.hides(owner, &name);
-            let statuses = match is_hidden {
-                true => vec![v1::FeatureStatus::Masked.into(); values.len()],
-                false => sparse_statuses(&statuses),
+            let statuses = if is_hidden {
+                vec![v1::FeatureStatus::Masked.into(); values.len()]
+            } else {
+                sparse_statuses(&statuses)
             };
             all_statuses.push(v1::FeatureStatuses { statuses });
             (name, (!is_hidden).then_some(*data_type), values)
@@ -232,11 +233,7 @@ fn begin_field(reply: &mut Vec<u8>, field: u32, content_bytes: usize) {
 /// Encodes the statuses, or returns none if every row has a value.
 fn sparse_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {
     let all_present = statuses.iter().all(|status| *status == FeatureStatus::Present);
-    if all_present {
-        Vec::new()
-    } else {
-        encode_statuses(statuses)
-    }
+    if all_present { Vec::new() } else { encode_statuses(statuses) }
 }
 
 fn encode_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {

@@ -163,11 +163,7 @@ impl Plan {
     /// The response to `descriptor`.
     pub(super) fn into_info(self, ctx: &Context, descriptor: FlightDescriptor) -> FlightInfo {
         let catalog = ctx.control.current();
-        let scheme = if ctx.config.tls.is_some() {
-            "grpc+tls"
-        } else {
-            "grpc+tcp"
-        };
+        let scheme = if ctx.config.tls.is_some() { "grpc+tls" } else { "grpc+tcp" };
         let mut endpoints = Vec::with_capacity(self.tickets.len());
         for (number, (ticket, group)) in self.tickets.into_iter().enumerate() {
             let placement = group.and_then(|group| catalog.placements.get(&group));

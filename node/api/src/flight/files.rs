@@ -111,11 +111,7 @@ pub(super) async fn plan(
         identity: file.identity(),
         ..ticket::pin(session, BTreeSet::new()).await?
     };
-    let name = if shared.dataset.is_empty() {
-        &shared.job
-    } else {
-        &shared.dataset
-    };
+    let name = if shared.dataset.is_empty() { &shared.job } else { &shared.dataset };
     let group = session.ctx.groups.group_of_name(name);
     let tickets = ranges.into_iter().map(|row_groups| {
         let snapshot = Some(TicketSnapshot {

@@ -176,13 +176,14 @@ impl Scoring {
         );
         step.reserve(&ctx.memory.requests, READING, bytes)?;
         let count = rows.len();
-        let rows = match untimed.is_empty() {
-            true => rows,
-            false => rows.select(
+        let rows = if untimed.is_empty() {
+            rows
+        } else {
+            rows.select(
                 &(0..count)
                     .filter(|row| !untimed.contains(row))
                     .collect::<Vec<_>>(),
-            ),
+            )
         };
         let times = match ticket.time_column.as_str() {
             "" => vec![self.at; rows.len()],
@@ -226,9 +227,12 @@ impl Scoring {
         let fillers = last.into_iter().chain(std::iter::repeat(Value::Null));
         for (column, filler) in table.iter_mut().rev().zip(fillers) {
             let mut scored = std::mem::take(column).into_iter();
-            let value = |row: usize| match untimed.contains(&row) {
-                true => filler.clone(),
-                false => scored.next().unwrap_or(Value::Null),
+            let value = |row: usize| {
+                if untimed.contains(&row) {
+                    filler.clone()
+                } else {
+                    scored.next().unwrap_or(Value::Null)
+                }
             };
             column.extend((0..count).map(value));
         }
@@ -239,10 +243,7 @@ impl Scoring {
         let computed = prediction.take_columns();
         let (width, scores) = (self.model.outputs().len(), &prediction.scores);
         let numbers = |values: &[f64], first: usize, step: usize| -> Vec<Value> {
-            let value = |number: &f64| match number.is_nan() {
-                true => Value::Null,
-                false => Value::Float64(*number),
-            };
+            let value = |number: &f64| if number.is_nan() { Value::Null } else { Value::Float64(*number) };
             values.iter().skip(first).step_by(step).map(value).collect()
         };
         let mut columns = Vec::from_iter(has_score(&self.model).then(|| numbers(&scores.predictions, 0, 1)));

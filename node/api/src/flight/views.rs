@@ -101,11 +101,7 @@ pub(super) async fn plan(
 
 /// Streams a ticket's rows, masking PII that the caller may not read.
 pub(super) async fn read(session: &Session, rows: &TicketRows) -> Result<Replies<FlightData>, Failure> {
-    let scope = if rows.history {
-        ScanScope::History
-    } else {
-        ScanScope::Newest
-    };
+    let scope = if rows.history { ScanScope::History } else { ScanScope::Newest };
     let is_wanted = |column: &str| rows.columns.is_empty() || rows.columns.iter().any(|name| name == column);
     // The policy audits every PII column that it allows, so it sees only the selected ones.
     let is_hidden = |column: &str| !is_wanted(column) || session.pii_policy.hides_in_view(&rows.view, column);

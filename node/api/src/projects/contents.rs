@@ -122,16 +122,15 @@ pub(super) async fn check_name_is_free(
         return Ok(());
     }
     let catalog = context.control.current();
-    let (groups, kinds): (Vec<GroupId>, Vec<RecordKind>) =
-        match catalog.access.rules.is_deleted_project(project) {
-            true => {
-                let groups = catalog
-                    .created_groups()
-                    .filter(|group| *group != GroupId::CONTROL);
-                (groups.collect(), [OBJECTS, JOBS, HISTORY].concat())
-            }
-            false => (context.groups.home("").roots().collect(), JOBS.to_vec()),
-        };
+    let (groups, kinds): (Vec<GroupId>, Vec<RecordKind>) = if catalog.access.rules.is_deleted_project(project)
+    {
+        let groups = catalog
+            .created_groups()
+            .filter(|group| *group != GroupId::CONTROL);
+        (groups.collect(), [OBJECTS, JOBS, HISTORY].concat())
+    } else {
+        (context.groups.home("").roots().collect(), JOBS.to_vec())
+    };
     let found = search(context, caller, project, (&groups, &kinds)).await?;
     match found.first() {
         None => Ok(()),

@@ -50,9 +50,10 @@ pub(super) async fn set(
         projects: projects.iter().cloned().collect(),
         dependents,
     };
-    let command = match force && (catalog.version() >= ClusterVersion::V4 || dependents != Some(0)) {
-        true => ProjectCommand::Revoke(view, projects),
-        false => ProjectCommand::Share(view, projects),
+    let command = if force && (catalog.version() >= ClusterVersion::V4 || dependents != Some(0)) {
+        ProjectCommand::Revoke(view, projects)
+    } else {
+        ProjectCommand::Share(view, projects)
     };
     commit(context, caller, Command::Project(command)).await?;
     Ok(reply)
@@ -113,9 +114,10 @@ fn check_unused(
                 1 => "1 dependent".to_owned(),
                 number => format!("{number} dependents"),
             };
-            *state = match visibility.is_member(receiver) {
-                true => format!("shared with `{receiver}`, where it is {state}"),
-                false => format!("shared with `{receiver}`, where it has dependents"),
+            *state = if visibility.is_member(receiver) {
+                format!("shared with `{receiver}`, where it is {state}")
+            } else {
+                format!("shared with `{receiver}`, where it has dependents")
             };
             *hint = format!(
                 "that project must delete or change those first. To revoke the share although {dependents} will fail, run \

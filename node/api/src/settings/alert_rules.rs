@@ -33,9 +33,10 @@ pub(super) fn check_receivers(
             receivers: vec![name.clone()],
             ..rule.clone()
         };
-        let fix = match known.contains(name) {
-            true => DEFINE.to_owned(),
-            false => suggest(name, &known, DEFINE),
+        let fix = if known.contains(name) {
+            DEFINE.to_owned()
+        } else {
+            suggest(name, &known, DEFINE)
         };
         for problem in alerts::unknown_receivers(&alone, by_node) {
             found.push(ineffective("send_to", problem, fix.as_str()));

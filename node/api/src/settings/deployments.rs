@@ -17,9 +17,10 @@ use super::{Audit, Checked, Ineffective, ineffective, optional};
 pub(super) async fn check(audit: &Audit, catalog: &ControlState, record: &DeploymentRecord) -> Checked {
     let (context, caller, spec) = (&audit.context, &audit.caller, &record.spec);
     let mut found = check_declaration(spec);
-    let limits = match audit.may_describe(ObjectKind::Model, &spec.model) {
-        true => covey_serving::limit_warnings(context, caller, spec).await,
-        false => covey_serving::ineffective_limits(spec, None, catalog.version()),
+    let limits = if audit.may_describe(ObjectKind::Model, &spec.model) {
+        covey_serving::limit_warnings(context, caller, spec).await
+    } else {
+        covey_serving::ineffective_limits(spec, None, catalog.version())
     };
     for sentence in limits {
         let (problem, fix) = sentence

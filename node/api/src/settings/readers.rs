@@ -67,9 +67,10 @@ async fn check_view(audit: &Audit, run: &DryRun, view: &str) -> Checked {
     let catalog = &run.after;
     let (context, mut problems) = (&audit.context, BTreeSet::new());
     for (name, record) in &catalog.deployments {
-        let deployment = match audit.may_describe(ObjectKind::Deployment, name) {
-            true => format!("deployment `{name}`"),
-            false => "a deployment that you may not describe".to_owned(),
+        let deployment = if audit.may_describe(ObjectKind::Deployment, name) {
+            format!("deployment `{name}`")
+        } else {
+            "a deployment that you may not describe".to_owned()
         };
         for read in readers::ungranted_reads(context, &audit.caller, catalog, record).await? {
             let owned = (name.as_str(), record.owner.as_ref());

@@ -119,9 +119,10 @@ impl Pending {
 
     /// Holds a denial until [`Self::close_denial`] takes it. Otherwise it is counted at the second flush.
     pub(super) fn open_denial(&mut self, event: Event, request: RequestId) {
-        match self.open_denials[0].len() < OPEN_DENIALS_MAX {
-            true => self.open_denials[0].push((event, request)),
-            false => self.add(event, request),
+        if self.open_denials[0].len() < OPEN_DENIALS_MAX {
+            self.open_denials[0].push((event, request))
+        } else {
+            self.add(event, request)
         }
     }
 

@@ -36,11 +36,7 @@ pub async fn newest(
         let Some(book) = read_head(context, caller, group).await? else {
             continue;
         };
-        let depth = if access.is_unlimited() {
-            limit.into()
-        } else {
-            SEARCHED_MAX
-        };
+        let depth = if access.is_unlimited() { limit.into() } else { SEARCHED_MAX };
         let first = book.next.saturating_sub(depth).max(book.first);
         for from in (first..book.next).step_by(PAGE_SIZE) {
             for (key, record) in read_page(context, caller, group, Key::Audit(from)).await? {

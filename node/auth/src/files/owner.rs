@@ -73,13 +73,12 @@ impl FileAccess {
         }
         // The other file of a training set is its uploaded spine, which has no values from the feature store.
         let policy = &self.pii_policy;
-        let hidden = match file.chunks == manifest.artifact.chunks {
-            true => {
-                policy
-                    .hidden_in_dataset(&self.context, &self.caller, manifest)
-                    .await?
-            }
-            false => policy.hidden_in_spine(&manifest.spec, manifest.service_revision),
+        let hidden = if file.chunks == manifest.artifact.chunks {
+            policy
+                .hidden_in_dataset(&self.context, &self.caller, manifest)
+                .await?
+        } else {
+            policy.hidden_in_spine(&manifest.spec, manifest.service_revision)
         };
         Ok(unless_hidden(dataset, &hidden))
     }
@@ -91,14 +90,15 @@ impl FileAccess {
         // The only file of a running build is its uploaded spine, which follows the rule of the training set.
         if let Some(build) = &spec.build {
             let dataset = Object::named(ObjectKind::Dataset, &spec.dataset);
-            return Ok(match self.may(Action::Read, &dataset) {
-                true => unless_hidden(
+            return Ok(if self.may(Action::Read, &dataset) {
+                unless_hidden(
                     dataset,
                     &self
                         .pii_policy
                         .hidden_in_spine(&build.spec, build.pinned.service_revision),
-                ),
-                false => self.unreadable(dataset),
+                )
+            } else {
+                self.unreadable(dataset)
             });
         }
         let may_submit = spec.batch.as_ref().is_some_and(|batch| {
@@ -146,9 +146,10 @@ impl FileAccess {
                 Err(failure) => return Err(failure),
             }
         }
-        Ok(match self.may(Action::Read, &experiment) {
-            true => Decision::Allow(experiment),
-            false => self.unreadable(experiment),
+        Ok(if self.may(Action::Read, &experiment) {
+            Decision::Allow(experiment)
+        } else {
+            self.unreadable(experiment)
         })
     }
 
@@ -158,9 +159,10 @@ impl FileAccess {
         if !visibility.knows(owner.kind, owner.name.as_deref().unwrap_or_default()) {
             return Decision::Deny(owner, NO_OWNER.to_owned());
         }
-        let reason = match self.may(Action::Describe, &owner) {
-            true => format!("it requires the permission `read {owner}`"),
-            false => format!("it requires permission to read the {} that owns it", owner.kind),
+        let reason = if self.may(Action::Describe, &owner) {
+            format!("it requires the permission `read {owner}`")
+        } else {
+            format!("it requires permission to read the {} that owns it", owner.kind)
         };
         Decision::Deny(owner, reason)
     }

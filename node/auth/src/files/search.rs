@@ -90,10 +90,7 @@ impl<'a> Search<'a> {
             ..
         } = self.access;
         // Local reads do not wait for groups without a quorum.
-        let consistency = match self.is_for_audit {
-            true => Consistency::Local,
-            false => Consistency::Linearizable,
-        };
+        let consistency = if self.is_for_audit { Consistency::Local } else { Consistency::Linearizable };
         for &group in groups {
             let mut pages = context
                 .groups

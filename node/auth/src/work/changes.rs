@@ -254,9 +254,10 @@ impl<'a> ChangeAccess<'a> {
             let mut deployments = control.deployments.values();
             has_new_code && deployments.any(|it| it.spec.follows(&pipeline.model, &pipeline.alias))
         };
-        let clearance = match is_unlimited {
-            true => Clearance::All,
-            false => Clearance::of(context, self.caller, pipeline).await?,
+        let clearance = if is_unlimited {
+            Clearance::All
+        } else {
+            Clearance::of(context, self.caller, pipeline).await?
         };
         self.require_reachable(pipeline, &clearance)
     }

@@ -40,9 +40,10 @@ impl RunAccess {
     ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
             let (context, caller) = (authorizer.context(), &Caller::internal(RUN_AUTHOR));
-            let control = match context.checks_owners() {
-                true => context.groups.sync_catalog(caller).await?,
-                false => context.control.current(),
+            let control = if context.checks_owners() {
+                context.groups.sync_catalog(caller).await?
+            } else {
+                context.control.current()
             };
             let pipeline = transferred(&control, pipeline).unwrap_or(pipeline);
             let principal = context.owner_principal(pipeline.owner())?;

@@ -120,9 +120,10 @@ async fn search() -> FeastError {
 
 /// MLflow clients use this route too.
 async fn health(State(ctx): State<Context>) -> StatusCode {
-    match ctx.groups.is_ready() {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    if ctx.groups.is_ready() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     }
 }
 
@@ -142,9 +143,6 @@ where
     let values = body.len() / VALUE_TEXT_BYTES;
     caller.reserve(&ctx.memory.requests, READING, VALUE_BYTES * values as u64)?;
     let read = move || serde_json::from_slice(&body);
-    let read = match values > INLINE_MAX {
-        true => ctx.compute.run_now(read).await,
-        false => read(),
-    };
+    let read = if values > INLINE_MAX { ctx.compute.run_now(read).await } else { read() };
     read.map_err(|error| Failure::invalid("the body", error.to_string()))
 }

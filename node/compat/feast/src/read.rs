@@ -80,9 +80,10 @@ pub(super) async fn read(
     };
     let entities = parse_entities(entities, &plan)?;
     let timed = Arc::new(with_event_times(&plan));
-    let rows = match include_future {
-        true => read_latest(ctx, caller, timed, &entities).await?,
-        false => online::read_planned(ctx, caller, timed, (&entities, Vec::new(), Freshness::Local)).await?,
+    let rows = if include_future {
+        read_latest(ctx, caller, timed, &entities).await?
+    } else {
+        online::read_planned(ctx, caller, timed, (&entities, Vec::new(), Freshness::Local)).await?
     };
     Ok(KeyedFeatures {
         entities,

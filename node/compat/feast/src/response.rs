@@ -92,10 +92,7 @@ pub(super) async fn encode(
         }
         Ok(response)
     };
-    match values > INLINE_MAX {
-        true => ctx.compute.run_now(write).await,
-        false => write(),
-    }
+    if values > INLINE_MAX { ctx.compute.run_now(write).await } else { write() }
 }
 
 /// For each view the event time of each row's entity.
@@ -144,16 +141,17 @@ fn build_response<'a>(
     for (view, times) in plan.views.iter().zip(times) {
         for position in view.first..view.first + feature_count(view) {
             let name = &plan.names[position];
-            let name = match features.has_full_names {
-                true => name,
+            let name = if features.has_full_names {
+                name
+            } else {
                 // A double underscore occurs only between view and feature.
-                false => name
-                    .split_once("__")
-                    .map_or(name.as_str(), |(_, feature)| feature),
+                name.split_once("__")
+                    .map_or(name.as_str(), |(_, feature)| feature)
             };
-            let vector = match hidden[position] {
-                true => Vector::hidden(times.iter().map(AsRef::as_ref).collect()),
-                false => Vector::stored(&columns[position], &features.rows.statuses[position], times),
+            let vector = if hidden[position] {
+                Vector::hidden(times.iter().map(AsRef::as_ref).collect())
+            } else {
+                Vector::stored(&columns[position], &features.rows.statuses[position], times)
             };
             response.add(name, vector);
         }
@@ -165,9 +163,10 @@ fn build_response<'a>(
         .zip(hidden)
         .skip(plan.stored_count());
     for ((name, column), is_hidden) in others {
-        let vector = match is_hidden {
-            true => Vector::hidden(vec![EPOCH; column.len()]),
-            false => Vector::from_request(column),
+        let vector = if is_hidden {
+            Vector::hidden(vec![EPOCH; column.len()])
+        } else {
+            Vector::from_request(column)
         };
         response.add(name, vector);
     }

@@ -79,9 +79,10 @@ impl InferenceApi {
         elements: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        match elements > INLINE_MAX {
-            true => self.context.compute.run_now(work).await,
-            false => work(),
+        if elements > INLINE_MAX {
+            self.context.compute.run_now(work).await
+        } else {
+            work()
         }
     }
 

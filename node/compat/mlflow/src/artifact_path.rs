@@ -57,9 +57,10 @@ impl ArtifactPath {
 pub(super) fn normalize_path(path: &str) -> Result<String, MlflowError> {
     let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
     let parts: Vec<&str> = parts.collect();
-    match parts.contains(&"..") || path.contains('\0') {
-        true => Err(MlflowError::invalid("Invalid path")),
-        false => Ok(parts.join("/")),
+    if parts.contains(&"..") || path.contains('\0') {
+        Err(MlflowError::invalid("Invalid path"))
+    } else {
+        Ok(parts.join("/"))
     }
 }
 

@@ -109,9 +109,10 @@ impl MlflowRequest {
             return Ok(());
         }
         let experiment = covey_tracking::experiment_of_run(&self.context, &self.caller, id).await?;
-        match self.reaches(&experiment) {
-            true => self.authorize_experiment(action, &experiment.name),
-            false => Err(Failure::not_found("run", id)),
+        if self.reaches(&experiment) {
+            self.authorize_experiment(action, &experiment.name)
+        } else {
+            Err(Failure::not_found("run", id))
         }
     }
 
@@ -136,9 +137,10 @@ impl MlflowRequest {
             return self.authorize_experiment(action, &name);
         }
         let experiment = covey_tracking::experiment(&self.context, &self.caller, id).await?;
-        match id == Experiment::DEFAULT || self.reaches(&experiment) {
-            true => self.authorize_experiment(action, &experiment.name),
-            false => Err(Failure::not_found("experiment", id.to_string())),
+        if id == Experiment::DEFAULT || self.reaches(&experiment) {
+            self.authorize_experiment(action, &experiment.name)
+        } else {
+            Err(Failure::not_found("experiment", id.to_string()))
         }
     }
 }

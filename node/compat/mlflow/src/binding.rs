@@ -138,19 +138,21 @@ pub(super) fn check_unchanged(version: Version<'_>, key: &str, value: &str) -> R
 
 /// Parses a JSON list, or names separated by commas. The client formats a Python list as `['a', 'b']`.
 fn parse_inputs(tag: &str, text: &str) -> Result<Vec<String>, MlflowError> {
-    let names: Vec<String> = match text.starts_with('[') {
-        true => serde_json::from_str(text)
+    let names: Vec<String> = if text.starts_with('[') {
+        serde_json::from_str(text)
             .or_else(|_| serde_json::from_str(&text.replace('\'', "\"")))
-            .unwrap_or_default(),
-        false => text.split(',').map(|name| name.trim().to_owned()).collect(),
+            .unwrap_or_default()
+    } else {
+        text.split(',').map(|name| name.trim().to_owned()).collect()
     };
-    match names.is_empty() || names.iter().any(String::is_empty) {
-        true => Err(invalid(
+    if names.is_empty() || names.iter().any(String::is_empty) {
+        Err(invalid(
             tag,
             text,
             "expected names separated by commas, or a JSON list",
-        )),
-        false => Ok(names),
+        ))
+    } else {
+        Ok(names)
     }
 }
 

@@ -49,12 +49,13 @@ pub(super) fn parse_view_type(fields: &Fields, name: &str) -> Result<Lifecycle, 
 
 /// The stored name for a new or renamed experiment.
 fn new_name(request: &MlflowRequest, name: &str) -> Result<String, Failure> {
-    match name == Experiment::DEFAULT_NAME && !request.scope().is_default() {
-        true => Err(Failure::Rejected(Rejection::Exists {
+    if name == Experiment::DEFAULT_NAME && !request.scope().is_default() {
+        Err(Failure::Rejected(Rejection::Exists {
             kind: "experiment".to_owned(),
             name: name.to_owned(),
-        })),
-        false => Ok(request.scope().resolve_label(name).into_owned()),
+        }))
+    } else {
+        Ok(request.scope().resolve_label(name).into_owned())
     }
 }
 
@@ -108,12 +109,13 @@ pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
 pub(super) async fn get_by_name(request: MlflowRequest) -> MlflowResult {
     let name = request.fields.string("experiment_name")?;
     let found = named(&request, &request.scope().resolve_label(name)).await;
-    let found = found
-        .map_err(MlflowError::from)
-        .map_err(|error| match error.is_not_found() {
-            true => MlflowError::not_found(format!("Could not find experiment with name '{name}'")),
-            false => error,
-        });
+    let found = found.map_err(MlflowError::from).map_err(|error| {
+        if error.is_not_found() {
+            MlflowError::not_found(format!("Could not find experiment with name '{name}'"))
+        } else {
+            error
+        }
+    });
     Ok(respond(&request, found?))
 }
 

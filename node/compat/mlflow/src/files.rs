@@ -112,9 +112,10 @@ pub(super) async fn version_files(
         }
     }
     // Clients download every file, but the example files may hold PII that the caller cannot read.
-    let hidden = match access.hides_examples(&version) {
-        true => version.spec.example_files(),
-        false => version.spec.verification.iter().map(|it| it.file).collect(),
+    let hidden = if access.hides_examples(&version) {
+        version.spec.example_files()
+    } else {
+        version.spec.verification.iter().map(|it| it.file).collect()
     };
     for file in version
         .spec

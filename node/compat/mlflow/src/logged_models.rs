@@ -185,9 +185,10 @@ fn order(fields: &Fields) -> Result<Vec<Order>, MlflowError> {
         if column.has("dataset_name") {
             return Err(no_datasets());
         }
-        let direction = match column.has("ascending") && !column.flag("ascending")? {
-            true => "DESC",
-            false => "ASC",
+        let direction = if column.has("ascending") && !column.flag("ascending")? {
+            "DESC"
+        } else {
+            "ASC"
         };
         order.push(format!("{} {direction}", column.string("field_name")?));
     }

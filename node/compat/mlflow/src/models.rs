@@ -56,11 +56,12 @@ pub(super) async fn respond(request: &MlflowRequest, name: &str) -> MlflowResult
 
 /// Rejects a name that would be ambiguous in a model URI.
 pub(super) fn check_name(parameter: &str, name: &str) -> Result<(), MlflowError> {
-    match name.contains(['/', ':', '@']) {
-        true => Err(MlflowError::invalid(format!(
+    if name.contains(['/', ':', '@']) {
+        Err(MlflowError::invalid(format!(
             "Invalid value \"{name}\" for parameter '{parameter}' supplied: a model name cannot contain '/', ':' or '@'"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -319,9 +320,10 @@ pub(super) async fn delete_alias(request: MlflowRequest) -> MlflowResult {
 pub(super) async fn by_alias(request: MlflowRequest) -> MlflowResult {
     let found = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let alias = request.fields.string("alias")?;
-    let number = match alias.eq_ignore_ascii_case(LATEST) {
-        true => found.versions.last().map(|newest| newest.number),
-        false => found.aliases.get(&to_internal_name(alias)).copied(),
+    let number = if alias.eq_ignore_ascii_case(LATEST) {
+        found.versions.last().map(|newest| newest.number)
+    } else {
+        found.aliases.get(&to_internal_name(alias)).copied()
     };
     let number =
         number.ok_or_else(|| MlflowError::invalid(format!("Registered model alias {alias} not found.")))?;

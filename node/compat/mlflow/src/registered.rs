@@ -86,15 +86,9 @@ impl RegisteredModel {
         let found = registry::model(&request.context, &request.caller, stored).await;
         let model = found
             .map_err(MlflowError::from)
-            .map_err(|error| match error.is_not_found() {
-                true => missing(),
-                false => error,
-            })?;
+            .map_err(|error| if error.is_not_found() { missing() } else { error })?;
         let found = Self::load(request, model).await?;
-        match found.is_deleted() {
-            true => Err(missing()),
-            false => Ok(found),
-        }
+        if found.is_deleted() { Err(missing()) } else { Ok(found) }
     }
 
     /// Loads a model's aliases, notes and versions, even if it is deleted.

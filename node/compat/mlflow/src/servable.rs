@@ -119,9 +119,10 @@ pub(super) async fn prepare_version(
 
 /// Checks that the caller may register a copy of a version under the model `target`.
 pub(super) fn check_copy(request: &MlflowRequest, spec: &VersionSpec, target: &str) -> Result<(), Failure> {
-    match spec.algorithm == python::ALGORITHM {
-        true => request.files.check_run_python(target),
-        false => Ok(()),
+    if spec.algorithm == python::ALGORITHM {
+        request.files.check_run_python(target)
+    } else {
+        Ok(())
     }
 }
 

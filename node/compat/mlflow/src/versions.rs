@@ -146,11 +146,12 @@ fn authorize_copy(request: &MlflowRequest, from: &str, to: &str) -> Result<(), M
         request.authorize_model(Action::Read, from)?;
     }
     request.files.check_model_copy(from, to)?;
-    match request.owns(ObjectKind::Model, from) {
-        true => Ok(()),
-        false => Err(MlflowError::invalid(format!(
+    if request.owns(ObjectKind::Model, from) {
+        Ok(())
+    } else {
+        Err(MlflowError::invalid(format!(
             "Invalid model version source: model '{from}' belongs to another project."
-        ))),
+        )))
     }
 }
 

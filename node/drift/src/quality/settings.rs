@@ -78,14 +78,15 @@ impl Plan {
                 column => vec![column.to_owned()],
             },
             query: query_column(&catalog, deployment, request),
-            metrics: match has_defaults {
+            metrics: if has_defaults {
                 // An invalid stored name must not hide the other metrics; `ineffective_quality_settings` reports it.
-                true => settings
+                settings
                     .metrics
                     .iter()
                     .filter_map(|name| name.parse().ok())
-                    .collect(),
-                false => parse(&request.metrics)?,
+                    .collect()
+            } else {
+                parse(&request.metrics)?
             },
             has_defaults,
         })
@@ -117,10 +118,7 @@ impl Plan {
 
     /// The metrics to report for a model.
     pub(super) fn metrics(&self, task: &ModelTask) -> Vec<Metric> {
-        let mut metrics = match self.has_defaults {
-            true => self.defaults(task),
-            false => Vec::new(),
-        };
+        let mut metrics = if self.has_defaults { self.defaults(task) } else { Vec::new() };
         for metric in &self.metrics {
             if !metrics.contains(metric) {
                 metrics.push(metric.clone());

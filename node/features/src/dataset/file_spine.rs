@@ -63,9 +63,10 @@ impl FileSpine {
         });
         // The census verifies the whole file, so a part needs to verify only the chunks that it reads.
         let artifacts = ctx.artifacts.of(&spec.name);
-        let file = match part.bounds.is_empty() {
-            true => artifacts.open_verified(artifact).await?,
-            false => artifacts.open_multipart(std::slice::from_ref(artifact)).await?,
+        let file = if part.bounds.is_empty() {
+            artifacts.open_verified(artifact).await?
+        } else {
+            artifacts.open_multipart(std::slice::from_ref(artifact)).await?
         };
         let required = required_columns(&inputs.plan, timestamp, spec.label.as_deref());
         let (next_row, end) = (start.unwrap_or(0), end.unwrap_or(usize::MAX));

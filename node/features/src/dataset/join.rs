@@ -299,10 +299,7 @@ impl Stage<'_> {
                 let earlier = &plan.views[*earlier];
                 plan.names[earlier.first..earlier.first + earlier.sources.len()].contains(&key.name)
             });
-            types.push(match is_feature {
-                true => key.data_type,
-                false => self.schema.find(&key.name)?.1,
-            });
+            types.push(if is_feature { key.data_type } else { self.schema.find(&key.name)?.1 });
         }
         Ok(types)
     }
@@ -395,12 +392,13 @@ async fn query(
     data_types: &[DataType],
 ) -> Result<Option<RecordBatch>, Failure> {
     let view = Arc::clone(&read.view);
-    let query = match build.is_bulk() {
-        true => Query::Bulk(BulkQuery::Features(FeatureRead {
+    let query = if build.is_bulk() {
+        Query::Bulk(BulkQuery::Features(FeatureRead {
             read,
             data_types: data_types.to_vec(),
-        })),
-        false => Query::Vectors(vec![read]),
+        }))
+    } else {
+        Query::Vectors(vec![read])
     };
     match build.query(group, query).await? {
         Reply::Bulk(BulkReply::Features(batch)) => Ok(batch.map(|batch| batch.0)),

@@ -31,11 +31,7 @@ pub fn warnings<'a>(
     Box::pin(async move {
         let name = format!("training set `{}` version {}", dataset.spec.name, dataset.version);
         let describe = |(cause, features): (String, Vec<String>)| {
-            let (noun, verb) = if features.len() == 1 {
-                ("feature", "is")
-            } else {
-                ("features", "are")
-            };
+            let (noun, verb) = if features.len() == 1 { ("feature", "is") } else { ("features", "are") };
             format!(
                 "{noun} {} {verb} null in every example of {name} and cannot contribute to a model: {cause}",
                 quoted(&features)
@@ -130,9 +126,10 @@ fn cause(dataset: &DatasetManifest, plan: &ServicePlan, position: usize) -> Stri
             return cause_in_view(dataset, &read.view.definition, *source);
         }
     }
-    match position < plan.stored_count() + plan.request.len() {
-        true => "request features come from the spine, which has no values for them".to_owned(),
-        false => "the transformation returned only nulls; check its expression and inputs".to_owned(),
+    if position < plan.stored_count() + plan.request.len() {
+        "request features come from the spine, which has no values for them".to_owned()
+    } else {
+        "the transformation returned only nulls; check its expression and inputs".to_owned()
     }
 }
 

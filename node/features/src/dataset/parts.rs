@@ -62,13 +62,14 @@ pub(super) async fn plan(
             "it yields no example: check the view, the times and the label",
         ));
     }
-    let parts = match census.rows > unsplit_rows_max && !census.marks.is_empty() {
-        true => split(
+    let parts = if census.rows > unsplit_rows_max && !census.marks.is_empty() {
+        split(
             &census,
             assembly::row_bytes(build, &probe(&census)).await?,
             part_rows,
-        ),
-        false => vec![whole(&census, None)],
+        )
+    } else {
+        vec![whole(&census, None)]
     };
     Ok(DatasetPlan {
         rows: census.rows,

@@ -86,11 +86,7 @@ impl ServedSpine {
         let keys = columns.iter().map(|key| key.name.clone()).collect();
         columns.extend(spec.label.iter().map(|name| ExampleColumn {
             name: name.clone(),
-            data_type: if part.has_class_names {
-                DataType::String
-            } else {
-                DataType::Float64
-            },
+            data_type: if part.has_class_names { DataType::String } else { DataType::Float64 },
         }));
         let [start, end] = ends(part).map(|bound| match bound {
             Some(SpinePosition::Served(day, index, ordinal)) => Some((*day, *index, *ordinal)),
@@ -260,9 +256,10 @@ impl ServedSpine {
         }
         let (redefined, mut features) = (self.redefined.get(&rows.version), Vec::new());
         for (name, data_type) in self.plan.names.iter().zip(&self.plan.data_types) {
-            let values = match redefined.is_some_and(|names| names.contains(name)) {
-                true => vec![Value::Null; rows.len()],
-                false => column(rows, name, *data_type)?,
+            let values = if redefined.is_some_and(|names| names.contains(name)) {
+                vec![Value::Null; rows.len()]
+            } else {
+                column(rows, name, *data_type)?
             };
             features.push(arrow_array(name, *data_type, &values)?);
         }
@@ -272,13 +269,14 @@ impl ServedSpine {
 
 /// Reports that examples were sampled, given the lowest and highest `log_sample` among them.
 fn sample_warning((lowest, highest): (f64, f64)) -> Option<String> {
-    (lowest < 1.0).then(|| match lowest < highest {
-        true => format!(
+    (lowest < 1.0).then(|| if lowest < highest {
+format!(
             "{SAMPLED_LOG_WARNING}: `log_sample` varied from {lowest} to {highest}, so periods with a larger share are \
              overrepresented"
-        ),
-        false => format!("{SAMPLED_LOG_WARNING}: `log_sample` was {lowest}"),
-    })
+        )
+} else {
+format!("{SAMPLED_LOG_WARNING}: `log_sample` was {lowest}")
+})
 }
 
 /// Whether the rows are the results of recommendations.

@@ -168,9 +168,10 @@ impl ViewSpine {
             scans.push(async move {
                 let mut pages = Vec::new();
                 loop {
-                    let output = match counted.load(atomic::Ordering::Relaxed) < sampled_rows {
-                        true => ExampleOutput::Positions(spacing),
-                        false => ExampleOutput::Count,
+                    let output = if counted.load(atomic::Ordering::Relaxed) < sampled_rows {
+                        ExampleOutput::Positions(spacing)
+                    } else {
+                        ExampleOutput::Count
                     };
                     let Some(mut page) = scan.next(build, output).await? else {
                         return Ok::<_, Failure>(pages);
@@ -296,9 +297,10 @@ struct GroupScan {
 impl GroupScan {
     /// A scan that begins before an upgrade is finalized keeps its kind of query.
     fn new(build: Build<'_>, pinned: (GroupId, u64), query: ExampleQuery) -> Self {
-        let first = match build.is_bulk() {
-            true => Query::Bulk(BulkQuery::Examples(Box::new(query.clone()))),
-            false => Query::Spine(query.page.clone()),
+        let first = if build.is_bulk() {
+            Query::Bulk(BulkQuery::Examples(Box::new(query.clone())))
+        } else {
+            Query::Spine(query.page.clone())
         };
         let pages = Pages::new(pinned, first);
         Self { query, pages }

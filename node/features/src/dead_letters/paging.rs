@@ -66,9 +66,12 @@ pub(crate) async fn retain(
             kept.clear();
         }
         for entry in &page.letters {
-            let obsolete = entry.letter.origin().and_then(|origin| match keep(origin) {
-                true => kept.insert((origin.unit.name.clone(), origin.position), entry.place),
-                false => Some(entry.place),
+            let obsolete = entry.letter.origin().and_then(|origin| {
+                if keep(origin) {
+                    kept.insert((origin.unit.name.clone(), origin.position), entry.place)
+                } else {
+                    Some(entry.place)
+                }
             });
             reasons.extend(obsolete.map(|place| (place, None)));
         }

@@ -50,10 +50,7 @@ impl Components {
                 return Err(invalid(format!("a list of {} numbers", range.len())));
             }
             for (column, index) in self.columns.iter_mut().zip(range) {
-                column.push(match numbers.is_null(index) {
-                    true => f64::NAN,
-                    false => f64::from(numbers.value(index)),
-                });
+                column.push(if numbers.is_null(index) { f64::NAN } else { f64::from(numbers.value(index)) });
             }
         }
         Ok(())

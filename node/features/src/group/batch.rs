@@ -40,9 +40,10 @@ pub(super) async fn query_nodes(
             Query::Spine(_) | Query::History(..) | Query::Newest(_) | Query::Bulk(_)
         );
         let is_small = !is_page && bounds.through.is_none();
-        let node = match can_batch && is_small {
-            true => ctx.groups.nearest(*group, bounds.consistency).first().copied(),
-            false => None,
+        let node = if can_batch && is_small {
+            ctx.groups.nearest(*group, bounds.consistency).first().copied()
+        } else {
+            None
         };
         by_node.entry(node).or_default().push(position);
     }
@@ -87,9 +88,10 @@ async fn complete(
     (group, bounds, query): &GroupQuery,
     (node, reply): (Option<NodeId>, ReadFeaturesReply),
 ) -> Result<(Reply, ReadPoint), Failure> {
-    match reply.read_point.is_some() {
-        true => decode_reply(ctx, caller, *group, &reply),
-        false => Box::pin(query_remote(ctx, caller, (*group, *bounds, &**query), node)).await,
+    if reply.read_point.is_some() {
+        decode_reply(ctx, caller, *group, &reply)
+    } else {
+        Box::pin(query_remote(ctx, caller, (*group, *bounds, &**query), node)).await
     }
 }
 

@@ -114,12 +114,13 @@ impl FeatureRead {
         let is_too_large = || string_bytes.get() > STRING_BYTES_MAX && self.read.rows.len() > 1;
         let limited = |bytes: u64| {
             string_bytes.set(string_bytes.get() + bytes);
-            match is_too_large() {
-                true => Err(Fault::from(Failure::internal(
+            if is_too_large() {
+                Err(Fault::from(Failure::internal(
                     "reading features",
                     "too many strings",
-                ))),
-                false => reserve(bytes),
+                )))
+            } else {
+                reserve(bytes)
             }
         };
         let values = vectors::read_values(group, &self.read, through, &limited);

@@ -98,9 +98,10 @@ async fn read_parallel(
                 replies.collect::<Vec<_>>()
             };
             async move {
-                match is_job {
-                    true => ctx.compute.run(work).await,
-                    false => ctx.compute.run_now(work).await,
+                if is_job {
+                    ctx.compute.run(work).await
+                } else {
+                    ctx.compute.run_now(work).await
                 }
             }
         });

@@ -44,9 +44,10 @@ impl Pages {
     /// A scan of a view's history. Before cluster version 3, ties are neither kept nor counted.
     pub fn history(ctx: &Context, pinned: (GroupId, u64), page: SpinePage) -> Self {
         let keep_ties = page.keep_ties;
-        let query = match ctx.control.current().version() >= ClusterVersion::V3 {
-            true => Query::History(page, keep_ties),
-            false => Query::Spine(page),
+        let query = if ctx.control.current().version() >= ClusterVersion::V3 {
+            Query::History(page, keep_ties)
+        } else {
+            Query::Spine(page)
         };
         Self::new(pinned, query)
     }

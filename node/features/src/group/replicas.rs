@@ -90,9 +90,10 @@ async fn query_replicas(
         .filter(|(group, ..)| !views.contains_key(group))
         .collect();
     // Remote reads are boxed, so that the future of a local read is small.
-    let (local, remote) = match remote.is_empty() {
-        true => (local.await, Ok(Vec::new())),
-        false => Box::pin(join(local, batch::query_nodes(ctx, caller, remote))).await,
+    let (local, remote) = if remote.is_empty() {
+        (local.await, Ok(Vec::new()))
+    } else {
+        Box::pin(join(local, batch::query_nodes(ctx, caller, remote))).await
     };
     let (mut local, mut remote) = (local.into_iter(), remote?.into_iter());
     let mut replies = Vec::with_capacity(queries.len());

@@ -219,9 +219,10 @@ impl<'a> Reader<'a> {
         let moments = indexes.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
         let entity = self.request.entity(indexes[0]);
         let windows = Windows::new(group, entity, plan, self.through).with_row_scan();
-        let mut windows = match self.shares_sums && moments.clone().count() == 1 {
-            true => windows,
-            false => windows.without_shared_cache(),
+        let mut windows = if self.shares_sums && moments.clone().count() == 1 {
+            windows
+        } else {
+            windows.without_shared_cache()
         };
         for same in moments.rev() {
             let (index, moment) = (same[0], rows[same[0]].1);

@@ -138,9 +138,10 @@ pub async fn clear_unknown_ids(ctx: &Context, group: GroupId) -> Result<(), Fail
             unknown.insert(id);
         }
     }
-    match unknown.is_empty() {
-        true => Ok(()),
-        false => clear_rows(ctx, (group, &unknown), true).await,
+    if unknown.is_empty() {
+        Ok(())
+    } else {
+        clear_rows(ctx, (group, &unknown), true).await
     }
 }
 

@@ -28,12 +28,11 @@ pub(super) fn key_columns<'a>(
 ) -> Result<KeyColumns<'a>, Failure> {
     let mut columns = Vec::with_capacity(plan.keys.len());
     for key in &plan.keys {
-        let column = match plan.stage > 0 && is_lookup_key(&key.name) {
-            true => {
-                let found = names.iter().zip(features).find(|(name, _)| **name == key.name);
-                found.map(|(_, column)| column.as_slice())
-            }
-            false => table.column(&key.name),
+        let column = if plan.stage > 0 && is_lookup_key(&key.name) {
+            let found = names.iter().zip(features).find(|(name, _)| **name == key.name);
+            found.map(|(_, column)| column.as_slice())
+        } else {
+            table.column(&key.name)
         };
         let column = column.ok_or_else(|| {
             let (view, given) = (&plan.view.definition.name, table.quoted_names());

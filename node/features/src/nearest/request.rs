@@ -68,11 +68,12 @@ pub async fn find(
 }
 
 fn check_visible(column: &str, is_hidden: &impl Fn(&str) -> bool) -> Result<(), Failure> {
-    match is_hidden(column) {
-        false => Ok(()),
-        true => Err(Failure::Denied {
+    if is_hidden(column) {
+        Err(Failure::Denied {
             reason: format!("column `{column}` has personal data, which you may not see"),
-        }),
+        })
+    } else {
+        Ok(())
     }
 }
 

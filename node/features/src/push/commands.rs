@@ -144,9 +144,10 @@ fn split(
     raw.retain(|row, _| skipped.is_none_or(|skipped| !skipped[*row]));
     let keyless_rows: Vec<usize> = raw.keys().copied().filter(lacks_key).collect();
     // The notes about keyless rows refer to the order of the request.
-    let mut parts = match push.bulk && !has_events {
-        true => routing::split_by_entity(rows, &sizes, (key_types.as_slice(), view.span), keyless),
-        false => routing::split(rows, &sizes, group_of, keyless),
+    let mut parts = if push.bulk && !has_events {
+        routing::split_by_entity(rows, &sizes, (key_types.as_slice(), view.span), keyless)
+    } else {
+        routing::split(rows, &sizes, group_of, keyless)
     };
     // Which rows are skipped depends on the stream's other views, so they are removed only after the parts are numbered.
     if let Some(skipped) = skipped {
@@ -167,9 +168,10 @@ fn split(
 
 /// The stored columns that a request to a changed view does not have.
 fn omitted_columns(version: ClusterVersion, view: &InstalledView, table: &TableRows) -> BTreeSet<usize> {
-    match version >= ClusterVersion::V3 && view.schema_version > 1 {
-        true => partial::omitted(view, table),
-        false => BTreeSet::new(),
+    if version >= ClusterVersion::V3 && view.schema_version > 1 {
+        partial::omitted(view, table)
+    } else {
+        BTreeSet::new()
     }
 }
 

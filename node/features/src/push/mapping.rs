@@ -258,9 +258,10 @@ fn schema_columns<'a>(view: &'a InstalledView, table: &'a TableRows) -> Result<S
     for column in &view.stored().columns {
         // A deletion needs only the columns that identify its event.
         let is_optional = column.nullable || supports_deletions(view) && table.column(DELETED).is_some();
-        let values = match is_optional {
-            true => table.column(pushed_name(view, table, column)),
-            false => Some(require_column(view, table, pushed_name(view, table, column))?),
+        let values = if is_optional {
+            table.column(pushed_name(view, table, column))
+        } else {
+            Some(require_column(view, table, pushed_name(view, table, column))?)
         };
         columns.push(((column.name.as_str(), column.data_type), values));
     }

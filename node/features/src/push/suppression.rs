@@ -74,9 +74,10 @@ fn remove(part: &mut Part, suppressed: &BTreeSet<u32>) -> Vec<usize> {
     }
     let (mut rows, mut removed) = (Vec::new(), Vec::new());
     for (position, origin) in (0u32..).zip(&part.origins) {
-        match suppressed.contains(&position) {
-            true => removed.push(*origin),
-            false => rows.push(position as usize),
+        if suppressed.contains(&position) {
+            removed.push(*origin)
+        } else {
+            rows.push(position as usize)
         }
     }
     let kept = Fragment {

@@ -16,9 +16,10 @@ impl Prepared {
                 .iter()
                 .flat_map(|part| part.origins.iter().zip(&part.rows));
             for (number, row) in rows {
-                let reason = match metadata.deleted.contains(number) {
-                    true => Some("it deletes an event; push it instead".to_owned()),
-                    false => metadata.faults.get(number).cloned().or_else(|| error_of(row)),
+                let reason = if metadata.deleted.contains(number) {
+                    Some("it deletes an event; push it instead".to_owned())
+                } else {
+                    metadata.faults.get(number).cloned().or_else(|| error_of(row))
                 };
                 if let Some(reason) = reason {
                     let view = &write.view.definition.name;

@@ -189,9 +189,10 @@ impl ViewWrite {
         caller: &Caller,
         id: &PushId,
     ) -> (PushSummary, Option<Failure>) {
-        let suppressed = match self.may_be_suppressed {
-            true => Box::pin(suppression::filter(ctx, caller, &self.view, &mut self.parts)).await,
-            false => None,
+        let suppressed = if self.may_be_suppressed {
+            Box::pin(suppression::filter(ctx, caller, &self.view, &mut self.parts)).await
+        } else {
+            None
         };
         let (view, metadata) = (&*self.view, &self.metadata);
         let name = &view.definition.name;

@@ -134,9 +134,10 @@ fn of_view(view: &str, counts: &LetterCounts) -> Option<Finding> {
         }
     };
     let is_still_full = counts.stored >= LETTERS_MAX / 2 || counts.bytes >= LETTER_BYTES_MAX / 2;
-    let severity = match counts.evicted > 0 && is_still_full {
-        true => Severity::Warning,
-        false => Severity::Notice,
+    let severity = if counts.evicted > 0 && is_still_full {
+        Severity::Warning
+    } else {
+        Severity::Notice
     };
     Some(Finding {
         severity: severity.into(),

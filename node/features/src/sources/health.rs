@@ -85,10 +85,7 @@ impl Health {
         let first = record.status.errors.iter().next().map(|(name, error)| {
             let is_partition =
                 name.parse::<i32>().is_ok() && record.source.is_topic() && !error.contains("partition");
-            match is_partition {
-                true => format!("partition {name}: {error}"),
-                false => error.clone(),
-            }
+            if is_partition { format!("partition {name}: {error}") } else { error.clone() }
         });
         match (first, self.failed) {
             (_, 0) => record.status.counts.last_unapplied.clone(),
@@ -109,11 +106,7 @@ pub(super) fn silence(since: Timestamp) -> String {
 
 /// A number of a source's files or partitions, in words.
 pub(super) fn parts(record: &SourceRecord, count: u64) -> String {
-    let unit = if record.source.is_topic() {
-        "partitions"
-    } else {
-        "files"
-    };
+    let unit = if record.source.is_topic() { "partitions" } else { "files" };
     format!("{count} of its {unit}")
 }
 

@@ -31,9 +31,10 @@ pub(super) fn readable(context: &Context, source: &Source) -> Vec<Address> {
     roots.extend(outside);
     let mut both = Vec::new();
     for root in roots {
-        match allowed.iter().any(|node| root.is_within(node)) {
-            true => both.push(root),
-            false => both.extend(allowed.iter().filter(|node| node.is_within(&root)).cloned()),
+        if allowed.iter().any(|node| root.is_within(node)) {
+            both.push(root)
+        } else {
+            both.extend(allowed.iter().filter(|node| node.is_within(&root)).cloned())
         }
     }
     both

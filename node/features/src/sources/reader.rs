@@ -60,9 +60,10 @@ pub async fn run_readers(context: Context) {
         memory.set_sources(wanted.values().filter(|it| it.source.is_topic()).count());
         readers.retain(|name, (assignment, reader)| {
             let is_current = wanted.get(name) == Some(&*assignment) && !reader.is_finished();
-            match is_current {
-                true => drop(wanted.remove(name)),
-                false => reader.abort(),
+            if is_current {
+                drop(wanted.remove(name));
+            } else {
+                reader.abort();
             }
             is_current
         });

@@ -151,9 +151,10 @@ impl IngestSession {
         };
         catalog.version() == self.version
             && self.is_same_history()
-            && match self.is_stream() {
-                true => self.members.iter().all(is_same) && self.check_members().is_ok(),
-                false => is_same(&self.view),
+            && if self.is_stream() {
+                self.members.iter().all(is_same) && self.check_members().is_ok()
+            } else {
+                is_same(&self.view)
             }
     }
 
@@ -212,9 +213,10 @@ impl IngestSession {
 
     /// Describes a batch of this many rows for [`is_same_batch`].
     pub(super) fn describe_batch(&self, rows: usize) -> String {
-        match self.is_stream() {
-            true => format!("{rows}/{}", self.fingerprint()),
-            false => format!("{}/{rows}", self.fingerprint()),
+        if self.is_stream() {
+            format!("{rows}/{}", self.fingerprint())
+        } else {
+            format!("{}/{rows}", self.fingerprint())
         }
     }
 
@@ -311,13 +313,15 @@ impl IngestSession {
                 error: error.clone(),
                 lag,
                 unreadable,
-                warnings: match self.version >= ClusterVersion::V4 {
-                    true => self.warnings.take(),
-                    false => Vec::new(),
+                warnings: if self.version >= ClusterVersion::V4 {
+                    self.warnings.take()
+                } else {
+                    Vec::new()
                 },
-                units: match self.version >= ClusterVersion::V4 {
-                    true => self.units.get(),
-                    false => BTreeMap::new(),
+                units: if self.version >= ClusterVersion::V4 {
+                    self.units.get()
+                } else {
+                    BTreeMap::new()
                 },
             };
             let name = self.record.source.name.clone();

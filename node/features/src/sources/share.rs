@@ -17,9 +17,10 @@ pub(super) struct Share {
 
 /// A source's number of lanes in a cluster with this many data groups.
 pub(super) fn lane_count(source: &Source, version: ClusterVersion, groups: usize) -> u32 {
-    match source.is_topic() && version >= ClusterVersion::V3 {
-        true => u32::try_from(groups).unwrap_or(LANES_MAX).clamp(1, LANES_MAX),
-        false => 1,
+    if source.is_topic() && version >= ClusterVersion::V3 {
+        u32::try_from(groups).unwrap_or(LANES_MAX).clamp(1, LANES_MAX)
+    } else {
+        1
     }
 }
 

@@ -80,14 +80,15 @@ pub(super) async fn check(context: &Context, record: &SourceRecord) -> Result<()
         .into());
     }
     let at = format_timestamp(copy.status.declared_at.unwrap_or(recently).micros());
-    Err(IngestError::Undone(match copy.source.from.is_empty() {
-        true => FileReadError::new(
+    Err(IngestError::Undone(if copy.source.from.is_empty() {
+        FileReadError::new(
             format!("a recovery has undone its removal at {at}"),
             "remove it again",
-        ),
-        false => FileReadError::new(
+        )
+    } else {
+        FileReadError::new(
             format!("it has other settings than those applied at {at}, after a recovery"),
             "apply it again, or remove it first if its view or address has changed; input that it read with other settings since the recovered group's time would be stored twice",
-        ),
+        )
     }))
 }

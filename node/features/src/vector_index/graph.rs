@@ -44,11 +44,7 @@ impl Graph {
                 Similarity::Cosine | Similarity::DotProduct => MetricKind::IP,
                 Similarity::Euclidean => MetricKind::L2sq,
             },
-            quantization: if is_quantized(spec) {
-                ScalarKind::I8
-            } else {
-                ScalarKind::F32
-            },
+            quantization: if is_quantized(spec) { ScalarKind::I8 } else { ScalarKind::F32 },
             connectivity: spec.connectivity,
             expansion_add: spec.build_effort,
             // A search keeps the larger of this and the number of results, which can differ between concurrent searches.
@@ -80,17 +76,15 @@ impl Graph {
 
     /// How many of the available threads should insert at the same time.
     pub(super) fn insertion_threads(&self, available: usize) -> usize {
-        match self.index.size() < CONCURRENT_NODES_MIN {
-            true => 1,
-            false => available,
-        }
+        if self.index.size() < CONCURRENT_NODES_MIN { 1 } else { available }
     }
 
     /// Links a vector, reusing the node of a removed one if possible.
     pub(super) fn add(&self, slot: usize, vector: &Vector) -> Result<(), Failure> {
-        let added = match self.is_quantized {
-            true => self.index.add(slot as u64, &quantize(vector)),
-            false => self.index.add(slot as u64, &self.numbers(vector)),
+        let added = if self.is_quantized {
+            self.index.add(slot as u64, &quantize(vector))
+        } else {
+            self.index.add(slot as u64, &self.numbers(vector))
         };
         added.map_err(failure)?;
         let removed = self.removed.load(Ordering::Relaxed);
@@ -119,9 +113,10 @@ impl Graph {
 
     /// Up to `count` slots near the vector, nearest first; `None` if the search cannot run.
     pub(super) fn search(&self, vector: &Vector, count: usize) -> Option<Vec<Candidate>> {
-        let matches = match self.is_quantized {
-            true => self.index.search(&quantize(vector), count),
-            false => self.index.search(&self.numbers(vector), count),
+        let matches = if self.is_quantized {
+            self.index.search(&quantize(vector), count)
+        } else {
+            self.index.search(&self.numbers(vector), count)
         };
         matches.ok().map(candidates)
     }
@@ -139,12 +134,12 @@ impl Graph {
             // A search cannot be cancelled, but it ends soon once everything passes.
             tests.get() > tests_max || passes(key as usize)
         };
-        let matches = match self.is_quantized {
-            true => self.index.filtered_search(&quantize(vector), count, test).ok()?,
-            false => self
-                .index
+        let matches = if self.is_quantized {
+            self.index.filtered_search(&quantize(vector), count, test).ok()?
+        } else {
+            self.index
                 .filtered_search(&self.numbers(vector), count, test)
-                .ok()?,
+                .ok()?
         };
         (tests.get() <= tests_max).then(|| candidates(matches))
     }

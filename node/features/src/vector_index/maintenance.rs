@@ -429,9 +429,10 @@ impl Index {
     fn publish(&self, table: &Table) {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let (rows, unlinked) = (table.rows(), table.unlinked().len());
-        let state = match self.groups().iter().all(|group| table.is_loaded(*group)) {
-            true => IndexState::of_backlog(unlinked, rows),
-            false => progress.state.max(IndexState::Building),
+        let state = if self.groups().iter().all(|group| table.is_loaded(*group)) {
+            IndexState::of_backlog(unlinked, rows)
+        } else {
+            progress.state.max(IndexState::Building)
         };
         *progress = Progress {
             state,

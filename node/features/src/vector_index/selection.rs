@@ -51,9 +51,10 @@ impl Selections {
         let missed = usize::try_from(self.version - selection.version).ok()?;
         for slot in self.changes.range(self.changes.len().checked_sub(missed)?..) {
             let slots = Arc::make_mut(&mut selection.slots);
-            match passes(*slot) {
-                true => slots.insert(*slot),
-                false => slots.remove(slot),
+            if passes(*slot) {
+                slots.insert(*slot);
+            } else {
+                slots.remove(slot);
             };
         }
         selection.version = self.version;

@@ -344,9 +344,10 @@ impl Table {
         }
         let event_time = row.time_of(self.spec.column);
         let times = self.spec.sources.iter().map(|source| source.time(row));
-        match times.clone().any(|time| time < event_time) {
-            true => self.kept_times.insert(slot, times.collect()),
-            false => self.kept_times.remove(&slot),
+        if times.clone().any(|time| time < event_time) {
+            self.kept_times.insert(slot, times.collect());
+        } else {
+            self.kept_times.remove(&slot);
         };
         if known.is_none() {
             self.value_bytes += key_bytes(&entity);
@@ -388,10 +389,9 @@ impl Table {
         self.kept_times.remove(&slot);
         self.free.push(slot);
         self.selections.record_change(slot);
-        self.for_each_graph(|graph, unlinked| match unlinked.remove(&slot) {
-            true => Ok(()),
-            false => graph.remove(slot),
-        })
+        self.for_each_graph(
+            |graph, unlinked| if unlinked.remove(&slot) { Ok(()) } else { graph.remove(slot) },
+        )
     }
 
     /// Changes the graph and its successor, each with the slots that it lacks.

@@ -119,9 +119,10 @@ impl<'t, 'q> TableSearch<'t, 'q> {
         // USearch does not write the key of a reused node atomically, and a panic in its callback would abort the process.
         let exists = |slot: usize| slot < self.table.entries().len();
         let passes = |slot: usize| exists(slot) && self.passes(slot);
-        let found = match self.is_restricted() {
-            true => graph.search_filtered(&nearest.vector, (kept, tests_max), passes)?,
-            false => graph.search(&nearest.vector, kept)?,
+        let found = if self.is_restricted() {
+            graph.search_filtered(&nearest.vector, (kept, tests_max), passes)?
+        } else {
+            graph.search(&nearest.vector, kept)?
         };
         if found.len() < nearest.count {
             return None;
@@ -218,9 +219,10 @@ impl<'t, 'q> TableSearch<'t, 'q> {
 
     fn check_cost(&self, scores: usize, execution: Execution) -> Result<(), Declined> {
         let numbers = scores.saturating_mul(self.table.spec().dimension + SCORE_OVERHEAD);
-        match execution == Execution::Inline && numbers > INLINE_NUMBERS_MAX {
-            true => Err(Declined::NotInline),
-            false => Ok(()),
+        if execution == Execution::Inline && numbers > INLINE_NUMBERS_MAX {
+            Err(Declined::NotInline)
+        } else {
+            Ok(())
         }
     }
 

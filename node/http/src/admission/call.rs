@@ -198,11 +198,7 @@ impl Call {
             .into_iter()
             .find_map(|(files, upload_method)| (files == route).then_some(upload_method));
         // The router serves HEAD with the GET handler.
-        let effective_method = if http_method == Method::HEAD {
-            &Method::GET
-        } else {
-            http_method
-        };
+        let effective_method = if http_method == Method::HEAD { &Method::GET } else { http_method };
         let method_rule =
             is_mlflow_route(route).then(|| access::call(&format!("{effective_method} {route}")));
         Self {

@@ -239,10 +239,7 @@ async fn run_conversion<T: Send + 'static>(
     length: usize,
     convert: impl FnOnce() -> Result<T, json::Error> + Send + 'static,
 ) -> Result<T, Failure> {
-    let converted = match length < LARGE_BYTES {
-        true => convert(),
-        false => compute.run_now(convert).await,
-    };
+    let converted = if length < LARGE_BYTES { convert() } else { compute.run_now(convert).await };
     converted.map_err(|error| match error {
         json::Error::Invalid(invalid) => invalid.into(),
         json::Error::OutOfMemory(reason) => match reason.downcast::<Failure>() {

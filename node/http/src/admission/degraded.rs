@@ -20,9 +20,10 @@ pub(super) fn opt_in(
 ) -> Caller {
     let is_requested = call.may_be_stale() && headers.get(ALLOW_STALE).is_some_and(|value| value == "true");
     // A stream sends its headers before it reads, so only a degraded node can report that it fell back.
-    match is_requested && (!call.streams.reply || admission.context.groups.degraded().is_some()) {
-        true => caller.allowing_stale(),
-        false => caller,
+    if is_requested && (!call.streams.reply || admission.context.groups.degraded().is_some()) {
+        caller.allowing_stale()
+    } else {
+        caller
     }
 }
 

@@ -134,11 +134,7 @@ impl Session {
         }
         if let Err(status) = &result {
             // The stream's credentials may have become invalid since it was opened.
-            let sender = if caller.sender().is_some() {
-                &caller
-            } else {
-                stream
-            };
+            let sender = if caller.sender().is_some() { &caller } else { stream };
             super::audit::rejected(&control.authorizer, (call.label(), sender), None, status.code());
         }
         let error_code = result.as_ref().err().map(|status| format!("{:?}", status.code()));

@@ -229,9 +229,10 @@ fn buffer_bytes(codec: CompressionType, buffer: &[u8]) -> Result<u64, &'static s
         NOT_COMPRESSED => return Ok(data.len() as u64),
         stated => count(stated)?,
     };
-    match codec == CompressionType::LZ4_FRAME && stated > 0 && lz4::decompressed_bytes(data) != Some(stated) {
-        true => Err(MALFORMED),
-        false => Ok(stated),
+    if codec == CompressionType::LZ4_FRAME && stated > 0 && lz4::decompressed_bytes(data) != Some(stated) {
+        Err(MALFORMED)
+    } else {
+        Ok(stated)
     }
 }
 

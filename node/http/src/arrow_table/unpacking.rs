@@ -205,13 +205,12 @@ impl TableDecoder {
         let batches = stream.batches(&mut self.dictionaries);
         let batches = batches.map_err(|reason| self.invalid(reason))?;
         let expansion = expansion_bytes(&batches)?;
-        let memory = match memory.grow(UNPACKING, expansion).is_ok() {
-            true => memory,
-            false => {
-                // Requests that wait while they hold memory could block each other.
-                drop(memory);
-                reserve(bytes + expansion).await?
-            }
+        let memory = if memory.grow(UNPACKING, expansion).is_ok() {
+            memory
+        } else {
+            // Requests that wait while they hold memory could block each other.
+            drop(memory);
+            reserve(bytes + expansion).await?
         };
         let unpacked = self.convert(&batches, targets, &|bytes| memory.grow(UNPACKING, bytes))?;
         Ok((unpacked, batches.len()))
@@ -234,9 +233,12 @@ impl TableDecoder {
         };
         let fields = schema.fields().iter();
         let targets = fields.map(|field| {
-            let declared = types.get(field.name()).map(|declared| match self.is_for_model {
-                true => covey_files::model_input_type(field, *declared),
-                false => *declared,
+            let declared = types.get(field.name()).map(|declared| {
+                if self.is_for_model {
+                    covey_files::model_input_type(field, *declared)
+                } else {
+                    *declared
+                }
             });
             converter.target(field, declared)
         });
@@ -322,11 +324,12 @@ fn expansion_bytes(batches: &[RecordBatch]) -> Result<u64, Failure> {
 }
 
 fn check_decoded_size(bytes: u64) -> Result<(), Failure> {
-    match bytes > DECODED_BYTES_MAX {
-        true => Err(Failure::Rejected(Rejection::Limit {
+    if bytes > DECODED_BYTES_MAX {
+        Err(Failure::Rejected(Rejection::Limit {
             what: format!("send smaller batches: this batch of {bytes} decoded bytes"),
             limit: DECODED_BYTES_MAX,
-        })),
-        false => Ok(()),
+        }))
+    } else {
+        Ok(())
     }
 }

@@ -169,10 +169,7 @@ mod tests {
                     connection.wake();
                 });
             }
-            match responded.load(Ordering::SeqCst) {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
-            }
+            if responded.load(Ordering::SeqCst) { Poll::Ready(()) } else { Poll::Pending }
         });
         assert!(sent.is_ready());
         assert_eq!(woken.0.load(Ordering::SeqCst), 0);

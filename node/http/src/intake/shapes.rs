@@ -151,9 +151,10 @@ impl Shape {
         let content = |field: &FieldDescriptorProto| match field.r#type() {
             Type::Message => {
                 let type_index = positions.get(field.type_name()).copied()?;
-                Some(match is_entry(field.type_name()) {
-                    true => Content::Entry(type_index),
-                    false => Content::Message(type_index),
+                Some(if is_entry(field.type_name()) {
+                    Content::Entry(type_index)
+                } else {
+                    Content::Message(type_index)
                 })
             }
             Type::String | Type::Bytes | Type::Group => None,
@@ -270,11 +271,7 @@ mod tests {
             Some(v1::value::Kind::StringValue("x".repeat(100))),
         ];
         for kind in kinds {
-            let text = if matches!(kind, Some(v1::value::Kind::StringValue(_))) {
-                100
-            } else {
-                0
-            };
+            let text = if matches!(kind, Some(v1::value::Kind::StringValue(_))) { 100 } else { 0 };
             let values = vec![v1::Value { kind }; 1_000];
             let column = v1::TableColumn {
                 name: "x".to_owned(),

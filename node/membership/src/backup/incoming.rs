@@ -79,12 +79,13 @@ impl IncomingSnapshot {
 
 /// Rejects a file name that would escape the group's directory.
 pub fn check_file_name(name: &str) -> Result<(), Failure> {
-    match name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
-        true => Err(Failure::invalid(
+    if name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
+        Err(Failure::invalid(
             "file.name",
             format!("`{name}` is not a valid file name"),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -96,12 +96,7 @@ pub async fn read_local(
         }
         // An entry is acknowledged after all before it in the log were proposed.
         let more = request.first + entries.len() as u64 <= point.index;
-        let complete_until_micros = if more {
-            latest.min(requested_at)
-        } else {
-            requested_at
-        }
-        .micros();
+        let complete_until_micros = if more { latest.min(requested_at) } else { requested_at }.micros();
         Ok::<_, Failure>(v1::LogPage {
             entries,
             more,

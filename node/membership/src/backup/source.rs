@@ -57,9 +57,10 @@ impl Source for NodeSource {
     }
 
     fn check_cancelled(&self) -> Result<(), Status> {
-        match self.cancelled.is_cancelled() {
-            true => Err(Status::cancelled("the attempt was superseded")),
-            false => Ok(()),
+        if self.cancelled.is_cancelled() {
+            Err(Status::cancelled("the attempt was superseded"))
+        } else {
+            Ok(())
         }
     }
 }

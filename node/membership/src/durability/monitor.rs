@@ -73,9 +73,10 @@ async fn survey(context: &Context, group: GroupId) -> Result<Duration, Failure> 
     let started = Instant::now();
     // Counting comes first so that missing copies are visible during a long repair.
     let counted = survey().count().await?;
-    let pause = match counted.unreachable.is_empty() {
-        true => SURVEY_INTERVAL.max(started.elapsed() * PAUSE_FACTOR),
-        false => SURVEY_INTERVAL,
+    let pause = if counted.unreachable.is_empty() {
+        SURVEY_INTERVAL.max(started.elapsed() * PAUSE_FACTOR)
+    } else {
+        SURVEY_INTERVAL
     };
     let previous = context.metrics.artifacts.set(group, counted.health);
     if counted.health.lost_files > previous.lost_files {

@@ -222,9 +222,10 @@ impl<'a> Survey<'a> {
     }
 
     fn record(&mut self, problem: v1::ArtifactProblem) {
-        match problem.lost {
-            true => self.findings.health.lost_files += 1,
-            false => self.findings.health.missing_copies += problem.missing_on.len() as u64,
+        if problem.lost {
+            self.findings.health.lost_files += 1;
+        } else {
+            self.findings.health.missing_copies += problem.missing_on.len() as u64;
         }
         if self.findings.problems.len() < NAMED_FILES_MAX {
             self.findings.problems.push(problem);

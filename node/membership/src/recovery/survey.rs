@@ -74,18 +74,22 @@ impl Survey {
             .nodes
             .values()
             .filter(|node| node.state != NodeState::Removed);
-        let responses = nodes.map(async |node| match node.id == context.groups.node() {
-            true => (node.id, Some(local_replicas(context))),
-            false => (node.id, survey_peer(context, node.id, SURVEY_TIMEOUT).await),
+        let responses = nodes.map(async |node| {
+            if node.id == context.groups.node() {
+                (node.id, Some(local_replicas(context)))
+            } else {
+                (node.id, survey_peer(context, node.id, SURVEY_TIMEOUT).await)
+            }
         });
         let mut found: BTreeMap<GroupId, (GroupSurvey, Timestamp)> = catalog
             .created_groups()
             .map(|group| (group, (GroupSurvey::default(), Timestamp::from_micros(0))))
             .collect();
         for (node, replicas) in join_all(responses).await {
-            match replicas.is_some() {
-                true => survey.reachable.insert(node),
-                false => survey.unreachable.insert(node),
+            if replicas.is_some() {
+                survey.reachable.insert(node);
+            } else {
+                survey.unreachable.insert(node);
             };
             for (group, (replica, clock)) in replicas.into_iter().flatten() {
                 if let Some((group_survey, complete_until)) = found.get_mut(&group) {

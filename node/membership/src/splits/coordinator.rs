@@ -100,9 +100,10 @@ fn is_ready_for_cut(leader: &Replica, replicas: &[&Replica], child: GroupId) -> 
         if !replica.fault.is_empty() || !replica.damaged.is_empty() {
             continue;
         }
-        match replica.copied_child == child.get() {
-            true => voters += usize::from(leader.voters.contains(&replica.node)),
-            false => is_anyone_copying |= leader.caught_up.contains(&replica.node),
+        if replica.copied_child == child.get() {
+            voters += usize::from(leader.voters.contains(&replica.node));
+        } else {
+            is_anyone_copying |= leader.caught_up.contains(&replica.node);
         }
     }
     !leader.joint && !is_anyone_copying && voters * 2 > leader.voters.len()

@@ -104,9 +104,10 @@ fn limit_out_of_range(rule: &AlertRule) -> Option<(&'static str, String)> {
         _ => return None,
     };
     let limit = rule.limit;
-    let (field, is_never, is_always) = match is_above {
-        true => ("above", limit >= highest, limit < lowest),
-        false => ("below", limit <= lowest, limit > highest),
+    let (field, is_never, is_always) = if is_above {
+        ("above", limit >= highest, limit < lowest)
+    } else {
+        ("below", limit <= lowest, limit > highest)
     };
     let how_often = if is_never { "never" } else { "always" };
     let reason = format!("{name} is from {lowest} to {highest}, so it is {how_often} {field} {limit}");
@@ -121,9 +122,10 @@ pub(super) fn check_metric(rule: &AlertRule) -> Result<(), Failure> {
     let metric = condition.metric.parse::<Metric>();
     let metric = metric.map_err(|error| Failure::invalid("metric", error.to_string()))?;
     let ((lowest, highest), limit) = (metric.range(), rule.limit);
-    let (field, is_reachable) = match condition.is_above {
-        true => ("above", limit < highest),
-        false => ("below", limit > lowest),
+    let (field, is_reachable) = if condition.is_above {
+        ("above", limit < highest)
+    } else {
+        ("below", limit > lowest)
     };
     if is_reachable {
         return Ok(());

@@ -51,9 +51,10 @@ impl Measurements {
     ) -> BTreeMap<String, Vec<RuleViolation>> {
         let caller = Caller::internal("alerts");
         let watches = |is: fn(AlertSignal) -> bool| rules.iter().any(|rule_state| is(rule_state.rule.watch));
-        let findings = match watches(AlertSignal::is_finding) {
-            true => ok_or_warn(doctor::examine(context, &caller, doctor::ArtifactCounts::Cached).await),
-            false => None,
+        let findings = if watches(AlertSignal::is_finding) {
+            ok_or_warn(doctor::examine(context, &caller, doctor::ArtifactCounts::Cached).await)
+        } else {
+            None
         };
         if watches(|watch| matches!(watch, AlertSignal::Latency | AlertSignal::Errors)) {
             let nodes = activity::collect_all(context, &caller).await;
@@ -185,11 +186,7 @@ async fn signal_violations(
     let violations = observations.into_iter().map(|found| RuleViolation {
         subject: found.subject,
         description: found.description,
-        details: if has_details {
-            found.details
-        } else {
-            BTreeMap::new()
-        },
+        details: if has_details { found.details } else { BTreeMap::new() },
     });
     Ok(violations.collect())
 }

@@ -47,11 +47,7 @@ impl Message {
     ) -> Self {
         let catalog = context.control.current();
         let cluster = catalog.cluster.as_ref().map_or("", |cluster| &cluster.name);
-        let scheme = if context.config.tls.is_some() {
-            "https"
-        } else {
-            "http"
-        };
+        let scheme = if context.config.tls.is_some() { "https" } else { "http" };
         Self {
             id: rule_state.id_of(subject, raised),
             cluster: cluster.to_owned(),

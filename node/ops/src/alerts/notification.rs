@@ -132,12 +132,13 @@ impl Notifier {
             Some(DeliveryState::InFlight { failed }) => *failed,
             _ => 0,
         };
-        let state = match is_delivered {
-            true => DeliveryState::Delivered(now),
-            false => DeliveryState::Failed {
+        let state = if is_delivered {
+            DeliveryState::Delivered(now)
+        } else {
+            DeliveryState::Failed {
                 attempts: failed.saturating_add(1),
                 at: now,
-            },
+            }
         };
         self.states.insert(notification, state);
     }

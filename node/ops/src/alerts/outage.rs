@@ -149,9 +149,10 @@ impl Survivors {
     }
 
     fn concerns(&self, rule: &AlertRule) -> bool {
-        match rule.watch == AlertSignal::Node {
-            true => self.unreachable.iter().any(|node| rule.applies_to(node)),
-            false => rule.applies_to("cluster"),
+        if rule.watch == AlertSignal::Node {
+            self.unreachable.iter().any(|node| rule.applies_to(node))
+        } else {
+            rule.applies_to("cluster")
         }
     }
 

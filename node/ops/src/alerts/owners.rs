@@ -55,11 +55,12 @@ impl BuiltInRule {
         let is_needed =
             has_alerts || !(is_replaced || violations(context, &mut self.statuses, &wanted).await.is_empty());
         self.next_check = Some(started + CHECK_INTERVAL.max(started.elapsed() * PAUSE_FACTOR));
-        match is_needed {
-            true => stored
+        if is_needed {
+            stored
                 .is_none_or(|it| it.rule != wanted.rule)
-                .then_some(AlertCommand::Put(wanted.rule)),
-            false => stored.map(|_| AlertCommand::Remove(OWNER_RULE.to_owned())),
+                .then_some(AlertCommand::Put(wanted.rule))
+        } else {
+            stored.map(|_| AlertCommand::Remove(OWNER_RULE.to_owned()))
         }
     }
 }

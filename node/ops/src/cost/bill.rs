@@ -72,11 +72,7 @@ impl Bill<'_> {
             teams: totals(&objects, |it| zero_cost("team", &it.team, &it.team)),
             projects: totals(&objects, |it| zero_cost("project", &it.project, "")),
             rest: self.includes_rest().then(|| self.unattributed()),
-            idle: if is_complete {
-                self.idle(&objects)
-            } else {
-                Vec::new()
-            },
+            idle: if is_complete { self.idle(&objects) } else { Vec::new() },
             nodes: self.nodes.iter().map(node).collect(),
             objects,
         }
@@ -103,9 +99,10 @@ impl Bill<'_> {
             moved_bytes: counters.bytes,
         };
         let live = cost.counted.unwrap_or_default();
-        let total = match self.reports().all(|node| node.is_flushed) {
-            true => stored,
-            false => fieldwise(stored, live, (f64::max, u64::max)),
+        let total = if self.reports().all(|node| node.is_flushed) {
+            stored
+        } else {
+            fieldwise(stored, live, (f64::max, u64::max))
         };
         // The nodes' own counters may include a deleted object of this name.
         cost.counted = Some(fieldwise(total, live, (f64::min, u64::min)));

@@ -58,11 +58,7 @@ fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     }
     let what = format!("{active} of {wanted} nodes for full replication");
     // Every cluster starts with one node.
-    let severity = if active == 1 {
-        Severity::Notice
-    } else {
-        Severity::Warning
-    };
+    let severity = if active == 1 { Severity::Notice } else { Severity::Warning };
     Some(finding(severity, CLUSTER, what, "add nodes: `covey node add`"))
 }
 

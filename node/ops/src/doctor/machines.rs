@@ -21,11 +21,7 @@ const EXPIRY_WARNING_MICROS: i64 = 30 * DAY;
 /// All findings for a node.
 pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) -> Vec<Finding> {
     if !node.reachable {
-        let severity = if node.dead {
-            Severity::Critical
-        } else {
-            Severity::Warning
-        };
+        let severity = if node.dead { Severity::Critical } else { Severity::Warning };
         let (id, what) = (&node.id, "it is unreachable");
         let next = format!(
             "check its log and restart it; if it is permanently lost: `covey node decommission {id}`"
@@ -81,9 +77,10 @@ fn certificate(now: Timestamp, node: &Node) -> Option<Finding> {
     if expires_at == 0 || expires_at > now.plus_micros(EXPIRY_WARNING_MICROS).micros() {
         return None;
     }
-    let (severity, verb) = match expires_at <= now.micros() {
-        true => (Severity::Critical, "expired"),
-        false => (Severity::Warning, "expires"),
+    let (severity, verb) = if expires_at <= now.micros() {
+        (Severity::Critical, "expired")
+    } else {
+        (Severity::Warning, "expires")
     };
     let what = format!("its certificate {verb} at {}", format_timestamp(expires_at));
     let next = format!(

@@ -82,9 +82,10 @@ async fn erase_version(
     report: &mut Report,
 ) -> Result<(Finding, Option<Contents>), Failure> {
     if manifest.erased_at.is_some() {
-        return Ok(match contents::may_hold(run, manifest) {
-            true => (Finding::ErasedEarlier, None),
-            false => (Finding::Absent, None),
+        return Ok(if contents::may_hold(run, manifest) {
+            (Finding::ErasedEarlier, None)
+        } else {
+            (Finding::Absent, None)
         });
     }
     let contents = match contents::search(run, manifest).await {

@@ -42,9 +42,10 @@ pub(super) async fn report_others(
             });
         }
         if job.spec.run.is_some() && run.lineage.reaches(run.project_of(ObjectKind::Job, &job.id)) {
-            let what = match job.state.is_final() {
-                true => "the log",
-                false => "the log and the working directory",
+            let what = if job.state.is_final() {
+                "the log"
+            } else {
+                "the log and the working directory"
             };
             report
                 .unsearched

@@ -69,9 +69,10 @@ impl KeyColumns {
                     let disputes = |other: &Self| {
                         !other.bound.contains(names) && !other.parts.contains(names) && other.claims(names)
                     };
-                    match candidates.iter().any(disputes) {
-                        true => all.related.insert(names.clone()),
-                        false => agreed.insert(names.clone()),
+                    if candidates.iter().any(disputes) {
+                        all.related.insert(names.clone());
+                    } else {
+                        agreed.insert(names.clone());
                     };
                 }
             }
@@ -143,11 +144,7 @@ impl KeyColumns {
                 known.push(types.clone());
             }
         }
-        if known.is_empty() {
-            target.key_types()
-        } else {
-            known
-        }
+        if known.is_empty() { target.key_types() } else { known }
     }
 
     fn claims(&self, names: &[String]) -> bool {

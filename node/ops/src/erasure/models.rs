@@ -42,9 +42,10 @@ pub(super) async fn report(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut imported: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let precondition = match related::reports_views(run) {
-        true => ", but first erase their remaining rows in views, which a new build includes again",
-        false => "",
+    let precondition = if related::reports_views(run) {
+        ", but first erase their remaining rows in views, which a new build includes again"
+    } else {
+        ""
     };
     for (VersionId { model, number }, spec) in list(run.ctx, run.caller).await? {
         let (is_own, is_fed) = (

@@ -79,17 +79,18 @@ async fn candidates(run: &Run<'_>, group: GroupId) -> Result<Predictions, Failur
     for names in &aliases {
         let mut page = Some(PredictionLogPosition::first());
         while let Some(after) = page {
-            let search = match run.is_v3() {
-                true => Search::LoggedValues {
+            let search = if run.is_v3() {
+                Search::LoggedValues {
                     features: features.clone(),
                     values: values.clone(),
                     after,
-                },
-                false => Search::Predictions {
+                }
+            } else {
+                Search::Predictions {
                     names: names.clone(),
                     keys: run.target.keys.as_ref().clone(),
                     after,
-                },
+                }
             };
             let TraceMatches::Predictions { found, next } = find(run, group, search).await? else {
                 return Err(unexpected_response());
@@ -131,9 +132,10 @@ fn classify(
         .iter()
         .any(|column| run.target.is_feature(&column.name));
     let is_reached = run.target.has_project(project) || has_features && run.lineage.reaches(project);
-    let others = match candidates.is_empty() && is_reached {
-        true => mentioned,
-        false => matching(run, rows, &columns.related),
+    let others = if candidates.is_empty() && is_reached {
+        mentioned
+    } else {
+        matching(run, rows, &columns.related)
     };
     let others = others.difference(&ids).count();
     (ids, others)
@@ -176,9 +178,10 @@ fn lineages(run: &Run<'_>, deployment: &str, rows: &ServedRows) -> Vec<KeyColumn
             found.push(KeyColumns::of_service(run.target, &definitions));
         }
     }
-    match found.is_empty() && !(keys.is_empty() && stored.is_empty()) {
-        true => run.lineage.candidates(project_of(deployment), fits),
-        false => found,
+    if found.is_empty() && !(keys.is_empty() && stored.is_empty()) {
+        run.lineage.candidates(project_of(deployment), fits)
+    } else {
+        found
     }
 }
 

@@ -55,10 +55,7 @@ async fn erase_entity(
             view: id,
             entity: entity.clone(),
         };
-        let rows = match run.caller.skips(group) {
-            true => 0,
-            false => count(run, group, search).await?,
-        };
+        let rows = if run.caller.skips(group) { 0 } else { count(run, group, search).await? };
         let erasure = match until {
             None => Erasure::Rows {
                 view: id,
@@ -137,9 +134,10 @@ async fn erase_dead_letters(
             let erasure = Erasure::DeadLetters { view: id, letters };
             let count = report.propose(run, (group, subject), erasure).await?;
             report.record(run, "dead letters", subject, count);
-            letters = match is_last_page {
-                true => BTreeSet::new(),
-                false => find_dead_letters(run, group, search).await?.1,
+            letters = if is_last_page {
+                BTreeSet::new()
+            } else {
+                find_dead_letters(run, group, search).await?.1
             };
         }
     }

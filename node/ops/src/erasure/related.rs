@@ -39,12 +39,13 @@ pub(super) async fn report(run: &Run<'_>, report: &mut Report) -> Result<(), Fai
             .filter(|view| view.definition.is_fed_by(&source.view));
         if views.any(|view| run.target.owns(view) || !key_columns(run, view).is_empty()) {
             let from = &source.from;
-            report
-                .left
-                .add(run, (ObjectKind::View, &source.name), |name| match run.is_v3() {
-                    true => format!("`{from}`, from which source `{name}` reads: delete their rows there"),
-                    false => format!("`{from}`, from which source `{name}` may ingest their rows again"),
-                });
+            report.left.add(run, (ObjectKind::View, &source.name), |name| {
+                if run.is_v3() {
+                    format!("`{from}`, from which source `{name}` reads: delete their rows there")
+                } else {
+                    format!("`{from}`, from which source `{name}` may ingest their rows again")
+                }
+            });
         }
     }
     report_backups(run, report);
@@ -161,9 +162,10 @@ async fn pipelines(run: &Run<'_>) -> Result<BTreeMap<(String, String), Pipeline>
 fn report_predictions(run: &Run<'_>, pipeline: &Pipeline, report: &mut Report) {
     let Some(predict) = &pipeline.predict else { return };
     let is_scored = matches!(&predict.input, PredictInput::Entities(view) if run.target.has_view(view));
-    let is_fed = match run.catalog.deployments.contains_key(&predict.deployment) {
-        true => run.lineage.feeds_deployment(&predict.deployment),
-        false => run.lineage.reaches(project_of(&predict.deployment)),
+    let is_fed = if run.catalog.deployments.contains_key(&predict.deployment) {
+        run.lineage.feeds_deployment(&predict.deployment)
+    } else {
+        run.lineage.reaches(project_of(&predict.deployment))
     };
     if (is_scored || is_fed)
         && run

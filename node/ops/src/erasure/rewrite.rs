@@ -70,9 +70,10 @@ async fn write(run: &Run<'_>, original: &DatasetManifest, contents: Contents) ->
         examples: mask(contents.examples),
         spine: mask(contents.spine),
     };
-    let manifest = match run.options.dry_run {
-        true => original.clone(),
-        false => dataset::without_rows(run.ctx, run.caller, original, removal).await?,
+    let manifest = if run.options.dry_run {
+        original.clone()
+    } else {
+        dataset::without_rows(run.ctx, run.caller, original, removal).await?
     };
     Ok(Successor {
         manifest,

@@ -68,11 +68,7 @@ pub(super) async fn record(
     let internal = internal(caller);
     let (key, mut hashes) = (own_key(ctx, &internal).await?, ProjectHashes::new());
     // An erasure is audited through the data that it erases.
-    let caller = if level == SuppressionLevel::Pushes {
-        caller
-    } else {
-        &internal
-    };
+    let caller = if level == SuppressionLevel::Pushes { caller } else { &internal };
     for (entity, keys) in entities {
         let (project, names) = (project_of(&entity.name), key_names(entity));
         let hashes = hashes.entry(project).or_default();

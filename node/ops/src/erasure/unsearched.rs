@@ -16,11 +16,10 @@ use super::{Report, Run};
 pub(super) async fn report(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
     report_deployments(run, report).await?;
     report_experiments(run, report).await?;
-    let until = match run.ctx.config.artifact_grace.is_zero() {
-        true => "which are never deleted, because `--artifact-grace` is 0s",
-        false => {
-            "until garbage collection deletes them after `--artifact-grace`, which skips those that `covey upgrade uploads` lists"
-        }
+    let until = if run.ctx.config.artifact_grace.is_zero() {
+        "which are never deleted, because `--artifact-grace` is 0s"
+    } else {
+        "until garbage collection deletes them after `--artifact-grace`, which skips those that `covey upgrade uploads` lists"
     };
     for line in [
         format!("unreferenced uploads, and the files of deleted datasets, models, jobs and runs, {until}"),

@@ -41,11 +41,7 @@ fn finding(context: &Context, visibility: &Visibility, work: &Work, status: Owne
     let owner = work.owner_name();
     let transfer = |selection: &str| {
         let is_finalized = context.control.current().version() >= ClusterVersion::V4;
-        let first = if is_finalized {
-            ""
-        } else {
-            "`covey upgrade finalize`, then "
-        };
+        let first = if is_finalized { "" } else { "`covey upgrade finalize`, then " };
         format!("run {first}`covey owner transfer {selection} --to token:NAME`")
     };
     let (severity, what, next) = match status {

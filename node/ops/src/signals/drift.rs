@@ -24,13 +24,14 @@ pub(super) async fn measure(context: &Context, scope: Scope<'_>) -> Result<Readi
                 continue;
             };
             let policy = PiiPolicy::for_unknown_readers(context.control.current());
-            let in_model = match report.segments().iter().any(|(_, part)| part.drifted) {
-                true => Some(
+            let in_model = if report.segments().iter().any(|(_, part)| part.drifted) {
+                Some(
                     policy
                         .hidden_in_results(context, &caller(), &name, &stored)
                         .await?,
-                ),
-                false => None,
+                )
+            } else {
+                None
             };
             let is_hidden = |column: &str| policy.hides_input(in_model.as_ref(), column);
             add_samples(&mut readings, (&name, start, &version), &report);

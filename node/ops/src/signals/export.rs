@@ -155,10 +155,11 @@ async fn publish(context: &Context, signal: AlertSignal) -> Duration {
     }
     readings.sample(SignalGauge::SignalUp, &[name], flag(is_up));
     context.metrics.signals.publish(name, readings.samples);
-    match is_up {
-        true => (cost * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX),
+    if is_up {
+        (cost * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX)
+    } else {
         // Most of the time of a failure is spent waiting.
-        false => cost.max(REFRESH_INTERVAL),
+        cost.max(REFRESH_INTERVAL)
     }
 }
 

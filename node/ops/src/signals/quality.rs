@@ -219,25 +219,18 @@ fn check_metric<'a>(
     is_firing: bool,
 ) -> Check<'a> {
     let judged = latest(windows, |window| estimate(window).is_some());
-    let mut check = if judged.is_empty() {
-        Check::Undefined
-    } else {
-        Check::Passed
-    };
+    let mut check = if judged.is_empty() { Check::Undefined } else { Check::Passed };
     for window in judged {
         let Some((value, metric)) = estimate(window) else {
             continue;
         };
-        let (side, bound) = match condition.is_above {
-            true => ("above", metric.lower),
-            false => ("below", metric.upper),
+        let (side, bound) = if condition.is_above {
+            ("above", metric.lower)
+        } else {
+            ("below", metric.upper)
         };
         let is_beyond = |number: f64| {
-            if condition.is_above {
-                number > limit
-            } else {
-                number < limit
-            }
+            if condition.is_above { number > limit } else { number < limit }
         };
         if bound.is_some_and(is_beyond) || (is_firing && is_beyond(value)) {
             let (name, version, labels) = (&condition.metric, window.version, window.labels);

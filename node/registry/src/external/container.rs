@@ -86,12 +86,13 @@ pub(super) fn sandbox_command((engine, name): (&str, &str), memory: u64, workdir
     let memory = memory.to_string();
     let (user, group) = (rustix::process::getuid(), rustix::process::getgid());
     // The socket must belong to the node's user, which rootless Podman would map to another user in the container.
-    let user = match engine == "podman" && !user.is_root() {
-        true => ["--userns".to_owned(), "keep-id".to_owned()],
-        false => [
+    let user = if engine == "podman" && !user.is_root() {
+        ["--userns".to_owned(), "keep-id".to_owned()]
+    } else {
+        [
             "--user".to_owned(),
             format!("{}:{}", user.as_raw(), group.as_raw()),
-        ],
+        ]
     };
     let fixed = [
         "run",

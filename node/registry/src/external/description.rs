@@ -151,11 +151,7 @@ impl Description {
             return self.schema_error().or_else(|| self.limits_error());
         }
         if self.workers.is_some() || self.timeout.is_some() {
-            let field = if self.workers.is_some() {
-                "workers"
-            } else {
-                "timeout"
-            };
+            let field = if self.workers.is_some() { "workers" } else { "timeout" };
             return Some((field, "it applies only to the Python runtime".to_owned()));
         }
         if self.command.is_empty() && self.image.is_none() {
@@ -316,9 +312,10 @@ impl Description {
 fn names_error<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<String> {
     let mut seen = BTreeSet::new();
     let invalid = names.find(|name| name.is_empty() || !seen.insert(*name))?;
-    Some(match invalid.is_empty() {
-        true => "a name is empty".to_owned(),
-        false => format!("`{invalid}` appears twice"),
+    Some(if invalid.is_empty() {
+        "a name is empty".to_owned()
+    } else {
+        format!("`{invalid}` appears twice")
     })
 }
 

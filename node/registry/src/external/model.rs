@@ -93,12 +93,11 @@ impl ExternalModel {
             invocation,
             workdir,
         });
-        let running = match description.is_python() {
-            true => Running::Workers(WorkerPool::start(plan).await?),
-            false => {
-                let watchdog = ProcessWatchdog::start(Arc::clone(&plan), 0).await?;
-                Running::Process(Process { plan, watchdog })
-            }
+        let running = if description.is_python() {
+            Running::Workers(WorkerPool::start(plan).await?)
+        } else {
+            let watchdog = ProcessWatchdog::start(Arc::clone(&plan), 0).await?;
+            Running::Process(Process { plan, watchdog })
         };
         Ok(Self {
             description,
@@ -132,12 +131,11 @@ impl ExternalModel {
         };
         for first in (0..inputs.rows()).step_by(batch_rows) {
             let last = inputs.rows().min(first + batch_rows);
-            let rows = match last - first == inputs.rows() {
-                true => Cow::Borrowed(inputs),
-                false => {
-                    let rows = inputs.slice(first..last);
-                    Cow::Owned(rows.map_err(|error| Failure::invalid("rows", error.to_string()))?)
-                }
+            let rows = if last - first == inputs.rows() {
+                Cow::Borrowed(inputs)
+            } else {
+                let rows = inputs.slice(first..last);
+                Cow::Owned(rows.map_err(|error| Failure::invalid("rows", error.to_string()))?)
             };
             scores.append(self.call(&rows, deadline()).await?);
         }

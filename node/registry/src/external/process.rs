@@ -153,9 +153,10 @@ impl ModelProcess {
         };
         let (image, has_socket) = (&plan.description.image, plan.description.has_socket());
         let reason = reason.unwrap_or_else(|| {
-            let hint = match image.is_some() && !has_socket {
-                true => "; a container must listen on 0.0.0.0, not on 127.0.0.1",
-                false => "",
+            let hint = if image.is_some() && !has_socket {
+                "; a container must listen on 0.0.0.0, not on 127.0.0.1"
+            } else {
+                ""
             };
             let limit = limit.as_secs_f64();
             format!("it was not ready within {limit} s: {last_result}{hint}")

@@ -143,9 +143,12 @@ pub fn check_serving<'a>(
 ) -> Checked<'a> {
     Box::pin(async move {
         let (catalog, name) = (context.control.current(), record.spec.name.as_str());
-        let authorize = |read: &ColumnRead| match read.is_granted(&catalog, name) {
-            true => Ok(()),
-            false => check_owner(context, (name, record.owner.as_ref()), read),
+        let authorize = |read: &ColumnRead| {
+            if read.is_granted(&catalog, name) {
+                Ok(())
+            } else {
+                check_owner(context, (name, record.owner.as_ref()), read)
+            }
         };
         // Avoids reading the registry if no column could be denied.
         let is_unrestricted = plan

@@ -24,9 +24,10 @@ pub fn check_shares<'a>(
         }
         let version = resolve_member(context, caller, &catalog, &spec.primary()).await?;
         let own = version.as_ref().and_then(|it| it.spec.pinned_service());
-        let service = match spec.ensemble.as_ref().is_none_or(|it| it.members().is_empty()) {
-            true => own.or(record.pinned_service()),
-            false => record.pinned_service().or(own),
+        let service = if spec.ensemble.as_ref().is_none_or(|it| it.members().is_empty()) {
+            own.or(record.pinned_service())
+        } else {
+            record.pinned_service().or(own)
         };
         let Some(service) = service else {
             return Ok(());

@@ -66,12 +66,13 @@ pub(crate) fn check_format(
         );
         return Err(Failure::invalid("file", reason));
     }
-    match scorer.is_python() && !has_expected_outputs {
-        true => Err(Failure::invalid(
+    if scorer.is_python() && !has_expected_outputs {
+        Err(Failure::invalid(
             "expected",
             "a Python model needs expected outputs; register it with `log_model`",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

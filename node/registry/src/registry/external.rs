@@ -84,9 +84,10 @@ pub async fn start(
     let Scorer::External(external, masked) = scorer else {
         return Ok(scorer);
     };
-    let invocation = match external.description().is_python() {
-        true => python::worker(context, &["serve", SOCKET])?,
-        false => external.description().invocation(),
+    let invocation = if external.description().is_python() {
+        python::worker(context, &["serve", SOCKET])?
+    } else {
+        external.description().invocation()
     };
     let started = external
         .start((name, model), invocation, workdir(context, model, files).await?)

@@ -64,10 +64,7 @@ pub async fn complete(
     };
     profile.training = Some(Box::new(TrainingSource {
         spec: spec.clone(),
-        dataset_sha256: match omits_hash {
-            true => String::new(),
-            false => dataset.content.to_string(),
-        },
+        dataset_sha256: if omits_hash { String::new() } else { dataset.content.to_string() },
     }));
     let vectors = vectors(&profile);
     profile.vectors = vectors.keys().cloned().collect();

@@ -92,10 +92,11 @@ fn read_batch(bytes: Bytes) -> Result<RecordBatch, BoxError> {
 
 fn check_shape((rows, width): (usize, usize), spec: &VersionSpec) -> Result<(), Failure> {
     let inputs = spec.signature.len();
-    match rows == 0 || width <= inputs + spec.columns().len() {
-        true => Err(invalid(format!(
+    if rows == 0 || width <= inputs + spec.columns().len() {
+        Err(invalid(format!(
             "{rows} rows of {width} columns do not hold {inputs} inputs and an output"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }

@@ -108,9 +108,10 @@ impl Artifacts {
         Box::pin(async move {
             let mut missing = BTreeSet::new();
             for batch in chunks.chunks(check.batch_size()) {
-                let present = match node == self.node {
-                    true => self.check_local(batch.to_vec(), check).await?,
-                    false => self.check_remote(node, batch, check).await?,
+                let present = if node == self.node {
+                    self.check_local(batch.to_vec(), check).await?
+                } else {
+                    self.check_remote(node, batch, check).await?
                 };
                 let absent = (0..batch.len()).filter(|index| present.get(*index) != Some(&true));
                 missing.extend(absent.map(|index| batch[index]));
@@ -196,9 +197,10 @@ impl Artifacts {
         let repair = kind == WriteKind::Repair;
         let mut peer = self.peers.transfer_peer(node)?;
         let put = peer.put_chunk(node_v1::PutChunkRequest { data, repair });
-        match with_timeout(node, CHUNK_TIMEOUT, put).await?.digest.as_ref() == digest.as_bytes() {
-            true => Ok(()),
-            false => Err(corrupted_in_transit(node, digest)),
+        if with_timeout(node, CHUNK_TIMEOUT, put).await?.digest.as_ref() == digest.as_bytes() {
+            Ok(())
+        } else {
+            Err(corrupted_in_transit(node, digest))
         }
     }
 
@@ -211,9 +213,10 @@ impl Artifacts {
         let data = with_timeout(node, CHUNK_TIMEOUT, peer.get_chunk(request))
             .await?
             .data;
-        match Digest::of(&data) == digest {
-            true => Ok(data),
-            false => Err(corrupted_in_transit(node, digest)),
+        if Digest::of(&data) == digest {
+            Ok(data)
+        } else {
+            Err(corrupted_in_transit(node, digest))
         }
     }
 }

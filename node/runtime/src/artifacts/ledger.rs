@@ -151,9 +151,10 @@ impl Ledger {
 
 impl State {
     fn is_held(&self, digest: &Digest) -> bool {
-        match self.is_sealed {
-            true => self.held.contains(digest),
-            false => !self.released.contains(digest),
+        if self.is_sealed {
+            self.held.contains(digest)
+        } else {
+            !self.released.contains(digest)
         }
     }
 

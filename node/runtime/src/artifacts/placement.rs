@@ -26,9 +26,10 @@ impl Artifacts {
             let catalog = self.control.current();
             catalog.is_inside(self.node, self.regions(&catalog))
         };
-        let digest = match stored > 0 || (group.is_none() && is_inside) {
-            true => self.put_local(chunk.clone(), WriteKind::Upload).await?,
-            false => Digest::of(&chunk),
+        let digest = if stored > 0 || (group.is_none() && is_inside) {
+            self.put_local(chunk.clone(), WriteKind::Upload).await?
+        } else {
+            Digest::of(&chunk)
         };
         targets.retain(|node| *node != self.node);
         let send = |node| self.clone().send(node, chunk.clone(), digest);

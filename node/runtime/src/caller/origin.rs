@@ -120,9 +120,10 @@ impl Caller {
     /// counted only for authenticated callers.
     pub fn origin(&self, command: &Command, control: &ControlState) -> Option<Origin> {
         let is_v3 = control.version() >= ClusterVersion::V3;
-        let owner = match command.records_owner() && control.version() >= ClusterVersion::V4 {
-            true => self.work_owner(control),
-            false => None,
+        let owner = if command.records_owner() && control.version() >= ClusterVersion::V4 {
+            self.work_owner(control)
+        } else {
+            None
         };
         let (method, source) = match (&self.work, &self.sender) {
             // An older node would count the work as the second person of an approval.
@@ -141,9 +142,10 @@ impl Caller {
         } = self.effect(command)?;
         let object = object.or_else(|| self.object.clone());
         let object = object.or_else(|| Some(self.permission()?.1.clone()));
-        let creators = match is_v3 && method == Method::Token && command.involves_approval() {
-            true => creators(&control.access, &self.by),
-            false => Vec::new(),
+        let creators = if is_v3 && method == Method::Token && command.involves_approval() {
+            creators(&control.access, &self.by)
+        } else {
+            Vec::new()
         };
         let user = self.work.as_ref().map(|work| work.user.clone());
         Some(Origin {

@@ -20,11 +20,7 @@ impl Config {
             ("key-file", is_on(self.key.is_some())),
             (
                 "jwt-issuer",
-                if issuers.is_empty() {
-                    is_on(false)
-                } else {
-                    issuers.join(" ")
-                },
+                if issuers.is_empty() { is_on(false) } else { issuers.join(" ") },
             ),
             (
                 "alert-receivers",

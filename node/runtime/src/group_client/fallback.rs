@@ -34,10 +34,7 @@ impl GroupClient {
             return Ok(consistency);
         }
         Box::pin(self.get(caller, group, Key::Clock, consistency)).await?;
-        Ok(match caller.has_fallen_back() {
-            true => Consistency::Local,
-            false => consistency,
-        })
+        Ok(if caller.has_fallen_back() { Consistency::Local } else { consistency })
     }
 
     /// Runs a linearizable `read`, and a local one if no quorum responds in time. A request waits for at most one timeout.

@@ -105,9 +105,10 @@ impl GroupClient {
 
     /// The groups that a list must read; see [`Caller::for_listing`].
     pub fn listed_groups(&self, caller: &Caller) -> Vec<GroupId> {
-        let mut groups: Vec<GroupId> = match caller.lists_one_home() {
-            true => self.home_of_caller(caller).roots().collect(),
-            false => self.data_groups().collect(),
+        let mut groups: Vec<GroupId> = if caller.lists_one_home() {
+            self.home_of_caller(caller).roots().collect()
+        } else {
+            self.data_groups().collect()
         };
         groups.retain(|group| !caller.skips(*group));
         groups

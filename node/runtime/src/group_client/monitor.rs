@@ -196,10 +196,11 @@ impl QuorumMonitor {
         let state = self.groups.quorum.lock();
         Checkpoint {
             owner: self.owner(),
-            confirmations: match is_clock_suspect {
+            confirmations: if is_clock_suspect {
                 // The downtime cannot be measured from a wrong time.
-                true => StoredConfirmations::default(),
-                false => state.confirmations.store(clock.now(), Instant::now()),
+                StoredConfirmations::default()
+            } else {
+                state.confirmations.store(clock.now(), Instant::now())
             },
             disowned: state.disowned.clone().map(|(reason, _)| reason),
         }

@@ -29,13 +29,11 @@ impl GroupClient {
         let reply = self.read_from_member(caller, request).await?;
         let records = reply.records.iter();
         records
-            .map(|bytes| {
-                if bytes.is_empty() {
-                    Ok(None)
-                } else {
-                    decode_record(bytes).map(Some)
-                }
-            })
+            .map(
+                |bytes| {
+                    if bytes.is_empty() { Ok(None) } else { decode_record(bytes).map(Some) }
+                },
+            )
             .collect()
     }
 
@@ -168,9 +166,10 @@ pub fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure
 
 /// Encodes a record for another node, with numbered fields if that node supports them.
 pub fn encode_record(record: &Record, numbered: bool) -> Bytes {
-    Bytes::from(match numbered {
-        true => record.encode_numbered(vec![NUMBERED]),
-        false => record.encode_positional(Vec::new()),
+    Bytes::from(if numbered {
+        record.encode_numbered(vec![NUMBERED])
+    } else {
+        record.encode_positional(Vec::new())
     })
 }
 

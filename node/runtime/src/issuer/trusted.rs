@@ -152,11 +152,7 @@ impl Issuer {
             loop {
                 let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
                 let loaded = self.source.load().await;
-                let pause = if loaded.is_ok() {
-                    interval
-                } else {
-                    interval.min(RETRY_INTERVAL)
-                };
+                let pause = if loaded.is_ok() { interval } else { interval.min(RETRY_INTERVAL) };
                 self.state().update(loaded, &self.settings.issuer);
                 self.ended.send_replace(number);
                 // sleep: rate-limits requests to the provider, regardless of incoming tokens.

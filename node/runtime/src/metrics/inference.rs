@@ -268,11 +268,7 @@ impl Meter {
             self.cache_misses.inc_by(stats.rows - stats.cached);
             let all_cached = stats.cached == stats.rows;
             self.add(
-                if all_cached {
-                    RequestPhase::CacheHit
-                } else {
-                    RequestPhase::CacheMiss
-                },
+                if all_cached { RequestPhase::CacheHit } else { RequestPhase::CacheMiss },
                 lookup,
             );
         }

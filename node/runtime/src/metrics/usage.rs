@@ -100,9 +100,10 @@ impl Accounts {
         }
         drop(accounts);
         let mut accounts = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        match accounts.len() < ACCOUNTS_MAX {
-            true => Arc::clone(accounts.entry(name.to_owned()).or_default()),
-            false => Arc::default(),
+        if accounts.len() < ACCOUNTS_MAX {
+            Arc::clone(accounts.entry(name.to_owned()).or_default())
+        } else {
+            Arc::default()
         }
     }
 

@@ -106,14 +106,13 @@ impl PendingRows {
             *hit = cache.get(vector);
         }
         drop(cache);
-        let uncached = match rows.iter().any(|(_, hit)| hit.is_some()) {
-            false => Arc::clone(inputs),
-            true => {
-                let missing: Vec<bool> = rows.iter().map(|(_, hit)| hit.is_none()).collect();
-                let uncached = inputs.filter(&missing);
-                let uncached = uncached.map_err(|error| Failure::invalid("rows", error.to_string()))?;
-                Arc::new(uncached.into_owned())
-            }
+        let uncached = if rows.iter().any(|(_, hit)| hit.is_some()) {
+            let missing: Vec<bool> = rows.iter().map(|(_, hit)| hit.is_none()).collect();
+            let uncached = inputs.filter(&missing);
+            let uncached = uncached.map_err(|error| Failure::invalid("rows", error.to_string()))?;
+            Arc::new(uncached.into_owned())
+        } else {
+            Arc::clone(inputs)
         };
         let lookup_time = started.elapsed();
         let cached = Some(CacheLookup { rows, lookup_time });
@@ -132,11 +131,7 @@ impl PendingRows {
         computed: ModelScores,
         (executions, elapsed): (u64, Duration),
     ) -> ScoredRows {
-        let elapsed = if self.uncached.rows() == 0 {
-            Duration::ZERO
-        } else {
-            elapsed
-        };
+        let elapsed = if self.uncached.rows() == 0 { Duration::ZERO } else { elapsed };
         let Some(CacheLookup { rows, lookup_time }) = self.cached else {
             return ScoredRows {
                 scores: computed,

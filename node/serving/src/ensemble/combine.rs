@@ -12,10 +12,9 @@ pub(super) fn assign_rows(values: &[Value], cases: &[Case], primary: &Member) ->
         let same_member = |first: &Case| first.member == case.member;
         cases.iter().position(same_member).map_or(0, |first| first + 1)
     };
-    let models = cases.iter().map(|case| match case.member == *primary {
-        true => 0,
-        false => first(case),
-    });
+    let models = cases
+        .iter()
+        .map(|case| if case.member == *primary { 0 } else { first(case) });
     let models: Vec<usize> = models.collect();
     let mut assigned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (row, value) in values.iter().enumerate() {
@@ -53,9 +52,10 @@ pub(super) fn mean(parts: &[(f64, &ModelScores)], (width, classes): (usize, bool
         (0..count).map(at).collect::<Vec<f64>>()
     };
     let outputs = mean(|scores| &scores.outputs);
-    let predictions = match classes && width > 2 {
-        true => outputs.chunks_exact(width).map(argmax).collect(),
-        false => mean(|scores| &scores.predictions),
+    let predictions = if classes && width > 2 {
+        outputs.chunks_exact(width).map(argmax).collect()
+    } else {
+        mean(|scores| &scores.predictions)
     };
     ModelScores {
         predictions,

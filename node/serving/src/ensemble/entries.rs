@@ -15,9 +15,10 @@ use crate::replica_table::{ReplicaTable, ServedDeployment};
 
 /// The entry name for one of a deployment's models. The primary model uses the deployment's name.
 pub(super) fn entry(spec: &Deployment, member: &Member) -> String {
-    match *member == spec.primary() {
-        true => spec.name.clone(),
-        false => member_entry(&spec.name, member),
+    if *member == spec.primary() {
+        spec.name.clone()
+    } else {
+        member_entry(&spec.name, member)
     }
 }
 

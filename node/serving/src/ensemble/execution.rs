@@ -170,9 +170,10 @@ impl EnsembleRequest<'_> {
                 &mut prediction,
             )?;
         }
-        let features = match request.is_logged() || request.query.return_features {
-            true => withhold(features, &withheld(context, request.models)),
-            false => features,
+        let features = if request.is_logged() || request.query.return_features {
+            withhold(features, &withheld(context, request.models))
+        } else {
+            features
         };
         if Instant::now() < caller.deadline {
             let rows = failed_rows::count_succeeded(request.query.rows.len(), &prediction.reasons);
@@ -261,9 +262,10 @@ impl EnsembleRequest<'_> {
         (queue_slot.loaded, queue_slot.meter) = (Arc::clone(loaded), Arc::clone(meter));
         let (spec, started) = (&loaded.version.spec, Instant::now());
         let rows = rows.unwrap_or_else(|| (0..features.len()).collect());
-        let inputs = match rows.len() == features.len() {
-            true => inputs::frame(spec, features)?,
-            false => inputs::frame(spec, &features.select(&rows))?,
+        let inputs = if rows.len() == features.len() {
+            inputs::frame(spec, features)?
+        } else {
+            inputs::frame(spec, &features.select(&rows))?
         };
         let inputs = Arc::new(loaded.model.as_read(inputs));
         let input = ScoreInput {

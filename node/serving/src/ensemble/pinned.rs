@@ -293,11 +293,7 @@ impl PinnedEnsemble {
         }
         let mut finals: Vec<(Vec<usize>, ModelScores)> = Vec::new();
         for (model, rows) in self.assign(&features)? {
-            let member = if model == 0 {
-                0
-            } else {
-                self.ensemble.steps.len() + model
-            };
+            let member = if model == 0 { 0 } else { self.ensemble.steps.len() + model };
             let (scores, failed) = score(&self.members[member], &features.select(&rows), is_awaited).await?;
             for (row, reason) in rows.iter().zip(failed) {
                 if reasons[*row].is_empty() {
@@ -383,11 +379,7 @@ fn step_values(
 ) -> Vec<Value> {
     let Some(dimension) = embedding::dimension(model.model.outputs()) else {
         let number = |score: f64| {
-            if score.is_nan() {
-                Value::Null
-            } else {
-                Value::Float64(score)
-            }
+            if score.is_nan() { Value::Null } else { Value::Float64(score) }
         };
         return scores.predictions.into_iter().map(number).collect();
     };

@@ -157,9 +157,10 @@ impl SignatureBuilder<'_> {
     fn add_switch(&mut self, feature: &str, cases: &[Case]) -> Result<(), Failure> {
         let field = "ensemble.switch.feature";
         let is_string = |case: &Case| case.value.as_input().is_none();
-        let kind = match cases.first().is_some_and(is_string) {
-            true => FeatureKind::Categorical,
-            false => FeatureKind::Numeric,
+        let kind = if cases.first().is_some_and(is_string) {
+            FeatureKind::Categorical
+        } else {
+            FeatureKind::Numeric
         };
         let step = self
             .step_outputs

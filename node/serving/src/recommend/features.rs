@@ -78,9 +78,10 @@ impl Features {
                 column.retain(|_| passes.next() == Some(&true));
             }
             let known = self.per_item.entry(name).or_default();
-            match known.is_empty() {
-                true => *known = column,
-                false => known.append(&mut column),
+            if known.is_empty() {
+                *known = column;
+            } else {
+                known.append(&mut column)
             }
         }
         self.eligible += passed;

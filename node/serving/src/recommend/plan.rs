@@ -67,9 +67,10 @@ impl RetrievalPlan {
         let joins = self.shared.views.iter().chain(&self.per_item.views);
         let mut joins = joins.filter(|it| it.view.definition.entity == *entity).peekable();
         let is_item = |key: &JoinKey| key.name == item;
-        let has_items = match joins.peek().is_some() {
-            true => joins.any(|it| it.keys.iter().any(is_item)),
-            false => view.join_keys.iter().any(is_item),
+        let has_items = if joins.peek().is_some() {
+            joins.any(|it| it.keys.iter().any(is_item))
+        } else {
+            view.join_keys.iter().any(is_item)
         };
         let reason = if !matches!(view.join_keys.as_slice(), [key] if key.data_type == item_type) {
             format!("view `{name}` must have a single join key of the item's type, {item_type}")
@@ -219,9 +220,10 @@ fn subset(plan: &ServicePlan, selected: &[bool], last: Option<Arc<Formula>>) -> 
     let computed = computed.filter(|(_, is_selected)| **is_selected);
     let formulas: Vec<&Arc<Formula>> = computed.map(|(it, _)| &it.formula).chain(&last).collect();
     for (position, name) in plan.names.iter().enumerate() {
-        let is_request = match selected[position] {
-            true => (stored..first_computed).contains(&position),
-            false => formulas.iter().any(|formula| formula.inputs.contains(name)),
+        let is_request = if selected[position] {
+            (stored..first_computed).contains(&position)
+        } else {
+            formulas.iter().any(|formula| formula.inputs.contains(name))
         };
         if is_request {
             let (name, data_type) = (name.clone(), plan.data_types[position]);

@@ -45,9 +45,10 @@ pub(super) async fn assess(
     };
     let encoding = LabelEncoding::new(task.output, &task.classes);
     let has_pairs = context.control.current().version() >= ClusterVersion::V3;
-    let labeled = match has_pairs {
-        true => labeled::paired(context, caller, subject, &encoding).await?,
-        false => labeled::served(context, caller, subject, &encoding).await?,
+    let labeled = if has_pairs {
+        labeled::paired(context, caller, subject, &encoding).await?
+    } else {
+        labeled::served(context, caller, subject, &encoding).await?
     };
     let compare_all = move || {
         let model = (task.output, task.classes.as_slice());
@@ -105,9 +106,10 @@ fn compare(
         looks: Looks::Repeated,
     };
     let (candidate, stable) = (sample(candidate, model), sample(stable, model));
-    let result = match labeled.is_paired {
-        true => criterion.paired(&candidate, &stable),
-        false => criterion.separate(&candidate, &stable),
+    let result = if labeled.is_paired {
+        criterion.paired(&candidate, &stable)
+    } else {
+        criterion.separate(&candidate, &stable)
     };
     let mut comparison = match result {
         Ok(result) => record(name, &criterion, &result),

@@ -115,9 +115,10 @@ impl TrafficSplit {
         if let Some(existing) = existing.filter(is_same) {
             return Some(Arc::clone(existing));
         }
-        let key_columns = match current.plan.by.is_empty() {
-            true => join_keys(catalog, primary),
-            false => current.plan.by.clone(),
+        let key_columns = if current.plan.by.is_empty() {
+            join_keys(catalog, primary)
+        } else {
+            current.plan.by.clone()
         };
         let pair_sink = (current.step.is_some() && current.plan.limits.needs_labels()).then(|| {
             let rollout = (record.spec.name.clone(), current.id());
@@ -163,9 +164,10 @@ impl TrafficSplit {
         };
         let (new, stable): (Vec<usize>, Vec<usize>) = all().into_iter().partition(is_new);
         // Explanations must come from a single version.
-        match query.explains() && !stable.is_empty() {
-            true => (all(), Vec::new()),
-            false => (stable, new),
+        if query.explains() && !stable.is_empty() {
+            (all(), Vec::new())
+        } else {
+            (stable, new)
         }
     }
 
@@ -246,19 +248,17 @@ impl TrafficSplit {
     fn fault(&self, primary: &ServedDeployment) -> String {
         let (Some(new), Some(primary)) = (self.candidate.loaded(), primary.loaded()) else {
             let error = self.candidate.error();
-            return match error.is_empty() {
-                true => "it is being loaded".to_owned(),
-                false => error,
-            };
+            return if error.is_empty() { "it is being loaded".to_owned() } else { error };
         };
         let [new, stable] = [new, primary].map(|loaded| OutputSchema::from_model(&loaded.model));
-        match new == stable {
-            true => String::new(),
-            false => format!(
+        if new == stable {
+            String::new()
+        } else {
+            format!(
                 "it returns {}, but the previous version returns {}",
                 new.describe(),
                 stable.describe()
-            ),
+            )
         }
     }
 }

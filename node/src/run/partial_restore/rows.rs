@@ -44,9 +44,10 @@ pub(super) async fn copy(
         pushed: 0,
     };
     let (empty, oldest) = (|| EntityKey(Vec::new()), view.stored_since(at));
-    let mut from = match view.definition.event_key.is_empty() {
-        true => Key::Latest(empty(), view.id),
-        false => Key::Event(empty(), view.id, empty()),
+    let mut from = if view.definition.event_key.is_empty() {
+        Key::Latest(empty(), view.id)
+    } else {
+        Key::Event(empty(), view.id, empty())
     };
     loop {
         let mut page = collect(group, &from, same_kind, PAGE_KEYS + 1)?;

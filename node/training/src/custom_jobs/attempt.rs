@@ -185,11 +185,7 @@ async fn renew_lease(claim: &Claim, log: &Log, ended: &CancellationToken) -> Res
     loop {
         let is_last = ended.run_until_cancelled(ticks.tick()).await.is_none();
         let (text, sent_at) = (log.text(), Instant::now());
-        let kept = if text.starts_with(&stored) {
-            stored.len()
-        } else {
-            0
-        };
+        let kept = if text.starts_with(&stored) { stored.len() } else { 0 };
         let renew = Command::AdvanceJob {
             id: claim.job.id.clone(),
             epoch: claim.job.epoch,

@@ -51,9 +51,10 @@ pub(super) fn decide(
         });
     };
     // An imported version has no query column, and both must be measured on the same queries.
-    let queries = match candidate.queries.is_empty() {
-        true => champion.queries.as_slice(),
-        false => candidate.queries.as_slice(),
+    let queries = if candidate.queries.is_empty() {
+        champion.queries.as_slice()
+    } else {
+        candidate.queries.as_slice()
     };
     let (new, old) = (
         Sample {
@@ -133,10 +134,7 @@ pub(super) mod tests {
 
     /// Alternating labels, in queries of two rows. The predictions are right, except for every `wrong`-th query.
     fn scored(output: Output, rows: u64, wrong: u64) -> ScoredRows {
-        let predict = |row: u64| match (row % 2 == 1) != (row / 2).is_multiple_of(wrong) {
-            true => 0.9,
-            false => 0.1,
-        };
+        let predict = |row: u64| if (row % 2 == 1) != (row / 2).is_multiple_of(wrong) { 0.9 } else { 0.1 };
         ScoredRows {
             output,
             labels: (0..rows).map(|row| (row % 2) as f64).collect(),

@@ -76,11 +76,7 @@ fn rows_outside(times: &[f64], (first, last): (i64, i64)) -> Range<u64> {
     let before = times.partition_point(|time| *time < first as f64) as u64;
     let after = times.partition_point(|time| *time <= last as f64) as u64;
     let all = times.len() as u64;
-    if all - after >= before {
-        after..all
-    } else {
-        0..before
-    }
+    if all - after >= before { after..all } else { 0..before }
 }
 
 #[cfg(test)]

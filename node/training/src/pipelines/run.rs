@@ -169,9 +169,10 @@ impl RunnerState {
         access.check_training_set(pipeline, &dataset).await?;
         let caller = self.caller(run, "job").owned_by(access.owner());
         let spec = build_job_spec(pipeline, dataset.version);
-        match spec.is_training() {
-            true => crate::submit(&self.context, &caller, &job, spec).await?,
-            false => custom_jobs::submit_admitted(&self.context, &caller, (&job, spec), true).await?,
+        if spec.is_training() {
+            crate::submit(&self.context, &caller, &job, spec).await?;
+        } else {
+            custom_jobs::submit_admitted(&self.context, &caller, (&job, spec), true).await?;
         };
         Ok(Step::Enter(Stage::Training {
             dataset_version: dataset.version,
@@ -326,11 +327,7 @@ impl RunnerState {
         let Some(last) = history.last() else {
             return Ok(None);
         };
-        Ok(if last.version == Some(candidate) {
-            last.previous
-        } else {
-            last.version
-        })
+        Ok(if last.version == Some(candidate) { last.previous } else { last.version })
     }
 
     /// The candidate's training set, with the same specification as the newest version of the pipeline's dataset.

@@ -90,9 +90,10 @@ async fn respond(mut stream: TcpStream, state: &str) -> Option<Query> {
     let encoded = request.split(' ').nth(1)?.strip_prefix("/?").unwrap_or_default();
     let query: Query = form_urlencoded::parse(encoded.as_bytes()).into_owned().collect();
     let is_redirect = query.get("state").map(String::as_str) == Some(state);
-    let (status, body) = match is_redirect {
-        true => ("200 OK", "Close this tab and return to the terminal."),
-        false => ("404 Not Found", "This request is not part of the current login."),
+    let (status, body) = if is_redirect {
+        ("200 OK", "Close this tab and return to the terminal.")
+    } else {
+        ("404 Not Found", "This request is not part of the current login.")
     };
     let response = format!(
         "HTTP/1.1 {status}\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",

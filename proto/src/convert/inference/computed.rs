@@ -21,10 +21,7 @@ const EXACT_MAX: u64 = 1 << 53;
 
 /// The element type of an output's tensor.
 pub fn datatype(data_type: DataType) -> Datatype {
-    match is_numeric(data_type.into()) {
-        true => Datatype::Fp64,
-        false => Datatype::Bytes,
-    }
+    if is_numeric(data_type.into()) { Datatype::Fp64 } else { Datatype::Bytes }
 }
 
 /// The element type of a model's column.

@@ -113,11 +113,7 @@ pub fn select(
                 name: spec.name.clone(),
                 model: model.to_owned(),
             })?;
-        let names: &[String] = if found.name == PREDICTION {
-            &[]
-        } else {
-            &reply.outputs
-        };
+        let names: &[String] = if found.name == PREDICTION { &[] } else { &reply.outputs };
         let found = match spec.classes {
             Some(count) => found.top_classes(count, names)?,
             None => found,
@@ -174,11 +170,7 @@ fn labels(reply: &PredictReply) -> Vec<String> {
 /// Orders numbers descending, with NaN last.
 fn compare_descending(left: f64, right: f64) -> Ordering {
     let key = |number: f64| {
-        if number.is_nan() {
-            f64::NEG_INFINITY
-        } else {
-            number
-        }
+        if number.is_nan() { f64::NEG_INFINITY } else { number }
     };
     key(right).total_cmp(&key(left))
 }

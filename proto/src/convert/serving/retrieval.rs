@@ -18,14 +18,15 @@ impl TryFrom<v1::Retrieval> for Retrieval {
     type Error = InvalidField;
 
     fn try_from(retrieval: v1::Retrieval) -> Result<Self, InvalidField> {
-        let filter = match retrieval.filter.is_empty() {
-            true => None,
-            false => Some(Transformation {
+        let filter = if retrieval.filter.is_empty() {
+            None
+        } else {
+            Some(Transformation {
                 name: FILTER_NAME.to_owned(),
                 expression: parse(&retrieval.filter).map_err(|reason| InvalidField::new("filter", reason))?,
                 text: retrieval.filter,
                 is_rounded: false,
-            }),
+            })
         };
         Ok(Self {
             item: retrieval.item,

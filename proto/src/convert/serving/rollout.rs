@@ -214,12 +214,13 @@ fn decimal(millionths: u64) -> f64 {
     reason = "checked to be non-negative, and the cast saturates"
 )]
 pub(super) fn millionths(field: &str, number: f64) -> Result<u64, InvalidField> {
-    match number.is_finite() && number >= 0.0 {
-        true => Ok((number * f64::from(PPM_SCALE)).round() as u64),
-        false => Err(InvalidField::new(
+    if number.is_finite() && number >= 0.0 {
+        Ok((number * f64::from(PPM_SCALE)).round() as u64)
+    } else {
+        Err(InvalidField::new(
             field,
             format!("{number} is not a finite, non-negative number"),
-        )),
+        ))
     }
 }
 

@@ -295,13 +295,14 @@ fn check_quantile(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
 /// Checks that the count parameter is set for list aggregates only.
 fn check_count(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     let (function, count) = (aggregate.function, aggregate.count);
-    match function.yields_list() {
-        true => ensure((1..=LIST_LENGTH_MAX).contains(&count), field, || {
+    if function.yields_list() {
+        ensure((1..=LIST_LENGTH_MAX).contains(&count), field, || {
             format!("a {function} yields 1 to {LIST_LENGTH_MAX} values, not {count}")
-        }),
-        false => ensure(count == 0, field, || {
+        })
+    } else {
+        ensure(count == 0, field, || {
             format!("a {function} has none; the functions `top_k` and `last_n` do")
-        }),
+        })
     }
 }
 
@@ -344,9 +345,10 @@ fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> 
         format!("{offset} must be from 0s to {longest}, and a multiple of the window's step, {step}")
     })?;
     let field = format!("{field}.window_micros");
-    let longest = match version < ClusterVersion::V3 {
-        true => WINDOW_MICROS_MAX,
-        false => LONG_WINDOW_MICROS_MAX,
+    let longest = if version < ClusterVersion::V3 {
+        WINDOW_MICROS_MAX
+    } else {
+        LONG_WINDOW_MICROS_MAX
     };
     ensure(
         (shortest..=longest).contains(&window) || aggregate.is_lifetime(),

@@ -25,9 +25,10 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &ApprovalCommand) -> PlanRe
             is_protected,
         } => {
             let key = Key::ProtectedAlias(model.clone(), alias.clone());
-            match is_protected {
-                true => draft.put(key, Record::Marker),
-                false => draft.delete(key),
+            if is_protected {
+                draft.put(key, Record::Marker);
+            } else {
+                draft.delete(key);
             }
             Ok(CommandOutput::Done)
         }

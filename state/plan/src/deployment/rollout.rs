@@ -150,9 +150,10 @@ impl RolloutUpdate<'_> {
             return;
         }
         if self.progress.current.is_some() {
-            let reason = match self.is_legacy {
-                true => format!("version {version} is wanted now"),
-                false => format!("the target changed to version {version}"),
+            let reason = if self.is_legacy {
+                format!("version {version} is wanted now")
+            } else {
+                format!("the target changed to version {version}")
             };
             self.end(Stage::RolledBack, &reason, &Evidence::default());
         }
@@ -160,9 +161,10 @@ impl RolloutUpdate<'_> {
         if self.progress.stable == version {
             return;
         }
-        let reason = match self.is_legacy {
-            true => "it is wanted now",
-            false => "the target changed to this version",
+        let reason = if self.is_legacy {
+            "it is wanted now"
+        } else {
+            "the target changed to this version"
         };
         self.start(plan, version, reason);
     }
@@ -202,9 +204,10 @@ impl RolloutUpdate<'_> {
                 found,
             ));
         }
-        let verdict = match self.is_legacy {
-            true => legacy::evaluate(current, evidence, self.at),
-            false => evaluate(current, evidence, self.at),
+        let verdict = if self.is_legacy {
+            legacy::evaluate(current, evidence, self.at)
+        } else {
+            evaluate(current, evidence, self.at)
         };
         match verdict {
             Verdict::Wait(_) => {}
@@ -296,9 +299,10 @@ impl RolloutUpdate<'_> {
     fn promotion_reason(&self, current: &ActiveRollout, reason: &str, evidence: &Evidence) -> String {
         let describe = |it: &Comparison| format!("`{}` ({})", it.metric, it.outcome.name());
         let unmet: Vec<String> = current.plan.limits.unmet(evidence).iter().map(describe).collect();
-        match self.is_legacy || unmet.is_empty() {
-            true => reason.to_owned(),
-            false => format!("{reason}; overrides the evidence on {}", unmet.join(", ")),
+        if self.is_legacy || unmet.is_empty() {
+            reason.to_owned()
+        } else {
+            format!("{reason}; overrides the evidence on {}", unmet.join(", "))
         }
     }
 

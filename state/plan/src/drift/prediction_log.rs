@@ -92,9 +92,10 @@ pub(super) fn check_not_moved<'a>(
     let stored = draft.get_many::<PredictionRecord>(&keys.collect::<Vec<_>>())?;
     let early = find_early(draft, (deployment, summary), moved.iter().copied())?;
     let mut found = moved.iter().zip(stored);
-    match found.all(|(id, stored)| stored.is_some() || early.contains_key(*id)) {
-        true => Ok(()),
-        false => Err(Rejection::Moved(draft.position.group).into()),
+    if found.all(|(id, stored)| stored.is_some() || early.contains_key(*id)) {
+        Ok(())
+    } else {
+        Err(Rejection::Moved(draft.position.group).into())
     }
 }
 

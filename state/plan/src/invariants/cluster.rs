@@ -164,13 +164,11 @@ pub(super) fn rollout_versions_are_distinct(view: &MemoryState) -> Result<(), St
 
 /// The cluster, if this is the control group's map.
 pub(super) fn cluster(view: &MemoryState) -> Option<&Cluster> {
-    view.entries().find_map(|(_, record)| {
-        if let Record::Cluster(cluster) = record {
-            Some(cluster)
-        } else {
-            None
-        }
-    })
+    view.entries().find_map(
+        |(_, record)| {
+            if let Record::Cluster(cluster) = record { Some(cluster) } else { None }
+        },
+    )
 }
 
 fn nodes(view: &MemoryState) -> BTreeMap<NodeId, &Node> {

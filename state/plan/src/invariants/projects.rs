@@ -27,9 +27,10 @@ pub(super) fn references_stay_in_their_project(view: &MemoryState) -> Result<(),
             _ => continue,
         };
         for definition in command.qualified_definitions() {
-            let checked = match may_revoke {
-                true => definition.without_inputs().check(&rules),
-                false => definition.check(&rules),
+            let checked = if may_revoke {
+                definition.without_inputs().check(&rules)
+            } else {
+                definition.check(&rules)
             };
             checked.map_err(|rejection| format!("{key:?}: {rejection}"))?;
         }

@@ -246,9 +246,10 @@ fn find_stored(
                 }
                 Some(_) => skipped += 1,
             }
-            match skipped < SKIPPED_ROWS_MAX {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if skipped < SKIPPED_ROWS_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         if skipped < SKIPPED_ROWS_MAX {

@@ -51,9 +51,10 @@ impl EventChanges {
 
 /// The event time before which stored rows and events count as absent, because some replicas may have deleted them.
 pub(super) fn oldest(draft: &Draft<'_>, head: &InstalledView) -> Timestamp {
-    match draft.version >= ClusterVersion::V3 {
-        true => head.stored_since(draft.now),
-        false => Timestamp::MIN,
+    if draft.version >= ClusterVersion::V3 {
+        head.stored_since(draft.now)
+    } else {
+        Timestamp::MIN
     }
 }
 
@@ -65,15 +66,13 @@ pub(super) fn visit_remaining(
     removed: &BTreeSet<RowVersion>,
     visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
-    view.history(
-        (entity, schema.id),
-        newest,
-        Columns::All,
-        &mut |row| match removed.contains(&row.version()) {
-            true => ControlFlow::Continue(()),
-            false => visit(row),
-        },
-    )
+    view.history((entity, schema.id), newest, Columns::All, &mut |row| {
+        if removed.contains(&row.version()) {
+            ControlFlow::Continue(())
+        } else {
+            visit(row)
+        }
+    })
 }
 
 /// An event that the command updates.
@@ -227,9 +226,10 @@ fn stored_rows(
 }
 
 fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) -> Key {
-    match is_current {
-        true => Key::History(entity.clone(), view, Reverse(row)),
-        false => Key::Replaced(entity.clone(), view, Reverse(row)),
+    if is_current {
+        Key::History(entity.clone(), view, Reverse(row))
+    } else {
+        Key::Replaced(entity.clone(), view, Reverse(row))
     }
 }
 
@@ -238,17 +238,10 @@ impl EventUpdate {
     fn add_version(&mut self, identity: &RowIdentity, mut row: Row, is_deletion: bool) -> bool {
         let has_created_time = row.created_time != row.event_time;
         let current = self.event.current().copied();
-        let repeated = if is_deletion {
-            None
-        } else {
-            self.repeated_version(identity, &mut row)
-        };
+        let repeated = if is_deletion { None } else { self.repeated_version(identity, &mut row) };
         let takes_over = self.is_ordered
             && current.is_some_and(|current| {
-                let is_current = match is_deletion {
-                    true => current.deleted,
-                    false => repeated == Some(current.row),
-                };
+                let is_current = if is_deletion { current.deleted } else { repeated == Some(current.row) };
                 !is_current && (!has_created_time || row.created_time >= current.row.created_time)
             });
         let is_superseded = !has_created_time

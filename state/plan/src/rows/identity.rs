@@ -136,9 +136,10 @@ impl RowIdentity {
 fn compare_partial(stored: &Row, pushed: &Row) -> Relation {
     let has = |row: &Row, position: usize| position < row.values.len() && row.writes(position);
     let mut positions = 0..stored.values.len().max(pushed.values.len());
-    match positions.all(|it| has(stored, it) == has(pushed, it)) && pushed.agrees_with(stored) {
-        true => Relation::Same,
-        false => Relation::Different,
+    if positions.all(|it| has(stored, it) == has(pushed, it)) && pushed.agrees_with(stored) {
+        Relation::Same
+    } else {
+        Relation::Different
     }
 }
 

@@ -263,10 +263,7 @@ fn evict(draft: &mut Draft<'_>, view: ViewId, counts: &mut LetterCounts) -> Resu
         counts.evicted += subtract(counts, letter);
         counts.first = (index, ordinal + 1);
         evicted.push(letter_key(view, (index, ordinal)));
-        match fits(counts) {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        }
+        if fits(counts) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     evicted.into_iter().for_each(|key| draft.delete(key));
     Ok(())

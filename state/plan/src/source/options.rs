@@ -69,9 +69,10 @@ fn check_kind(source: &Source, version: ClusterVersion) -> Result<(), Rejection>
         ("connection", options.connection.is_some()),
         ("on_recreate", options.on_recreate.is_some()),
     ];
-    let (foreign, kind) = match source.is_topic() {
-        true => (for_files.as_slice(), "files and tables"),
-        false => (for_topics.as_slice(), "Kafka topics"),
+    let (foreign, kind) = if source.is_topic() {
+        (for_files.as_slice(), "files and tables")
+    } else {
+        (for_topics.as_slice(), "Kafka topics")
     };
     foreign.iter().try_for_each(|(field, is_set)| {
         ensure(!is_set, field, || {

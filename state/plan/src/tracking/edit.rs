@@ -74,9 +74,10 @@ impl<'d, 'a> RunEditor<'d, 'a> {
     pub(super) fn store_index(&mut self) {
         for (indexed, is_indexed) in std::mem::take(&mut self.index) {
             let key = Key::RunIndex(self.run.kind, self.run.experiment, indexed, self.run.id.clone());
-            match is_indexed {
-                true => self.draft.put(key, Record::Marker),
-                false => self.draft.delete(key),
+            if is_indexed {
+                self.draft.put(key, Record::Marker)
+            } else {
+                self.draft.delete(key)
             }
         }
     }

@@ -155,13 +155,14 @@ pub(super) fn check_restorable(
 fn check_name_available(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
     let is_taken = name == Experiment::DEFAULT_NAME
         || draft.get::<u64>(&Key::ExperimentName(name.to_owned()))?.is_some();
-    match is_taken {
-        false => Ok(()),
-        true => Err(Rejection::Exists {
+    if is_taken {
+        Err(Rejection::Exists {
             kind: KIND.to_owned(),
             name: name.to_owned(),
         }
-        .into()),
+        .into())
+    } else {
+        Ok(())
     }
 }
 

@@ -162,11 +162,12 @@ fn immutable_param_error(name: &str, existing: &str, value: &str) -> Rejection {
 
 /// Rejects more than `limit` parts of a run.
 pub(super) fn check_total(count: u64, limit: u64, what: &str) -> Result<(), Rejection> {
-    match count <= limit {
-        true => Ok(()),
-        false => Err(Rejection::Limit {
+    if count <= limit {
+        Ok(())
+    } else {
+        Err(Rejection::Limit {
             what: what.to_owned(),
             limit,
-        }),
+        })
     }
 }

@@ -32,10 +32,7 @@ fn flush(is_logged: bool) -> Command {
         },
         sequence: 1,
         windows: Vec::new(),
-        predictions: match is_logged {
-            true => Vec::new(),
-            false => vec![unlogged("q0"), unlogged("q1")],
-        },
+        predictions: if is_logged { Vec::new() } else { vec![unlogged("q0"), unlogged("q1")] },
         served: is_logged.then(|| ServedBatch {
             kept_micros: DAY,
             rows: vec![prediction_log::rows(0..2, START)],

@@ -126,10 +126,7 @@ fn ingest(
         samples::push(rows)
     });
     for (number, command) in [schema].into_iter().chain(pushes).enumerate() {
-        let version = match number < early {
-            true => ClusterVersion::V1,
-            false => ClusterVersion::CURRENT,
-        };
+        let version = if number < early { ClusterVersion::V1 } else { ClusterVersion::CURRENT };
         let request = Request {
             version,
             ..world.request(command)
@@ -152,10 +149,7 @@ fn as_of() -> impl Strategy<Value = AsOf> {
     let ago = prop_oneof![0i64..3 * HOUR, 0..100 * DAY];
     (ago, any::<bool>(), prop::option::of(0u64..30)).prop_map(|(ago, before, through)| {
         let at = START.plus_micros(-ago);
-        let moment = match before {
-            true => ReadTime::Before(at),
-            false => ReadTime::AsOf(at),
-        };
+        let moment = if before { ReadTime::Before(at) } else { ReadTime::AsOf(at) };
         AsOf {
             read_time: moment,
             through,

@@ -54,12 +54,13 @@ impl<'t> Parser<'t> {
         if !descending {
             self.eat_word("ASC");
         }
-        match self.is_at_end() {
-            true => Ok((name, descending)),
-            false => Err(self.error(&format!(
+        if self.is_at_end() {
+            Ok((name, descending))
+        } else {
+            Err(self.error(&format!(
                 "'{}' is not expected; write ASC or DESC",
                 self.token_text()
-            ))),
+            )))
         }
     }
 
@@ -136,11 +137,7 @@ impl<'t> Parser<'t> {
         if can_be_missing && self.eat_word("IS") {
             let is_not_null = self.eat_word("NOT");
             if self.eat_word("NULL") {
-                return Ok(if is_not_null {
-                    ValuePredicate::Present
-                } else {
-                    ValuePredicate::Missing
-                });
+                return Ok(if is_not_null { ValuePredicate::Present } else { ValuePredicate::Missing });
             }
         } else if !can_be_missing {
             let is_negated = self.eat_word("NOT");
@@ -154,9 +151,10 @@ impl<'t> Parser<'t> {
             }
         }
         self.next = start;
-        let supported = match can_be_missing {
-            true => "=, !=, LIKE, ILIKE, IS NULL, IS NOT NULL",
-            false => "=, !=, LIKE, ILIKE, IN, NOT IN",
+        let supported = if can_be_missing {
+            "=, !=, LIKE, ILIKE, IS NULL, IS NOT NULL"
+        } else {
+            "=, !=, LIKE, ILIKE, IN, NOT IN"
         };
         Err(self.error(&self.invalid_comparator(name, supported)))
     }

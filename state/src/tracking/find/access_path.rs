@@ -109,9 +109,10 @@ impl AccessPath {
             Some(rank) => rank.number(descending)?,
         };
         let value = |value| IndexValue::Metric(metric.to_owned(), value);
-        let source = match descending {
-            true => Source::Descending(DescendingScan::starting_at(metric.to_owned(), first)),
-            false => Source::Ascending(RangeScan::new(value(first)..value(MetricValue::NAN))),
+        let source = if descending {
+            Source::Descending(DescendingScan::starting_at(metric.to_owned(), first))
+        } else {
+            Source::Ascending(RangeScan::new(value(first)..value(MetricValue::NAN)))
         };
         Some(Self::new(scope, PathKind::Metric { descending }, source))
     }

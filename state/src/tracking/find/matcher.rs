@@ -75,11 +75,7 @@ impl<'a> RunMatcher<'a> {
             if (run.kind, run.experiment) != scope {
                 continue;
             }
-            let datasets = if self.needs_datasets {
-                self.datasets(&run.id)?
-            } else {
-                Vec::new()
-            };
+            let datasets = if self.needs_datasets { self.datasets(&run.id)? } else { Vec::new() };
             let loaded = LoadedRun { run, parts, datasets };
             let mut conditions = self.search.conditions.iter();
             if conditions.all(|condition| passes(&condition.test, &self.value(&condition.column, &loaded))) {
@@ -150,9 +146,10 @@ impl<'a> RunMatcher<'a> {
 }
 
 fn text_rank(text: &str, descending: bool) -> Rank {
-    match descending {
-        false => Rank::Text(text.to_owned()),
-        true => Rank::TextDown(Reverse(text.to_owned())),
+    if descending {
+        Rank::TextDown(Reverse(text.to_owned()))
+    } else {
+        Rank::Text(text.to_owned())
     }
 }
 

@@ -55,9 +55,10 @@ impl References {
                 downloaded.added += added;
                 downloaded.files.insert(sha256, artifact.bytes);
             } else if current.contains(&sha256) {
-                let description = match owners.is_empty() {
-                    true => format!("`{name}`"),
-                    false => format!("`{name}` of {}", Vec::from_iter(owners).join(", ")),
+                let description = if owners.is_empty() {
+                    format!("`{name}`")
+                } else {
+                    format!("`{name}` of {}", Vec::from_iter(owners).join(", "))
                 };
                 downloaded.missing.insert(sha256, description);
             } else {

@@ -99,11 +99,7 @@ pub(super) fn measure(scenario: Scenario, seeds: &[u64]) -> Result<Vec<Cell>> {
     let mut cells = Vec::new();
     for size in scenario.sizes {
         for shift in [&[Shift::Unchanged][..], scenario.material, scenario.graded].concat() {
-            let wanted = if shift == Shift::Unchanged {
-                size.unchanged
-            } else {
-                size.shifted
-            };
+            let wanted = if shift == Shift::Unchanged { size.unchanged } else { size.shifted };
             let each = wanted.div_ceil(seeds.len());
             let mut alarms = 0;
             for simulation in &mut simulations {

@@ -87,11 +87,7 @@ impl Scenario {
     /// Whether a shift is material, and the window has twice the rows that a test needs which is told what will change.
     pub(super) fn must_detect(&self, shift: Shift, rows: usize) -> bool {
         let effective_rows = 1.0 / (1.0 / rows as f64 + 1.0 / REFERENCE_ROWS as f64);
-        let factor = if self.features == 1 {
-            ONE_COLUMN_FACTOR
-        } else {
-            WIDE_FACTOR
-        };
+        let factor = if self.features == 1 { ONE_COLUMN_FACTOR } else { WIDE_FACTOR };
         let effect = self.distribution.effect_size(shift, REFERENCE_ROWS);
         self.material.contains(&shift) && effective_rows * effect * effect >= 2.0 * factor
     }

@@ -74,11 +74,7 @@ fn partitions(path: &Path, categories: usize) -> Result<Vec<Frame>> {
 }
 
 pub(super) fn name(index: usize) -> String {
-    if index == INPUTS {
-        LABEL.to_owned()
-    } else {
-        format!("x{index}")
-    }
+    if index == INPUTS { LABEL.to_owned() } else { format!("x{index}") }
 }
 
 fn train(partitions: &[Frame], request: &Request) -> Result<TrainedModel> {

@@ -92,12 +92,13 @@ impl SplitSafety {
 
     /// Checks that a node may have a replica of a group.
     pub(crate) fn check_hosted(&self, node: NodeId, group: GroupId) -> Result<(), Violation> {
-        match self.erased.contains(&(node, group)) {
-            true => violated(
+        if self.erased.contains(&(node, group)) {
+            violated(
                 ONE_START,
                 format!("{node} erased {group}, and restarted it without an admission"),
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 

@@ -53,9 +53,10 @@ impl RequestGenerator {
             rows: 0,
             marks: vec![(1, 0); clients],
             clock_offset: 0,
-            version: match seed.is_multiple_of(2) {
-                true => ClusterVersion::V1,
-                false => ClusterVersion::CURRENT,
+            version: if seed.is_multiple_of(2) {
+                ClusterVersion::V1
+            } else {
+                ClusterVersion::CURRENT
             },
         }
     }

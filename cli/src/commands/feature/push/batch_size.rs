@@ -17,9 +17,10 @@ const TARGET_VALUES: usize = 160_000;
 /// The batch size for these columns. Join keys are short, but other strings and lists can be 64 KiB each.
 pub(super) fn for_columns(columns: &ColumnTypes, keys: &[String]) -> usize {
     let mut others = columns.iter().filter(|(name, _)| !keys.contains(name));
-    match others.all(|(_, data_type)| is_short(*data_type)) {
-        true => (TARGET_VALUES / columns.len().max(1)).clamp(ROWS_MIN, ROWS_MAX),
-        false => ROWS_MIN,
+    if others.all(|(_, data_type)| is_short(*data_type)) {
+        (TARGET_VALUES / columns.len().max(1)).clamp(ROWS_MIN, ROWS_MAX)
+    } else {
+        ROWS_MIN
     }
 }
 

@@ -62,12 +62,13 @@ impl<'a> Load<'a> {
         let tally = sent.map_err(|error| error.during(&unchanged))?;
         if !is_complete {
             tally.show(output);
-            return Err(match tally.is_clean() {
-                true => CliError::rejected(format!("there are no rows; {unchanged}"), "check --file"),
-                false => CliError::rejected(
+            return Err(if tally.is_clean() {
+                CliError::rejected(format!("there are no rows; {unchanged}"), "check --file")
+            } else {
+                CliError::rejected(
                     format!("{}; {unchanged}", tally.fault()),
                     "fix the errors listed above",
-                ),
+                )
             });
         }
         let version = response?.into_inner().schema_version;

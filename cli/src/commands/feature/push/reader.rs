@@ -152,9 +152,10 @@ impl Reader {
         };
         let mut is_first = true;
         while let Some(batch) = file.next_batch()? {
-            let notices = match std::mem::take(&mut is_first) {
-                true => self.check_columns(Path::new(&name), &file, &batch)?,
-                false => Vec::new(),
+            let notices = if std::mem::take(&mut is_first) {
+                self.check_columns(Path::new(&name), &file, &batch)?
+            } else {
+                Vec::new()
             };
             if file.is_cut() {
                 if self.first_sequence.is_some() {

@@ -288,12 +288,13 @@ impl Tally {
         if !self.has_data_files {
             return Err(CliError::rejected("there are no data files", NO_DATA_HINT));
         }
-        match self.accepted + self.present == 0 && self.rejected > 0 {
-            true => Err(CliError::rejected(
+        if self.accepted + self.present == 0 && self.rejected > 0 {
+            Err(CliError::rejected(
                 "no row was accepted",
                 "fix the errors listed above",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -308,14 +309,11 @@ impl Tally {
         }
         self.check()?;
         if self.rejected > 0 {
-            print_notice(match self.compared {
-                true => {
-                    "next: correct the rejected rows and push the whole file again; only missing rows are ingested"
-                }
-                false => {
-                    "next: correct the rejected rows and push only those, in a separate file; \
+            print_notice(if self.compared {
+                "next: correct the rejected rows and push the whole file again; only missing rows are ingested"
+            } else {
+                "next: correct the rejected rows and push only those, in a separate file; \
                      the others are stored, and pushing them again would count them twice in aggregates"
-                }
             });
         }
         if self.is_strict && !self.is_clean() {

@@ -48,9 +48,8 @@ pub(super) fn spec(node: &Node<'_>, version: i64) -> OperatorResult<LayerSpec> {
     }
     check_padding(node)?;
     let named = |kind: &str, names: &[&str]| {
-        let name = |(index, name): (usize, &&str)| match name.is_empty() {
-            true => String::new(),
-            false => format!("{kind} {index}"),
+        let name = |(index, name): (usize, &&str)| {
+            if name.is_empty() { String::new() } else { format!("{kind} {index}") }
         };
         names.iter().enumerate().map(name).collect()
     };

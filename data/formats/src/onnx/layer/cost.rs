@@ -28,11 +28,7 @@ pub(super) fn charge(
             // The weights have a first dimension for the channels of the outputs, or of the inputs if they are transposed.
             let weights = inputs.get(1)?;
             let channels = size(weights, 0);
-            let elements = if layer.operator == "Conv" {
-                output_elements
-            } else {
-                data.values.len()
-            };
+            let elements = if layer.operator == "Conv" { output_elements } else { data.values.len() };
             let steps = elements.saturating_mul(weights.values.len() / channels);
             let groups = match attribute(layer, "group") {
                 Some(Attribute::Int(groups)) => *groups as usize,

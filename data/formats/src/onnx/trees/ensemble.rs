@@ -65,11 +65,7 @@ pub(super) fn read(
     let Ok(columns) = u32::try_from(columns).map(|column| column as usize + 1) else {
         return wrong(format!("a node reads column {columns}"));
     };
-    let precision = if double || has_double_values {
-        Precision::Double
-    } else {
-        Precision::Single
-    };
+    let precision = if double || has_double_values { Precision::Double } else { Precision::Single };
     let mut builder = ForestBuilder::new(precision, columns, outputs);
     let mut rest = &weights.list[..];
     let mut rows = rows(node, &values)?.peekable();
@@ -209,11 +205,7 @@ fn rows<'a>(
             let row = Row {
                 id: id?,
                 column: column?,
-                test: if mode == "LEAF" {
-                    None
-                } else {
-                    Some(Comparison::from_mode(mode)?)
-                },
+                test: if mode == "LEAF" { None } else { Some(Comparison::from_mode(mode)?) },
                 value,
                 missing_passes: missing.unwrap_or(0) != 0,
                 passed: passed?,
@@ -228,22 +220,25 @@ fn rows<'a>(
 /// Adds a tree whose first node is the root.
 fn add(builder: &mut ForestBuilder, rows: &[Row], weights: &[Weight]) -> OperatorResult<()> {
     let is_sequential = rows.iter().enumerate().all(|(index, row)| row.id == index as i64);
-    let indices: HashMap<i64, u32> = match is_sequential {
-        true => HashMap::new(),
-        false => rows
-            .iter()
+    let indices: HashMap<i64, u32> = if is_sequential {
+        HashMap::new()
+    } else {
+        rows.iter()
             .enumerate()
             .map(|(index, row)| (row.id, index as u32))
-            .collect(),
+            .collect()
     };
     if !is_sequential && indices.len() != rows.len() {
         return wrong("two nodes have the same ID");
     }
-    let index = |id: i64| match is_sequential {
-        true => u32::try_from(id)
-            .ok()
-            .filter(|index| (*index as usize) < rows.len()),
-        false => indices.get(&id).copied(),
+    let index = |id: i64| {
+        if is_sequential {
+            u32::try_from(id)
+                .ok()
+                .filter(|index| (*index as usize) < rows.len())
+        } else {
+            indices.get(&id).copied()
+        }
     };
     let child = |id: i64| index(id).map_or_else(|| wrong(format!("it has no node {id}")), Ok);
     let parts = rows.iter().map(|row| {

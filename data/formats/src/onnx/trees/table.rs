@@ -36,11 +36,7 @@ pub(super) fn read(node: &Node<'_>, outputs: usize) -> OperatorResult<ForestBuil
     let Ok(columns) = u32::try_from(columns).map(|column| column as usize + 1) else {
         return wrong(format!("a node reads column {columns}"));
     };
-    let precision = if double {
-        Precision::Double
-    } else {
-        Precision::Single
-    };
+    let precision = if double { Precision::Double } else { Precision::Single };
     let mut builder = ForestBuilder::new(precision, columns, outputs);
     let roots = node.ints("tree_roots")?;
     if roots.is_empty() {

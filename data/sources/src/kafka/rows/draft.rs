@@ -104,9 +104,10 @@ impl RowKind {
 impl Draft {
     /// The stored versions that [`Self::finish`] needs, in the order of their messages.
     pub fn lookups(&self, state: &PartitionState) -> Vec<Lookup> {
-        match self.events.is_empty() {
-            true => Vec::new(),
-            false => Changes::new(self, state).lookups(),
+        if self.events.is_empty() {
+            Vec::new()
+        } else {
+            Changes::new(self, state).lookups()
         }
     }
 
@@ -280,11 +281,7 @@ fn set_times(batch: &mut Batch, entries: &[&Entry], clock: Option<(&mut ChangeCl
             if entry.kind != RowKind::Plain || clock.is_running && created_time.is_null() {
                 stamp(event_time, created_time, entry.kind, clock.next(entry.at));
             }
-            let effective = if created_time.is_null() {
-                &*event_time
-            } else {
-                &*created_time
-            };
+            let effective = if created_time.is_null() { &*event_time } else { &*created_time };
             if let Value::Timestamp(created) = effective {
                 clock.observe(*created, latest);
             }

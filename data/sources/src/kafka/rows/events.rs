@@ -96,9 +96,10 @@ impl RowBuilder<'_> {
     ) {
         let placeholders = debezium::take_placeholders(&mut row);
         let has_nulls = matches!(kind, RowKind::Update | RowKind::Rekeyed) && row.values().any(Json::is_null);
-        let omissions = match has_nulls || !placeholders.is_empty() {
-            true => omissions(&self.config.selection, &row, &placeholders),
-            false => Omissions::default(),
+        let omissions = if has_nulls || !placeholders.is_empty() {
+            omissions(&self.config.selection, &row, &placeholders)
+        } else {
+            Omissions::default()
         };
         self.decode_times(&mut row);
         let location = self.begin(index, kind, at);

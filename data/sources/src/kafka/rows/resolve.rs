@@ -121,9 +121,10 @@ impl<'a> Resolver<'a> {
             RowKind::Delete => self.deletion(row),
             RowKind::BeforeUpdate => {
                 let is_moved = |after: usize| changes.identities[after] != changes.identities[row];
-                match changes.successor(row).is_some_and(is_moved) && self.is_real(row) {
-                    true => Verdict::Keep,
-                    false => Verdict::Drop,
+                if changes.successor(row).is_some_and(is_moved) && self.is_real(row) {
+                    Verdict::Keep
+                } else {
+                    Verdict::Drop
                 }
             }
             RowKind::Insert => self.complete(row, None),
@@ -151,11 +152,7 @@ impl<'a> Resolver<'a> {
         }
         if let Some(identity) = changes.identities[row].as_deref().filter(|_| is_kept) {
             let seen = self.seen.entry(identity).or_default();
-            *seen = if kind.is_deletion() {
-                (seen.0, true)
-            } else {
-                (Some(row), false)
-            };
+            *seen = if kind.is_deletion() { (seen.0, true) } else { (Some(row), false) };
         }
     }
 
@@ -306,11 +303,7 @@ impl<'a> Resolver<'a> {
     fn is_outdated(&self, previous: Previous<'_>, key: u64, row: usize) -> bool {
         let Changes { draft, state, .. } = self.changes;
         // Only a replay has gaps after its message, or between its messages.
-        let end = if state.is_replay {
-            self.changes.event(row).offset
-        } else {
-            i64::MAX
-        };
+        let end = if state.is_replay { self.changes.event(row).offset } else { i64::MAX };
         let (first, has_gap) = match previous {
             Previous::Row(earlier) => {
                 let mut gaps = state

@@ -70,11 +70,7 @@ pub(super) async fn ready(
     path: Model,
 ) -> Result<Response, InferenceHttpError> {
     let ready = api.is_ready(&caller, (&path.model, &path.version)).await?;
-    let code = if ready {
-        StatusCode::OK
-    } else {
-        StatusCode::BAD_REQUEST
-    };
+    let code = if ready { StatusCode::OK } else { StatusCode::BAD_REQUEST };
     Ok(json_response(
         code,
         &json!({"name": local(&caller, &path.model), "ready": ready}),
@@ -89,11 +85,7 @@ pub(super) async fn is_ready(
 ) -> Result<Response, InferenceHttpError> {
     api.check_exists(&name)?;
     let ready = api.is_ready(&caller, (&name, "")).await?;
-    let code = if ready {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
-    };
+    let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     Ok(json_response(
         code,
         &json!({"name": local(&caller, &name), "ready": ready}),

@@ -90,11 +90,7 @@ pub(super) fn estimate_elements(body: &[u8], header: Option<&str>) -> usize {
         commas += usize::from(*byte == b',');
         groups += usize::from(matches!(byte, b'[' | b'{'));
     }
-    let raw = if raw.is_empty() {
-        0
-    } else {
-        raw.len() / min_element_bytes(json)
-    };
+    let raw = if raw.is_empty() { 0 } else { raw.len() / min_element_bytes(json) };
     commas + 1 + GROUP_ELEMENTS * groups + json.len() / TEXT_BYTES + raw
 }
 

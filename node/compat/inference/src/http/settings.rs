@@ -83,11 +83,7 @@ pub(super) async fn ready(State(api): State<InferenceApi>, uri: Uri) -> Result<R
     let degraded = api.context.groups.degraded();
     let live = api.context.groups.is_ready();
     let ready = live && !(needs_writes && (is_fenced || degraded.is_some()));
-    let code = if ready {
-        StatusCode::OK
-    } else {
-        StatusCode::BAD_REQUEST
-    };
+    let code = if ready { StatusCode::OK } else { StatusCode::BAD_REQUEST };
     let mut body = json!({"live": live, "ready": ready});
     if is_fenced {
         body["fenced"] = Json::Bool(true);

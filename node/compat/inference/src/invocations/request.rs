@@ -125,11 +125,7 @@ fn csv(body: &[u8]) -> Result<Table, String> {
     let names = reader.headers().map_err(|error| error.to_string())?;
     let names = names.iter().map(str::to_owned).collect();
     let cell = |text: &str| {
-        if MISSING.contains(&text) {
-            Json::Null
-        } else {
-            text.into()
-        }
+        if MISSING.contains(&text) { Json::Null } else { text.into() }
     };
     let rows = reader.into_records();
     transpose(

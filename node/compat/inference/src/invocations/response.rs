@@ -80,9 +80,10 @@ impl Layout {
         let layout = serde_json::from_str::<Self>(&typed.mlflow_response);
         let layout =
             layout.map_err(|error| Failure::internal("reading the layout of the response", error))?;
-        match layout.unavailable.is_empty() {
-            true => Ok(Some(layout)),
-            false => Err(Failure::invalid("model", layout.unavailable)),
+        if layout.unavailable.is_empty() {
+            Ok(Some(layout))
+        } else {
+            Err(Failure::invalid("model", layout.unavailable))
         }
     }
 
@@ -117,11 +118,7 @@ impl Layout {
             });
         }
         Self {
-            form: if fields.len() == 1 {
-                Form::Array
-            } else {
-                Form::Records
-            },
+            form: if fields.len() == 1 { Form::Array } else { Form::Records },
             fields,
             unavailable: String::new(),
         }
@@ -182,11 +179,7 @@ impl Field {
             Source::Numbers => numbers.get(range)?.iter().copied().map(Value::Float64).collect(),
             Source::Label => {
                 let greater = |best: usize, class: usize| {
-                    if numbers[class] > numbers[best] {
-                        class
-                    } else {
-                        best
-                    }
+                    if numbers[class] > numbers[best] { class } else { best }
                 };
                 let label = self.labels.get((1..numbers.len()).fold(0, greater))?;
                 return Some(nest(vec![label.to_string()], &self.shape));
@@ -233,12 +226,7 @@ fn iso_8601(value: &Value, style: Style) -> String {
         Some((seconds, fraction)) => format!("{seconds}.{fraction:0<6}"),
         None => text.to_owned(),
     };
-    json!(if style == Style::Naive {
-        time
-    } else {
-        time + "+00:00"
-    })
-    .to_string()
+    json!(if style == Style::Naive { time } else { time + "+00:00" }).to_string()
 }
 
 /// Groups the elements of one row into nested lists.

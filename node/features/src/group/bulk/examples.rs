@@ -125,11 +125,7 @@ impl ExampleQuery {
                     (previous.0, previous.2) = (entity.clone(), 0);
                     entity_hash = ExampleHash::of_entity(entity);
                 }
-                let tie = if previous.1 == row.event_time {
-                    previous.2
-                } else {
-                    0
-                };
+                let tie = if previous.1 == row.event_time { previous.2 } else { 0 };
                 (previous.1, previous.2) = (row.event_time, tie + 1);
                 scanned += 1;
                 if scanned > SCANNED_ROWS_MAX || builder.bytes >= PAGE_BYTES_MAX {

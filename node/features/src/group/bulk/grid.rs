@@ -156,9 +156,10 @@ impl GridQuery {
     /// The row's contribution to a label; `None` for null.
     fn value(&self, row: &Row) -> Option<f64> {
         let value = row.values.get(self.label?)?;
-        match self.grid.function == LabelFunction::Count {
-            true => (!value.is_null()).then_some(1.0),
-            false => value.as_number().filter(|number| number.is_finite()),
+        if self.grid.function == LabelFunction::Count {
+            (!value.is_null()).then_some(1.0)
+        } else {
+            value.as_number().filter(|number| number.is_finite())
         }
     }
 
@@ -175,10 +176,7 @@ impl GridQuery {
                     && read::latest_row(group, &events.entity, scan.installed, as_of)?.is_some());
             for horizon in &self.grid.horizons {
                 let target_time = self.grid.target_time(origin, *horizon);
-                cells.push(match is_known {
-                    true => self.cell(&events.values, target_time),
-                    false => None,
-                });
+                cells.push(if is_known { self.cell(&events.values, target_time) } else { None });
             }
         }
         Ok(GridSeries {

@@ -30,9 +30,12 @@ pub(super) fn mentions(letter: &DeadLetter, keys: &KeyStrings) -> bool {
         return false;
     };
     let fields: Vec<Field<'_>> = contents(&raw.content).into_iter().map(Field::decode).collect();
-    let has_part = |(part, read): (&String, &Value)| match read.is_null() {
-        true => fields.iter().any(|field| field.contains(part)),
-        false => key_to_string(read) == *part,
+    let has_part = |(part, read): (&String, &Value)| {
+        if read.is_null() {
+            fields.iter().any(|field| field.contains(part))
+        } else {
+            key_to_string(read) == *part
+        }
     };
     keys.iter()
         .any(|key| key.iter().zip(&letter.row.key).all(has_part))
@@ -60,9 +63,10 @@ fn fields_named<'a>(contents: &[&'a [u8]], name: &str) -> Vec<Field<'a>> {
         Some(Field::Json(values))
     };
     let found: Vec<Field<'a>> = contents.iter().filter_map(named).collect();
-    match found.is_empty() {
-        true => contents.iter().copied().map(Field::decode).collect(),
-        false => found,
+    if found.is_empty() {
+        contents.iter().copied().map(Field::decode).collect()
+    } else {
+        found
     }
 }
 

@@ -89,9 +89,10 @@ impl<'a> ViewValuesBuilder<'a> {
 
     /// Reserves the outstanding string memory once it reaches `bytes`.
     fn reserve_if_at_least(&mut self, bytes: u64) -> Result<(), Fault> {
-        match self.unreserved_bytes >= bytes {
-            true => (self.reserve)(std::mem::take(&mut self.unreserved_bytes)),
-            false => Ok(()),
+        if self.unreserved_bytes >= bytes {
+            (self.reserve)(std::mem::take(&mut self.unreserved_bytes))
+        } else {
+            Ok(())
         }
     }
 
@@ -122,11 +123,7 @@ fn column_value(
 }
 
 fn with_status(value: Value) -> (Value, FeatureStatus) {
-    let status = if value.is_null() {
-        FeatureStatus::Null
-    } else {
-        FeatureStatus::Present
-    };
+    let status = if value.is_null() { FeatureStatus::Null } else { FeatureStatus::Present };
     (value, status)
 }
 

@@ -219,14 +219,11 @@ async fn skip_rewrites(marks: &mut FileMarks<'_>, commits: &[Commit]) -> Result<
             continue;
         }
         // If it removes nothing, it restates files, for instance with new statistics.
-        let inputs = if commit.removed.is_empty() {
-            &commit.added
+        let inputs = if commit.removed.is_empty() { &commit.added } else { &commit.removed };
+        if inputs.iter().all(|file| marks.is_stored(file)) {
+            marks.assume_read(&commit.added, inputs).await?
         } else {
-            &commit.removed
-        };
-        match inputs.iter().all(|file| marks.is_stored(file)) {
-            true => marks.assume_read(&commit.added, inputs).await?,
-            false => are_covered = false,
+            are_covered = false;
         }
     }
     Ok(are_covered)

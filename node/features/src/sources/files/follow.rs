@@ -194,9 +194,10 @@ impl Follower<'_> {
             let pass = pass(Scope::Changes, summary);
             return Ok(self.complete(pass, Counts::default()).await?);
         }
-        let (scope, comparison) = match commits.is_some() {
-            true => self.compare_changes((snapshot, &change), duplicates).await?,
-            false => self.compare_everything(snapshot).await?,
+        let (scope, comparison) = if commits.is_some() {
+            self.compare_changes((snapshot, &change), duplicates).await?
+        } else {
+            self.compare_everything(snapshot).await?
         };
         let pass = pass(scope, comparison.summary.clone());
         let earliest = self.checkpoint.written_at.plus_micros(1);

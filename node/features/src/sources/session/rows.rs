@@ -322,9 +322,10 @@ fn to_table(
     let mut columns = NamedColumns {
         names: batch.names.clone(),
         // A file's batch keeps its columns, because the raw content of a row may be built from them.
-        columns: match is_partition && batch.bad_rows.is_empty() {
-            true => std::mem::take(&mut batch.columns),
-            false => batch.columns.iter().map(spread).collect(),
+        columns: if is_partition && batch.bad_rows.is_empty() {
+            std::mem::take(&mut batch.columns)
+        } else {
+            batch.columns.iter().map(spread).collect()
         },
         rows: inputs.len(),
     };

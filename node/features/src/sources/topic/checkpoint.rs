@@ -248,11 +248,7 @@ impl Checkpoint {
         } = resumed.offsets;
         // Before cluster version 3, an unread partition of a restored source has offset 0.
         let is_unread = self.cluster != cluster && until == 0;
-        let mut lost = if next < low && !is_unread {
-            low.abs_diff(next)
-        } else {
-            0
-        };
+        let mut lost = if next < low && !is_unread { low.abs_diff(next) } else { 0 };
         if lost > 0 && !source.skip_lost {
             return Err(Obstacle::Lost(next));
         }

@@ -184,11 +184,7 @@ impl Fetch {
         let (shared, consumer) = (&self.shared, &self.shared.consumer);
         let metadata = consumer.metadata().await?;
         let exists = self.number < metadata.partitions;
-        let offsets = if exists {
-            consumer.offsets(self.number).await?
-        } else {
-            0..0
-        };
+        let offsets = if exists { consumer.offsets(self.number).await? } else { 0..0 };
         self.end.store(offsets.end, Ordering::Relaxed);
         let observed = Observed {
             topic_id: metadata.id,
@@ -269,9 +265,10 @@ impl Fetch {
                 .min()
                 .unwrap_or(i64::MAX);
             let is_repeated = from < offsets.until;
-            let (returned, mut messages) = match is_repeated {
-                true => self.take_all(partition, offsets.until).await?,
-                false => self.take(partition, shared.limit(boundary)).await?,
+            let (returned, mut messages) = if is_repeated {
+                self.take_all(partition, offsets.until).await?
+            } else {
+                self.take(partition, shared.limit(boundary)).await?
             };
             partition = returned;
             let mut until = partition.position();

@@ -106,11 +106,7 @@ impl SourceMemory {
         if busy_at.take_if(|at| at.elapsed() >= BUSY_TIMEOUT).is_some() {
             node.busy.fetch_sub(1, Ordering::Relaxed);
         }
-        let count = if busy_at.is_some() {
-            &node.busy
-        } else {
-            &node.sources
-        };
+        let count = if busy_at.is_some() { &node.busy } else { &node.sources };
         (node.part(count) / partitions as u64).min(PARTITION_PREFETCH_BYTES_MAX)
     }
 

@@ -161,11 +161,10 @@ impl<'a> VersionReader<'a> {
             };
             let row = (self.entity(lookup), version);
             if lookup.needs_values && !self.rows.contains_key(&row) && wanted.insert(row.clone()) {
-                match event.current().is_some_and(|it| it.row == version) {
-                    true => current.push((found.len(), row)),
-                    false => {
-                        replaced.push((found.len(), Key::Replaced(row.0, id, std::cmp::Reverse(version))))
-                    }
+                if event.current().is_some_and(|it| it.row == version) {
+                    current.push((found.len(), row))
+                } else {
+                    replaced.push((found.len(), Key::Replaced(row.0, id, std::cmp::Reverse(version))))
                 }
             }
             found.push((lookup, version, None));

@@ -73,9 +73,10 @@ pub(super) struct PartitionWriter {
 
 /// Whether this node reads a partition. One node compares the rows of all partitions, because equal rows are counted across them.
 pub(super) fn is_own(session: &IngestSession, number: i32, checkpoint: &Checkpoint) -> bool {
-    match checkpoint.is_comparing(session.cluster) {
-        true => session.share.is_home(),
-        false => session.share.owns(number),
+    if checkpoint.is_comparing(session.cluster) {
+        session.share.is_home()
+    } else {
+        session.share.owns(number)
     }
 }
 
@@ -172,9 +173,10 @@ impl PartitionWriter {
                 is_replay: false,
             };
             // A batch in flight keeps its bounds.
-            let bytes_max = match self.checkpoint.has_batch() {
-                true => usize::MAX,
-                false => poll.fetching.memory.batch_bytes() as usize / 2,
+            let bytes_max = if self.checkpoint.has_batch() {
+                usize::MAX
+            } else {
+                poll.fetching.memory.batch_bytes() as usize / 2
             };
             match decoding::finish((&session.context, &session.view), draft, state, bytes_max).await? {
                 Err(Oversized { messages }) => length = messages,
@@ -240,9 +242,10 @@ impl PartitionWriter {
             number: self.number,
             messages,
         };
-        let written = match is_same && !self.checkpoint.is_comparing(session.cluster) {
-            true => self.write_once(poll, (origin, batch), is_repeated).await?,
-            false => write_missing(poll, origin, batch).await?,
+        let written = if is_same && !self.checkpoint.is_comparing(session.cluster) {
+            self.write_once(poll, (origin, batch), is_repeated).await?
+        } else {
+            write_missing(poll, origin, batch).await?
         };
         let rejected: BTreeSet<u64> = written.rejected.iter().map(|location| location.row).collect();
         if last.offset >= self.checkpoint.counted {

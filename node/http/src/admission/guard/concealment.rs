@@ -81,9 +81,12 @@ impl Guard {
             return conceal_trailers(response, move |text| visibility.conceal(text));
         }
         let has_local_names = call.is_mlflow();
-        let conceal = move |text: &str| match has_local_names {
-            true => visibility.conceal_qualified(text),
-            false => visibility.conceal(text),
+        let conceal = move |text: &str| {
+            if has_local_names {
+                visibility.conceal_qualified(text)
+            } else {
+                visibility.conceal(text)
+            }
         };
         // Boxed, so that it does not enlarge the future of every request.
         Box::pin(conceal_body(response, conceal)).await

@@ -77,9 +77,10 @@ impl Outage {
     pub(super) async fn store(outages: &[Self], data_dir: &Path) {
         let path = data_dir.join(FILE);
         let text = Self::encode(outages);
-        let result = match text.is_empty() {
-            true => fs::remove_file(&path).await,
-            false => Self::write(&path, text).await,
+        let result = if text.is_empty() {
+            fs::remove_file(&path).await
+        } else {
+            Self::write(&path, text).await
         };
         if let Err(error) = result
             && error.kind() != ErrorKind::NotFound

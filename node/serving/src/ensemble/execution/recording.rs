@@ -49,10 +49,8 @@ impl EnsembleRequest<'_> {
             }
             let inputs = components.as_ref().unwrap_or(&*result.inputs);
             let predictions = result.rows.iter().zip(&result.scores.predictions);
-            let predictions = predictions.map(|(row, prediction)| match succeeded(row) {
-                true => *prediction,
-                false => f64::NAN,
-            });
+            let predictions =
+                predictions.map(|(row, prediction)| if succeeded(row) { *prediction } else { f64::NAN });
             let predictions: Vec<f64> = predictions.collect();
             let has_result = failed_rows::has_result(&result.scores, |at| succeeded(&result.rows[at]));
             let served = ScoredBatch {

@@ -75,10 +75,8 @@ impl EnsembleRequest<'_> {
             let Some(dimension) = embedding::dimension(loaded.model.outputs()) else {
                 let result = self.score(index + 1, None, (&features, None)).await?;
                 let values = result.scores.predictions.iter();
-                let values = values.map(|score| match score.is_nan() {
-                    true => Value::Null,
-                    false => Value::Float64(*score),
-                });
+                let values =
+                    values.map(|score| if score.is_nan() { Value::Null } else { Value::Float64(*score) });
                 features = features.with_column(&step.input, values.collect())?;
                 steps.push(result);
                 continue;

@@ -31,9 +31,12 @@ struct Model {
 impl Model {
     fn add(&mut self, index: u64, pushed: Vec<Write>) {
         for write in pushed {
-            let repeats = |(stored_at, stored): &(u64, Write)| match write.is_deletion {
-                true => stored.is_deletion && (stored.id, stored.created) == (write.id, write.created),
-                false => *stored == write && (self.has_event_key || *stored_at < index),
+            let repeats = |(stored_at, stored): &(u64, Write)| {
+                if write.is_deletion {
+                    stored.is_deletion && (stored.id, stored.created) == (write.id, write.created)
+                } else {
+                    *stored == write && (self.has_event_key || *stored_at < index)
+                }
             };
             if !self.writes.iter().any(repeats) {
                 self.writes.push((index, write));
@@ -66,9 +69,10 @@ impl Model {
         known.sort_by_key(|write| write.created);
         let mut events: BTreeMap<i64, Snapshot> = BTreeMap::new();
         for write in known {
-            match write.is_deletion {
-                true => drop(events.remove(&write.id)),
-                false => apply(events.entry(write.id).or_default(), write),
+            if write.is_deletion {
+                drop(events.remove(&write.id))
+            } else {
+                apply(events.entry(write.id).or_default(), write)
             }
         }
         let events = events.into_values().filter(|row| row.0 < at);

@@ -105,11 +105,7 @@ pub(crate) fn history() -> impl Strategy<Value = Vec<Problem>> {
         let problem = |((nodes, unresponsive, dead), policy, weights): (_, Policy, Vec<Weight>)| {
             let demand = |(group, weight): (u64, Weight)| {
                 // Half of the data groups have a home region; the rest and the control group do not.
-                let policy = if group % 2 == 1 {
-                    policy.clone()
-                } else {
-                    Policy::Anywhere
-                };
+                let policy = if group % 2 == 1 { policy.clone() } else { Policy::Anywhere };
                 (
                     GroupId::new(group),
                     Demand {

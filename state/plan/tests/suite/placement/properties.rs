@@ -328,11 +328,7 @@ fn leaders_are_eligible_and_balanced(problem: &Problem, after: &Placements) -> C
         let home = problem.groups[group].policy.home();
         let home_voters = nodes(problem, &voters).filter(|node| home == Some(node.region.as_str()));
         let home_voters: BTreeSet<NodeId> = home_voters.map(|node| node.id).collect();
-        if home_voters.is_empty() {
-            voters
-        } else {
-            home_voters
-        }
+        if home_voters.is_empty() { voters } else { home_voters }
     };
     let mut led: BTreeMap<NodeId, u64> = open.iter().map(|node| (*node, 0)).collect();
     for (group, placement) in after {

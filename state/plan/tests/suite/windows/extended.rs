@@ -206,11 +206,7 @@ fn naive_list(aggregate: &Aggregate, newest: &[&Value]) -> Value {
         values.dedup();
     }
     values.truncate(usize::from(LIST_LEN));
-    let data_type = if aggregate.column == "x" {
-        DataType::Float64
-    } else {
-        DataType::Int64
-    };
+    let data_type = if aggregate.column == "x" { DataType::Float64 } else { DataType::Int64 };
     let list = Element::new(data_type).and_then(|element| List::new(element, &values));
     list.map_or(Value::Null, Value::List)
 }

@@ -191,11 +191,7 @@ impl Decider {
             self.intents.push(Intent {
                 id,
                 before: key.lost.1,
-                after: if self.scope == Scope::Changes {
-                    key.gained.1
-                } else {
-                    key.current.1
-                },
+                after: if self.scope == Scope::Changes { key.gained.1 } else { key.current.1 },
                 is_ambiguous: key.lost.0 > 1 || key.gained.0 > 1,
                 row_bytes: key.row_bytes,
             });

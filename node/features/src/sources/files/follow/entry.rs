@@ -227,9 +227,10 @@ impl RowShape {
             }),
             digest: Digest::of(&encoded),
             side,
-            presence: match event_time.is_some_and(|at| at < self.earliest) {
-                true => Presence::Expired,
-                false => Presence::Live,
+            presence: if event_time.is_some_and(|at| at < self.earliest) {
+                Presence::Expired
+            } else {
+                Presence::Live
             },
             times: (event_time, None),
             place,
