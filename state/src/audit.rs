@@ -28,8 +28,8 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::request::RequestId;
 use crate::state_reader::{Fault, StateReader};
+use crate::time_span::{DAY, MINUTE};
 use crate::tracking::{RunChange, TrackingCommand};
-use crate::window::{DAY, MINUTE};
 
 pub use self::change::DefinitionChange;
 pub use self::definition::Definition;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
 use crate::schedule::Schedule;
-use crate::window::{HOUR, SECOND};
+use crate::time_span::{HOUR, SECOND};
 
 /// The maximum number of backup schedules in a cluster.
 pub const SCHEDULES_MAX: usize = 16;

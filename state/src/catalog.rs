@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::entity::JoinKey;
 use crate::evolution::StorageSchema;
 use crate::id::{Timestamp, ViewId};
 use crate::load::Loads;
 use crate::project::local_name;
 use crate::slot::Span;
+use crate::time_span::DAY;
 use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
 use crate::vector_index::VectorIndex;
-use crate::window::{Aggregate, DAY, Hop};
+use crate::window::{Aggregate, Hop};
 
 /// The owner and tags of a catalog object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
@@ -31,17 +33,6 @@ impl Annotations {
     pub const fn is_empty(&self) -> bool {
         self.owner.is_empty() && self.tags.is_empty()
     }
-}
-
-/// A typed join key of an entity.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-pub struct JoinKey {
-    /// The column's name in rows and requests.
-    #[n(0)]
-    pub name: String,
-    /// Its type: int64 or string.
-    #[n(1)]
-    pub data_type: DataType,
 }
 
 /// The kind of object that features describe.

@@ -184,14 +184,6 @@ impl PackedRows {
     }
 }
 
-impl IncomingRow {
-    /// Whether the join keys of two rows are equal bit for bit.
-    pub fn has_same_key(&self, other: &Self) -> bool {
-        let mut parts = self.key.iter().zip(&other.key);
-        self.key.len() == other.key.len() && parts.all(|(one, other)| one.same_bits(other))
-    }
-}
-
 fn content_bytes(values: &[Value]) -> usize {
     values.iter().map(Value::content_bytes).sum()
 }

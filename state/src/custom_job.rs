@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 
 use crate::id::Timestamp;
 use crate::job::{Job, JobState};
-use crate::window::{DAY, HOUR, SECOND};
+use crate::time_span::{DAY, HOUR, SECOND};
 
 /// Lease duration from the job's last update, in microseconds.
 pub const LEASE_MICROS: i64 = 20 * SECOND;

@@ -18,7 +18,7 @@ pub use self::grid::{
     GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_TIME_COLUMN,
 };
 pub use self::parts::{DatasetPart, PARTS_MAX, PinnedInputs, SpinePosition, ViewPosition};
-pub use self::sampling::{ExampleHash, NegativeSampling, WEIGHT_COLUMN};
+pub use self::sampling::{NegativeSampling, WEIGHT_COLUMN};
 
 /// The rows that a training set is built around: one per example, with entity keys, a time and a label.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]

@@ -40,7 +40,7 @@ impl fmt::Display for Member {
 /// A model that runs first, and whose prediction is an input to the others.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Step {
-    /// The input name for its prediction, or for its [vector](crate::value::embedding).
+    /// The input name for its prediction, or for its [vector](crate::registry::embedding).
     #[n(0)]
     pub input: String,
     /// The model.

@@ -13,9 +13,6 @@ use crate::row::RowVersion;
 /// Maximum retained versions per event; older ones are dropped.
 pub const VERSIONS_MAX: usize = 100;
 
-/// The column of a push that marks rows as deletions, in a view with an event key.
-pub const DELETED: &str = "deleted";
-
 /// One version of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventVersion {

@@ -11,6 +11,7 @@ use minicbor::{Decode, Encode};
 
 use crate::backfill::BackfillProgress;
 use crate::catalog::{Column, FeatureView, InstalledView};
+use crate::row::DELETED;
 use crate::value::{DataType, Value};
 
 pub use self::dropped::Dropped;
@@ -63,6 +64,17 @@ impl FeatureView {
             .renamed_from
             .as_deref()
             .filter(|name| !column.is_dropped() && self.column_position(name).is_none())
+    }
+
+    /// The columns that a push may have besides its join keys and times. If a name occurs twice, the later entry applies.
+    pub fn pushed_columns(&self) -> Vec<(&str, DataType)> {
+        let former = self
+            .columns
+            .iter()
+            .filter_map(|it| Some((self.former_name(it)?, it.data_type)));
+        let current = self.columns.iter().map(|it| (it.name.as_str(), it.data_type));
+        let deleted = (!self.event_key.is_empty()).then_some((DELETED, DataType::Bool));
+        former.chain(current).chain(deleted).collect()
     }
 }
 
@@ -153,21 +165,6 @@ impl InstalledView {
             {
                 *value = narrow;
             }
-        }
-    }
-}
-
-impl Value {
-    /// A stored value as a schema version with this column type reads it. An integer that is out of range is null.
-    #[must_use]
-    #[inline]
-    pub fn read_as(self, data_type: DataType) -> Self {
-        match (&self, data_type) {
-            (Self::Int32(_), DataType::Int64)
-            | (Self::Int64(_), DataType::Int32)
-            | (Self::Float32(_), DataType::Float64)
-            | (Self::Float64(_), DataType::Float32) => self.stored_as(data_type).unwrap_or(Self::Null),
-            _ => self,
         }
     }
 }

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Timestamp, ViewId};
-use crate::window::{DAY, HOUR};
+use crate::time_span::{DAY, HOUR};
 
 /// Width of a response cache bucket, in microseconds. All responses in a bucket expire together.
 pub const RESPONSE_BUCKET_MICROS: i64 = 12 * HOUR;

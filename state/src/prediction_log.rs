@@ -20,8 +20,8 @@ use crate::labels::{LabelSource, SubmittedLabel};
 use crate::monitor::Outcome;
 use crate::outputs::parse_logged_name;
 use crate::registry::VersionId;
+use crate::time_span::DAY;
 use crate::value::{DataType, Value};
-use crate::window::DAY;
 
 pub use self::layout::{LOG_SLOTS, LogLayout, slot_of_prediction};
 pub use self::parts::{FlushPart, LogBatch, LogCommand, LogSpread, LogTable};

@@ -1,6 +1,7 @@
 //! The model registry: models, immutable versions, aliases moved by compare-and-set, and alias history.
 
 pub mod component;
+pub mod embedding;
 pub mod typed;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use self::typed::{OutputField, ScoreMeaning, TypedSignature};
 use crate::id::{Digest, Timestamp};
 use crate::lineage::TrainingLineage;
-use crate::value::DataType;
+use crate::value::{DataType, FeatureKind};
 
 /// A registered model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -113,19 +114,6 @@ pub struct Artifact {
     /// SHA-256 of each chunk, in order.
     #[n(3)]
     pub chunks: Vec<Digest>,
-}
-
-/// Whether the model treats a feature as numeric or categorical.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-#[serde(rename_all = "snake_case")]
-#[cbor(index_only)]
-pub enum FeatureKind {
-    /// A number.
-    #[n(0)]
-    Numeric,
-    /// One of a set of names.
-    #[n(1)]
-    Categorical,
 }
 
 /// One input of a model.

@@ -13,9 +13,10 @@ use crate::audit::Origin;
 use crate::command::Command;
 use crate::id::Timestamp;
 use crate::output::CommandOutput;
+use crate::producer::ProducerId;
 use crate::rejection::Rejection;
+use crate::time_span::DAY;
 use crate::version::ClusterVersion;
-use crate::window::DAY;
 
 /// How long responses are cached, in microseconds of the group's clock.
 pub const RETENTION_MICROS: i64 = DAY;
@@ -31,6 +32,16 @@ pub enum RequestId {
     /// A producer name and sequence number, also with a part number.
     #[n(1)]
     Producer(#[n(0)] String, #[n(1)] u64, #[n(2)] u32),
+}
+
+impl RequestId {
+    /// The producer that a client has named, if any.
+    pub fn producer(&self) -> Option<ProducerId> {
+        match self {
+            Self::Producer(name, ..) => ProducerId::of(name),
+            Self::Unique(..) => None,
+        }
+    }
 }
 
 impl fmt::Display for RequestId {

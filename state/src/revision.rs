@@ -11,8 +11,9 @@ use crate::catalog::{FeatureService, InstalledView, ViewSelection};
 use crate::dataset::DatasetManifest;
 use crate::id::Digest;
 use crate::registry::VersionSpec;
+use crate::time_span::format_time_span;
+use crate::window::Aggregate;
 use crate::window::condition::to_text;
-use crate::window::{Aggregate, format_time_span};
 
 /// The revision that the upgrade to cluster version 3 creates for every service. Older objects are pinned to it.
 pub const UPGRADE_REVISION: u64 = 1;

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::window::MINUTE;
+use crate::time_span::MINUTE;
 
 /// Default scale-down stabilization window, in microseconds.
 pub const STABILIZATION_MICROS_DEFAULT: i64 = MINUTE;
@@ -177,7 +177,7 @@ impl Scaling {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::window::SECOND;
+    use crate::time_span::SECOND;
 
     const SCALING: Scaling = Scaling {
         min: 0,

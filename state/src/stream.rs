@@ -2,8 +2,9 @@
 //!
 //! A stream has no record of its own. It exists while a view declares it.
 
-use crate::catalog::{Column, FeatureView, InstalledView, JoinKey};
-use crate::event::DELETED;
+use crate::catalog::{Column, FeatureView, InstalledView};
+use crate::entity::JoinKey;
+use crate::row::DELETED;
 use crate::value::DataType;
 
 /// The maximum number of views per stream.

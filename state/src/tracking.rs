@@ -32,7 +32,7 @@ pub use self::search::{
     Attribute, Column, Comparison, Condition, DatasetField, Lifecycle, Order, Search, ValuePredicate,
 };
 
-use crate::window::DAY;
+use crate::time_span::DAY;
 
 /// Maximum number of experiments, including deleted ones.
 pub const EXPERIMENTS_MAX: usize = 10_000;

@@ -11,19 +11,12 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+use crate::time_span::{DAY, HOUR, MINUTE, SECOND, format_time_span};
 use crate::value::DataType;
 use crate::value::list::Element;
 
 use self::condition::Condition;
 
-/// One second in microseconds.
-pub const SECOND: i64 = 1_000_000;
-/// One minute in microseconds.
-pub const MINUTE: i64 = 60 * SECOND;
-/// One hour in microseconds.
-pub const HOUR: i64 = 60 * MINUTE;
-/// One day in microseconds.
-pub const DAY: i64 = 24 * HOUR;
 /// The shortest window that can be declared without a step.
 pub const WINDOW_MICROS_MIN: i64 = MINUTE;
 /// The longest monitoring window, and the longest aggregate window before cluster version 3.
@@ -368,19 +361,4 @@ pub struct Span {
     pub tail: Timestamp,
     /// The exclusive end of a window with an offset, also a multiple of its step. Other windows end at the read time.
     pub end: Option<Timestamp>,
-}
-
-/// Formats a duration in the largest unit that divides it, for instance `90m` or `7d`.
-pub fn format_time_span(micros: i64) -> String {
-    for (unit, suffix) in [(DAY, "d"), (HOUR, "h"), (MINUTE, "m"), (SECOND, "s")] {
-        if micros % unit == 0 {
-            return format!("{}{suffix}", micros / unit);
-        }
-    }
-    format!("{micros}us")
-}
-
-/// Formats microseconds since 1970 in RFC 3339, or as a number if they are outside the calendar's range.
-pub fn format_timestamp(micros: i64) -> String {
-    jiff::Timestamp::from_microsecond(micros).map_or_else(|_| micros.to_string(), |at| at.to_string())
 }

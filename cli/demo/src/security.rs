@@ -8,7 +8,7 @@ use covey_cli_core::clock::now;
 use covey_client::{Client, Files, Identity};
 use covey_proto::v1;
 use covey_state::access::{ADMIN, Secret};
-use covey_state::window::HOUR;
+use covey_state::time_span::HOUR;
 use covey_tls::{CertificateAuthority, Holder, IssuedCertificate};
 
 use super::processes::NodeProcess;

@@ -7,7 +7,7 @@ use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_state::Timestamp;
 use covey_state::monitor::{DriftReference, FeatureScore, Monitor, STATISTICS, Statistic};
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 use serde_json::Value as Json;
 
 use crate::access::Access;

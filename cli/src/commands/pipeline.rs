@@ -7,7 +7,7 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::Timestamp;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 
 use crate::access::Access;
 use crate::cell;

@@ -18,8 +18,8 @@ use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
 use covey_state::outputs::{NO_EXPRESSIONS, VERSION_COLUMN};
+use covey_state::registry::embedding;
 use covey_state::registry::typed::PREDICTION;
-use covey_state::value::embedding;
 use covey_state::{Timestamp, Value};
 use serde_json::Value as Json;
 

@@ -6,7 +6,7 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::get_source_reply::Part;
 use covey_proto::v1::list_sources_reply::Listed;
-use covey_state::window::SECOND;
+use covey_state::time_span::SECOND;
 use serde_json::Value as Json;
 
 use crate::access::Access;

@@ -10,7 +10,7 @@ use covey_files::format_timestamp;
 use covey_proto::metadata::{ALLOW_STALE, STALENESS};
 use covey_proto::v1;
 use covey_state::ClusterVersion;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use serde_json::Value as Json;
 use tonic::Request;
 use tonic::metadata::MetadataValue;

@@ -9,7 +9,7 @@ use covey_state::TimeSpan;
 use covey_state::source::{
     Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, StartPosition, TableMode,
 };
-use covey_state::window::MINUTE;
+use covey_state::time_span::MINUTE;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

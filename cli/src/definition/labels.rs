@@ -3,7 +3,7 @@
 use covey_proto::v1;
 use covey_proto::v1::label_policy::DefaultLabel;
 use covey_state::TimeSpan;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -105,7 +105,7 @@ pub(crate) fn policy_json(policy: Option<&v1::LabelPolicy>) -> Json {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::window::DAY;
+    use covey_state::time_span::DAY;
 
     use super::*;
 

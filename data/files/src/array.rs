@@ -15,9 +15,9 @@ use arrow_buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow_cast::cast;
 use arrow_schema::ArrowError;
 use arrow_schema::{DataType as ArrowType, Field, FieldRef, TimeUnit};
-use covey_state::value::Content;
-use covey_state::value::list::Element;
-use covey_state::{DataType, Value};
+use covey_values::value::Content;
+use covey_values::value::list::Element;
+use covey_values::{DataType, Value};
 use parquet::errors::ParquetError;
 
 use super::encode::EncodeError;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use covey_state::value::Content;
-use covey_state::{DataType, Value};
+use covey_values::value::Content;
+use covey_values::{DataType, Value};
 use serde_json::{Map, Value as Json};
 
 use super::cell_parser::CellParser;

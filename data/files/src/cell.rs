@@ -2,7 +2,7 @@
 //!
 //! Invariant: the result is exactly the value in the file, or an error. Nothing is rounded, truncated or guessed.
 
-use covey_state::{DataType, Value};
+use covey_values::{DataType, Value};
 use serde_json::Value as Json;
 
 use super::cell_parser::{CellParser, ColumnParser};
@@ -289,7 +289,7 @@ pub(super) fn format_value(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::Timestamp;
+    use covey_values::Timestamp;
 
     use super::*;
 

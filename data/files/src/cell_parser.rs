@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use covey_state::{DataType, Value};
+use covey_values::{DataType, Value};
 
 use crate::conventions::{Ambiguity, Conventions, Dates, Decimal, Notation, Survey, Unit, notation};
 use crate::missing::is_missing;

@@ -1,6 +1,6 @@
 //! Values that hold for all rows of a file: partition values, and the defaults of a table's absent columns.
 
-use covey_state::{DataType, Value};
+use covey_values::{DataType, Value};
 use serde_json::Value as Json;
 
 use crate::batch::Batch;

@@ -6,7 +6,7 @@ mod survey;
 
 use std::sync::Arc;
 
-use covey_state::DataType;
+use covey_values::DataType;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use std::fmt;
 
 use arrow_array::Array;
 use arrow_schema::{ArrowError, DataType as ArrowType, Field, Schema};
-use covey_state::{DataType, Value};
+use covey_values::{DataType, Value};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::file::statistics::Statistics;
 

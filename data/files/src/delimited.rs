@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::fs::File;
 use std::sync::Arc;
 
-use covey_state::DataType;
+use covey_values::DataType;
 use csv::ByteRecord;
 use serde_json::{Map, Value as Json};
 

@@ -6,8 +6,8 @@
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
-use covey_state::value::Content;
-use covey_state::{DataType, Value};
+use covey_values::value::Content;
+use covey_values::{DataType, Value};
 
 use crate::batch::Batch;
 use crate::row_filter::{CREATED_TIME, EVENT_TIME};

@@ -7,7 +7,7 @@ use std::mem;
 use arrow_array::RecordBatch;
 use arrow_schema::{DataType as ArrowType, SchemaRef};
 use bytes::Bytes;
-use covey_state::DataType;
+use covey_values::DataType;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::basic::{Compression, Encoding, ZstdLevel};

@@ -11,9 +11,9 @@ mod lane;
 mod lanes;
 mod spilling;
 
-use covey_state::Value;
-use covey_state::entity::EntityKey;
-use covey_state::slot::slot_of_entity;
+use covey_values::Value;
+use covey_values::entity::EntityKey;
+use covey_values::slot::slot_of_entity;
 
 use crate::batch::Batch;
 

@@ -6,7 +6,7 @@
 //! In a string column only an empty cell and `\N` are missing: `NA` is Namibia, and `Null` and `None` are personal names.
 //! Hand-typed markers such as `n/a`, `-` or `unknown` are ambiguous, so their rows are rejected.
 
-use covey_state::DataType;
+use covey_values::DataType;
 
 /// Null markers in non-string columns.
 const NULL_MARKERS: [&str; 13] = [

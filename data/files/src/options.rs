@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use covey_state::Value;
+use covey_values::Value;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 

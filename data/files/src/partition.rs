@@ -1,6 +1,6 @@
 //! Hive-style directories: partition values in names such as `shop=s0/`, and the markers that writers leave among the data files.
 
-use covey_state::Value;
+use covey_values::Value;
 use percent_encoding::percent_decode_str;
 
 /// The directory value of a null.

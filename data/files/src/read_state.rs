@@ -1,6 +1,6 @@
 //! The state that the readers of all formats share.
 
-use covey_state::Value;
+use covey_values::Value;
 
 use crate::batch::Batch;
 use crate::cell_parser::CellParser;

@@ -1,9 +1,8 @@
 //! Selects the rows of a file to send to a node. Rows without an event time are rejected here, with a reason. The node validates
 //! everything else and stores rejected rows as dead letters.
 
-use covey_state::catalog::{FeatureView, JoinKey};
-use covey_state::event::DELETED;
-use covey_state::{DataType, Timestamp, Value};
+use covey_values::entity::JoinKey;
+use covey_values::{DataType, Timestamp, Value};
 
 use crate::batch::{BadRow, Batch};
 use crate::selection::{ColumnSelection, ColumnTypes, UndeclaredColumns};
@@ -14,21 +13,16 @@ pub const EVENT_TIME: &str = "event_time";
 pub(crate) const CREATED_TIME: &str = "created_time";
 
 impl ColumnSelection {
-    /// Selects exactly the columns that a view accepts.
-    pub fn for_view((keys, view): (&[JoinKey], &FeatureView), renames: Vec<(String, String)>) -> Self {
+    /// Selects exactly the columns that a view accepts, given its join keys and its other columns.
+    pub fn for_view(
+        keys: &[JoinKey],
+        columns: Vec<(&str, DataType)>,
+        renames: Vec<(String, String)>,
+    ) -> Self {
         let key_names = keys.iter().map(|key| key.name.clone()).collect();
         let keys = keys.iter().map(|key| (key.name.as_str(), key.data_type));
-        let columns = view
-            .columns
-            .iter()
-            .map(|column| (column.name.as_str(), column.data_type));
         let times = [EVENT_TIME, CREATED_TIME].map(|name| (name, DataType::Timestamp));
-        let deleted = (!view.event_key.is_empty()).then_some((DELETED, DataType::Bool));
-        let former = view
-            .columns
-            .iter()
-            .filter_map(|column| Some((view.former_name(column)?, column.data_type)));
-        let all = former.chain(keys).chain(columns).chain(times).chain(deleted);
+        let all = columns.into_iter().chain(keys).chain(times);
         Self {
             types: all
                 .map(|(name, data_type)| (name.to_owned(), data_type))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::DataType;
+use covey_values::DataType;
 
 use super::FileReadError;
 

@@ -4,9 +4,9 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use covey_state::value::list::List;
-use covey_state::value::vector::Vector;
-use covey_state::{DataType, Value};
+use covey_values::value::list::List;
+use covey_values::value::vector::Vector;
+use covey_values::{DataType, Value};
 use serde_json::Value as Json;
 
 use super::cell_parser::ColumnParser;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use covey_state::Value;
+use covey_values::Value;
 use parquet::file::metadata::ParquetMetaDataReader;
 
 use crate::batch::Batch;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use covey_state::Value;
+use covey_values::Value;
 
 /// A column of a table, or a field of a struct.
 #[derive(Debug, Clone, PartialEq)]

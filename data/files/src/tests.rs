@@ -8,7 +8,7 @@ mod workbooks;
 
 use std::path::PathBuf;
 
-use covey_state::{DataType, Value};
+use covey_values::{DataType, Value};
 
 use super::*;
 

@@ -7,7 +7,7 @@ mod numeric;
 mod pattern;
 mod zone;
 
-use covey_state::Timestamp;
+use covey_values::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span};

@@ -17,7 +17,7 @@ use covey_state::{ClusterVersion, DataType, Value, ViewId};
 
 /// The columns that a view accepts.
 pub(crate) fn view_types(view: &InstalledView) -> ColumnTypes {
-    ColumnSelection::for_view((&view.join_keys, &view.definition), Vec::new()).types
+    ColumnSelection::for_view(&view.join_keys, view.definition.pushed_columns(), Vec::new()).types
 }
 
 /// The columns that a view, a stream or an open load accepts. `load` is 0 for none.

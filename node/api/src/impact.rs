@@ -17,7 +17,7 @@ use covey_state::graph::{Kind, Vertex};
 use covey_state::lifecycle::Declarations;
 use covey_state::registry::{SignatureField, VersionSpec};
 use covey_state::revision::ServiceRef;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 use covey_state::{ClusterVersion, Command, Record, Rejection};
 
 use crate::dependencies::{Dependencies, is_visible};

@@ -17,9 +17,8 @@ use covey_state::graph::Kind;
 use covey_state::job::JobSpec;
 use covey_state::lineage::{Owner, PiiColumn, Provenance};
 use covey_state::pipeline::PredictInput;
-use covey_state::registry::{SignatureField, VersionId};
+use covey_state::registry::{SignatureField, VersionId, embedding};
 use covey_state::residency::Flow;
-use covey_state::value::embedding;
 
 use crate::layout::Layout;
 use crate::row_file::RowFile;

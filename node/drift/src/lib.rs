@@ -56,7 +56,7 @@ pub use tallies::Tallies;
 pub use tally::{ScoredBatch, Tally};
 
 /// The default window length: one day.
-pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::window::DAY;
+pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::time_span::DAY;
 /// How many windows to look back for a verdict. A window is scored only after later ones have begun.
 const VERDICT_LOOKBACK_WINDOWS: i64 = 10;
 /// The maximum number of verdicts scanned.

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::prediction_log::{ServedColumn, ServedRows};
 use covey_state::registry::VersionId;
+use covey_state::time_span::DAY;
 use covey_state::validation::{FLUSH_DAYS_MAX, TEXT_BYTES_MAX};
 use covey_state::value::Content;
-use covey_state::window::DAY;
 use covey_state::{Timestamp, Value};
 
 /// The maximum number of predictions per flush. The rest wait for the next.

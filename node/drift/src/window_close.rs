@@ -86,7 +86,7 @@ impl FlushTracker {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::window::{DAY, HOUR};
+    use covey_state::time_span::{DAY, HOUR};
 
     use super::*;
 

@@ -16,7 +16,7 @@ use covey_ml::frame::strings::StringValues;
 use covey_ml::frame::{Column, ColumnValues, Frame};
 use covey_runtime::error::{BoxError, Failure};
 use covey_state::DataType;
-use covey_state::registry::FeatureKind;
+use covey_state::value::FeatureKind;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,

@@ -10,7 +10,7 @@ use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::{FeatureSource, ServicePlan, ViewPlan};
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::registry::SignatureField;
-use covey_state::window::MINUTE;
+use covey_state::time_span::MINUTE;
 use covey_state::{Timestamp, Value};
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::statistics::Statistics;

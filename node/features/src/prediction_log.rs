@@ -15,7 +15,7 @@ use covey_state::labels::{EffectiveLabel, LabelRule};
 use covey_state::monitor::PredictionRecord;
 use covey_state::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{GroupId, Key, Record, Timestamp};
 use futures::future::{BoxFuture, try_join_all};
 

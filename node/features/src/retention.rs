@@ -11,7 +11,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan, ViewPlan};
 use covey_state::Timestamp;
 use covey_state::dataset::Spine;
-use covey_state::window::{LIFETIME_MICROS, MINUTE};
+use covey_state::time_span::MINUTE;
+use covey_state::window::LIFETIME_MICROS;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 

@@ -200,7 +200,7 @@ fn declared_schema(catalog: &ControlState, source: &Source) -> Option<Arc<Instal
 /// The columns that a source reads.
 fn columns(source: &Source, view: &InstalledView) -> ColumnSelection {
     let renames = source.rename.clone().into_iter().collect();
-    ColumnSelection::for_view((&view.join_keys, &view.definition), renames)
+    ColumnSelection::for_view(&view.join_keys, view.definition.pushed_columns(), renames)
 }
 
 /// The format options of a source's files.

@@ -15,7 +15,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::catalog::InstalledView;
 use covey_state::recovery::RecoveryCommand;
 use covey_state::suppression::ListFile;
-use covey_state::window::HOUR;
+use covey_state::time_span::HOUR;
 use covey_state::{Command, GroupId, Timestamp};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -18,10 +18,10 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::lineage::TrainingLineage;
 use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
-    Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec, component,
+    Artifact, Lineage, ModelVersion, SignatureField, VersionSpec, component, embedding,
 };
 use covey_state::validation::{check_name, check_object_name};
-use covey_state::value::embedding;
+use covey_state::value::FeatureKind;
 use covey_state::{ClusterVersion, Digest};
 use futures::future::BoxFuture;
 

@@ -7,8 +7,8 @@ use std::collections::btree_map::Entry;
 use covey_ml::frame::{Column, Frame};
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::registry::{FeatureKind, SignatureField, VersionSpec, component};
-use covey_state::value::Content;
+use covey_state::registry::{SignatureField, VersionSpec, component};
+use covey_state::value::{Content, FeatureKind};
 use covey_state::{DataType, Value};
 
 use crate::python;

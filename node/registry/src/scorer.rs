@@ -10,7 +10,8 @@ use covey_ml::profile::ReferenceProfile;
 use covey_ml::{Frame, Model, Output};
 use covey_runtime::error::Failure;
 use covey_state::registry::typed::{OutputField, Score, ScoreMeaning, TypedSignature};
-use covey_state::registry::{FeatureKind, SignatureField, component};
+use covey_state::registry::{SignatureField, component};
+use covey_state::value::FeatureKind;
 use tokio::time::Instant;
 
 use crate::external::{self, Description, ExternalModel};
@@ -39,7 +40,7 @@ impl Scorer {
     /// are not categories.
     pub fn text_embeddings(&self, outputs: &[f64]) -> Option<Frame> {
         let names = self.outputs();
-        covey_state::value::embedding::dimension(names)?;
+        covey_state::registry::embedding::dimension(names)?;
         if self
             .inputs()
             .iter()
@@ -97,7 +98,7 @@ impl Scorer {
             }
             (Output::Probability, _) => (ScoreMeaning::Probability, "1", &[][..]),
             (_, choices) if self.has_class_outputs() => (ScoreMeaning::ClassIndex, "", choices),
-            (_, choices @ [first, ..]) if covey_state::value::embedding::dimension(choices).is_none() => {
+            (_, choices @ [first, ..]) if covey_state::registry::embedding::dimension(choices).is_none() => {
                 (ScoreMeaning::FirstOutput, first.as_str(), choices)
             }
             _ => (ScoreMeaning::Unspecified, "", &[][..]),

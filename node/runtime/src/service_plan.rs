@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use covey_state::DataType;
-use covey_state::catalog::{FeatureService, InstalledView, JoinKey, RequestFeature, ViewSelection};
-use covey_state::registry::{FeatureKind, SignatureField, component};
+use covey_state::catalog::{FeatureService, InstalledView, RequestFeature, ViewSelection};
+use covey_state::entity::JoinKey;
+use covey_state::registry::{SignatureField, component};
 use covey_state::revision::ServiceRef;
 use covey_state::transformation::Formula;
+use covey_state::value::FeatureKind;
 use serde::{Deserialize, Serialize};
 
 use crate::control::ControlState;

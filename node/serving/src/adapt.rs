@@ -9,7 +9,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
-use covey_state::registry::{FeatureKind, ModelVersion, SignatureField, VersionSpec};
+use covey_state::registry::{ModelVersion, SignatureField, VersionSpec};
+use covey_state::value::FeatureKind;
 use covey_state::{DataType, Timestamp, Value};
 
 use super::preparation::PREDICTING;

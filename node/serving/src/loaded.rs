@@ -61,7 +61,7 @@ impl LoadedVersion {
     /// The components in these row-major outputs, if the profile describes them instead of the inputs.
     pub(super) fn monitored_outputs(&self, outputs: &[f64]) -> Option<covey_ml::Frame> {
         let vectors = &self.profile.as_ref()?.vectors;
-        let is_profiled = vectors.contains(covey_state::value::embedding::NAME);
+        let is_profiled = vectors.contains(covey_state::registry::embedding::NAME);
         is_profiled.then(|| self.model.text_embeddings(outputs)).flatten()
     }
 

@@ -23,8 +23,8 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::deployment::Deployment;
 use covey_state::outputs::{IS_FALLBACK, OutputColumn, Program, Scope};
 use covey_state::registry::typed::{OutputField, PREDICTION};
-use covey_state::registry::{FeatureKind, ModelVersion, SignatureField};
-use covey_state::value::embedding;
+use covey_state::registry::{ModelVersion, SignatureField, embedding};
+use covey_state::value::FeatureKind;
 use covey_state::{DataType, Timestamp, Value};
 
 use super::adapt;

@@ -5,7 +5,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
-use covey_state::catalog::JoinKey;
+use covey_state::entity::JoinKey;
 use covey_state::receipt::key_digest;
 
 use crate::query::PredictQuery;

@@ -206,7 +206,7 @@ fn sum_counts(name: &str, reports: &Reports) -> Counts {
 mod tests {
     use covey_proto::v1;
     use covey_state::scaling::{AutoscalingState, Scaling, ScalingMetric};
-    use covey_state::window::SECOND;
+    use covey_state::time_span::SECOND;
 
     use super::*;
     use crate::replica_table::tests::live;

@@ -2,7 +2,7 @@
 
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::value::embedding;
+use covey_state::registry::embedding;
 use covey_state::{DataType, Value};
 
 /// The number of columns that an input takes in a tensor with all inputs.

@@ -12,7 +12,8 @@ use covey_ml::frame::{Column, ColumnValues};
 use covey_ml::profile::{FeatureShape, ReferenceProfile};
 use covey_registry::scorer::ModelScores;
 use covey_runtime::error::{BoxError, chain};
-use covey_state::registry::{FeatureKind, SignatureField};
+use covey_state::registry::SignatureField;
+use covey_state::value::FeatureKind;
 
 use super::call::{catch_panic, predict};
 use super::cost_model::CostModel;

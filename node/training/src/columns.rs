@@ -13,7 +13,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::JobSpec;
-use covey_state::registry::{FeatureKind, SignatureField, component};
+use covey_state::registry::{SignatureField, component};
+use covey_state::value::FeatureKind;
 use covey_state::{ClusterVersion, DataType};
 
 use super::stored_dataset::StoredDataset;

@@ -3,7 +3,7 @@
 use covey_state::Timestamp;
 use covey_state::backup::{BackupSchedule, ScheduleState};
 use covey_state::schedule::Schedule;
-use covey_state::window::HOUR;
+use covey_state::time_span::HOUR;
 
 use crate::v1;
 

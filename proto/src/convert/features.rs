@@ -4,9 +4,10 @@ mod aggregate;
 
 use covey_state::DataType;
 use covey_state::catalog::{
-    Annotations, Column, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, RequestFeature,
-    Rule, ViewSelection,
+    Annotations, Column, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, Rule,
+    ViewSelection,
 };
+use covey_state::entity::JoinKey;
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::output::RefusedRow;
 use covey_state::value::list::Element;

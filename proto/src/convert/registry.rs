@@ -4,8 +4,9 @@ use covey_state::Timestamp;
 use covey_state::lineage::TrainingLineage;
 use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
-    AliasMove, Artifact, FeatureKind, Lineage, Model, ModelVersion, SignatureField, Verification, VersionSpec,
+    AliasMove, Artifact, Lineage, Model, ModelVersion, SignatureField, Verification, VersionSpec,
 };
+use covey_state::value::FeatureKind;
 
 use super::{InvalidField, convert_all, digest, non_empty, required, try_convert_all};
 use crate::v1;

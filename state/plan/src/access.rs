@@ -16,9 +16,9 @@ use covey_state::output::CommandOutput;
 use covey_state::record::{Record, WrongKind};
 use covey_state::rejection::Rejection;
 use covey_state::state_reader::Fault;
+use covey_state::time_span::{DAY, HOUR, format_time_span};
 use covey_state::validation::{check_label, check_limit, check_name, check_text, ensure, wrong_state};
 use covey_state::version::ClusterVersion;
-use covey_state::window::{DAY, HOUR, format_time_span};
 
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::{project, topology};

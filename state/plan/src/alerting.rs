@@ -10,10 +10,10 @@ use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::output::CommandOutput;
 use covey_state::rejection::Rejection;
+use covey_state::time_span::{DAY, MINUTE};
 use covey_state::topology::Cluster;
 use covey_state::validation::{check_label, check_limit, check_object_name, check_text, ensure, invalid};
 use covey_state::version::ClusterVersion;
-use covey_state::window::{DAY, MINUTE};
 
 use crate::draft::{Draft, PlanError, PlanResult};
 

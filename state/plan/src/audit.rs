@@ -22,9 +22,9 @@ use covey_state::record::Record;
 use covey_state::rejection::Rejection;
 use covey_state::request::{Request, RequestId};
 use covey_state::state_reader::Fault;
+use covey_state::time_span::DAY;
 use covey_state::validation::{OBSERVATIONS_MAX, check_label, check_limit, ensure};
 use covey_state::version::ClusterVersion;
-use covey_state::window::DAY;
 
 use crate::draft::Draft;
 

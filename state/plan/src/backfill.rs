@@ -19,7 +19,8 @@ use covey_state::record::Record;
 use covey_state::row::{Columns, Row};
 use covey_state::state_reader::Fault;
 use covey_state::tile::{Layout, TILE_ROWS_MIN, Tile};
-use covey_state::window::{Hop, SECOND};
+use covey_state::time_span::SECOND;
+use covey_state::window::Hop;
 
 use crate::catalog::newest_schema;
 use crate::clearing::ClearedColumns;

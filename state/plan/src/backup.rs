@@ -9,11 +9,11 @@ use covey_state::key::Key;
 use covey_state::output::CommandOutput;
 use covey_state::rejection::Rejection;
 use covey_state::schedule::{Cron, Schedule};
+use covey_state::time_span::SECOND;
 use covey_state::topology::Cluster;
 use covey_state::validation::{
     abbreviate, check_limit, check_name, check_text, ensure, invalid, wrong_state,
 };
-use covey_state::window::SECOND;
 
 use crate::draft::{Draft, PlanResult};
 

@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use covey_state::catalog::{
-    Annotations, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, RequestFeature,
-    ViewSelection,
+    Annotations, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, ViewSelection,
 };
+use covey_state::entity::JoinKey;
 use covey_state::id::ViewId;
 use covey_state::key::Key;
 use covey_state::output::CommandOutput;

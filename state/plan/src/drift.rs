@@ -23,9 +23,10 @@ use covey_state::prediction_log::ServedBatch;
 use covey_state::record::Record;
 use covey_state::registry::VersionId;
 use covey_state::rejection::Rejection;
+use covey_state::time_span::{MINUTE, format_time_span};
 use covey_state::validation::{PREDICTIONS_MAX, check_limit, check_object_name, check_text, ensure, invalid};
 use covey_state::version::ClusterVersion;
-use covey_state::window::{MINUTE, WINDOW_MICROS_MAX, format_time_span};
+use covey_state::window::WINDOW_MICROS_MAX;
 
 use crate::draft::{Draft, PlanError, PlanResult};
 

@@ -262,7 +262,10 @@ fn partition_rows(
         head.stored(),
         (draft.now, draft.version),
     );
-    let producer = ProducerId::of(incoming.request).filter(|_| draft.version >= ClusterVersion::V3);
+    let producer = incoming
+        .request
+        .producer()
+        .filter(|_| draft.version >= ClusterVersion::V3);
     let mut batch = Batch {
         entities: Vec::new(),
         rows: Vec::with_capacity(incoming.rows.len()),

@@ -17,7 +17,7 @@ use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::row::{Row, RowVersion};
 use covey_state::state_reader::{Fault, StateReader};
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 
 use crate::clearing::ClearedColumns;
 use crate::draft::Draft;

@@ -9,9 +9,9 @@ use covey_state::key::Key;
 use covey_state::output::CommandOutput;
 use covey_state::rejection::Rejection;
 use covey_state::source::{MARKS_MAX, Source, SourceCommand, SourceRecord, SourceReport, SourceStatus};
+use covey_state::time_span::DAY;
 use covey_state::validation::{check_limit, check_name, check_object_name, check_text, conflict, ensure};
 use covey_state::version::ClusterVersion;
-use covey_state::window::DAY;
 
 use super::catalog::COLUMNS_MAX;
 use crate::draft::{Draft, PlanResult};

@@ -295,7 +295,7 @@ fn access(command: &AccessCommand) -> Option<Effect> {
         AccessCommand::RevokeToken(name) => on("revoke token", "token", name),
         AccessCommand::Configure(settings) => {
             let state = if settings.authentication { "on" } else { "off" };
-            let retention = crate::window::format_time_span(settings.audit_kept_micros);
+            let retention = crate::time_span::format_time_span(settings.audit_kept_micros);
             alter("set access settings")
                 .on_all(ObjectKind::Access)
                 .detail(format!("authentication {state}, audit retention {retention}"))

@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::time_span::SECOND;
 use crate::value::DataType;
 use crate::value::list::{Element, List};
 use crate::value::vector::Vector;
-use crate::window::SECOND;
 
 fn value() -> impl Strategy<Value = Value> {
     let list = |texts: Vec<String>| {

@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::window::{DAY, SECOND};
+use crate::time_span::{DAY, SECOND};
 
 /// The column with an example's horizon.
 pub const HORIZON_COLUMN: &str = "horizon";

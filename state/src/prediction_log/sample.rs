@@ -4,11 +4,11 @@
 //! by every larger share.
 
 use super::{ServedColumn, ServedRows};
-use crate::dataset::ExampleHash;
 use crate::deployment::{Deployment, DeploymentRecord};
+use crate::example_hash::ExampleHash;
 use crate::id::Timestamp;
+use crate::time_span::DAY;
 use crate::value::{DataType, Value};
-use crate::window::DAY;
 
 /// The logged column with the share at which each prediction was sampled. Predictions that were not sampled lack it.
 pub const SAMPLE_COLUMN: &str = "covey__log_sample";

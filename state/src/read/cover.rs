@@ -97,7 +97,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::window::{DAY, HOUR, MINUTE};
+    use crate::time_span::{DAY, HOUR, MINUTE};
 
     proptest! {
         #[test]

@@ -23,9 +23,9 @@ use crate::read::{AsOf, ReadTime};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
 use crate::tile::{StoredTile, TILE_ROWS_MIN, Tile};
+use crate::time_span::DAY;
 use crate::value::Value;
 use crate::version::ClusterVersion;
-use crate::window::DAY;
 
 /// A row scan switches to tiles after this many rows of one day, because the day then probably has a tile.
 const DAY_ROWS_MAX: usize = TILE_ROWS_MIN * 3 / 2;

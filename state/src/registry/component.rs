@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{FeatureKind, SignatureField};
-use crate::value::DataType;
+use super::SignatureField;
 use crate::value::vector::DIMENSION_MAX;
+use crate::value::{DataType, FeatureKind};
 
 /// The name of the model input for one component of a vector.
 pub fn name(vector: &str, index: usize) -> String {

@@ -3,7 +3,7 @@
 use super::{ActiveRollout, Evidence, Limits, PPM_SCALE};
 use crate::comparison::{Comparison, Outcome};
 use crate::id::Timestamp;
-use crate::window::{MINUTE, format_time_span};
+use crate::time_span::{MINUTE, format_time_span};
 
 /// How long nodes may take to load a new version, in microseconds.
 pub const LOADING_TIMEOUT_MICROS: i64 = 10 * MINUTE;
@@ -135,7 +135,7 @@ pub(super) fn decimal(millionths: u64) -> String {
 mod tests {
     use super::*;
     use crate::rollout::{Rollout, Step};
-    use crate::window::SECOND;
+    use crate::time_span::SECOND;
 
     fn at_share(share: u32) -> ActiveRollout {
         let limits = Limits {

@@ -3,7 +3,7 @@
 use super::evaluation::decimal;
 use super::{ActiveRollout, Evidence, LOADING_TIMEOUT_MICROS, Limits, PPM_SCALE, Step, Verdict};
 use crate::id::Timestamp;
-use crate::window::format_time_span;
+use crate::time_span::format_time_span;
 
 /// Evaluates a rollout on the current step's evidence, ignoring its comparisons.
 pub fn evaluate(current: &ActiveRollout, evidence: &Evidence, now: Timestamp) -> Verdict {
@@ -124,7 +124,7 @@ mod tests {
 
     use super::*;
     use crate::rollout::{Quality, Rollout};
-    use crate::window::{MINUTE, SECOND};
+    use crate::time_span::{MINUTE, SECOND};
 
     const LIMITS: Limits = Limits {
         requests_min: 100,

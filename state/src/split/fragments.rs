@@ -9,8 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Shard, SlotTable};
-use crate::catalog::JoinKey;
-use crate::entity::EntityKey;
+use crate::entity::{EntityKey, JoinKey};
 use crate::id::GroupId;
 use crate::slot::slot_of_entity;
 use crate::value::Value;

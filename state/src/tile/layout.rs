@@ -6,10 +6,11 @@ use crate::catalog::FeatureView;
 use crate::id::Timestamp;
 use crate::row::{Row, RowVersion};
 use crate::tile::{Frequent, Recent, Tile};
+use crate::time_span::SECOND;
 use crate::value::Value;
 use crate::value::list::{Element, List};
 use crate::window::condition::{Condition, to_text};
-use crate::window::{Aggregate, Function, SECOND};
+use crate::window::{Aggregate, Function};
 
 /// A position at which no row has a value.
 const NO_COLUMN: usize = usize::MAX;

@@ -129,7 +129,7 @@ impl ValuePredicate {
                 pattern,
                 any_case: ignore_case,
             } => {
-                if ignore_case {
+                if *ignore_case {
                     like(&pattern.to_lowercase(), &text.to_lowercase())
                 } else {
                     like(pattern, text)

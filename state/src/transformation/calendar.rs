@@ -6,7 +6,7 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use super::function::Function as F;
 use crate::id::Timestamp;
-use crate::window::{DAY, HOUR, MINUTE, SECOND};
+use crate::time_span::{DAY, HOUR, MINUTE, SECOND};
 
 /// The days in 400 years, after which the calendar repeats.
 const ERA_DAYS: i64 = 146_097;

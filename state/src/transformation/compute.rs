@@ -12,10 +12,10 @@ use super::function::Function;
 use super::function::Function as F;
 use super::strings;
 use crate::id::Timestamp;
+use crate::time_span::DAY;
 use crate::value::Value;
 use crate::value::Value::{Bool, Float64, Int64, Null, String as Text, Timestamp as Time};
 use crate::value::vector::Vector;
-use crate::window::DAY;
 
 /// Widens a value to its expression type.
 pub(super) fn widened(value: Cow<'_, Value>) -> Cow<'_, Value> {

@@ -10,9 +10,9 @@ use crate::deployment::{Deployment, Target};
 use crate::labels::{DefaultLabel, LabelPolicy};
 use crate::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
 use crate::rejection::Rejection;
+use crate::time_span::{DAY, HOUR, format_time_span};
 use crate::validation::field::{check_finite, check_name, check_object_name, check_text, ensure};
 use crate::version::ClusterVersion;
-use crate::window::{DAY, HOUR, format_time_span};
 
 /// Maximum number of replicas per deployment.
 pub const REPLICAS_MAX: u32 = 64;

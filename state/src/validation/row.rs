@@ -1,7 +1,7 @@
 //! Validates a row against its view's schema. Errors name the column and the value.
 
-use crate::catalog::{Column, FeatureView, InstalledView, JoinKey, Rule};
-use crate::entity::{EntityKey, KeyPart};
+use crate::catalog::{Column, FeatureView, InstalledView, Rule};
+use crate::entity::{EntityKey, JoinKey, KeyPart};
 use crate::id::Timestamp;
 use crate::row::IncomingRow;
 use crate::tile::SQUARED_MAGNITUDE_MAX;

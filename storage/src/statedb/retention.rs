@@ -13,7 +13,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use covey_state::catalog::InstalledView;
 use covey_state::clock::GroupClock;
 use covey_state::key::Table;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
 use rocksdb::Options;
 use rocksdb::compaction_filter::Decision;

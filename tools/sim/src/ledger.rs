@@ -17,7 +17,8 @@ use covey_state::id::ViewId;
 use covey_state::monitor::WindowCounts;
 use covey_state::read::{AsOf, ReadTime, aggregates};
 use covey_state::split::Shard;
-use covey_state::window::{Aggregate, DAY, Function, HOUR, Hop, MINUTE};
+use covey_state::time_span::{DAY, HOUR, MINUTE};
+use covey_state::window::{Aggregate, Function, Hop};
 use covey_state::{Command, Key, MemoryState, Record, Row, StateReader, Timestamp, Value};
 
 use crate::splits::{BITS_MAX, slot_of};

@@ -4,7 +4,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, print_notice, timestamp_json};
 use covey_proto::v1;
 use covey_state::TimeSpan;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 
 use crate::access::Access;
 

@@ -3,7 +3,7 @@
 use covey_cli_core::output::{Card, Listing, timestamp_json};
 use covey_proto::v1;
 use covey_proto::v1::spine::Kind;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 use serde_json::{Map, Value as Json};
 
 /// One row for each version.

@@ -44,7 +44,11 @@ pub(super) fn add_to_card(card: Card, rollout: Option<&v1::Rollout>) -> Card {
         return card;
     };
     let step = |step: &Step| match step.hold_micros {
-        Some(micros) => format!("{}:{}", step.share, covey_state::window::format_time_span(micros)),
+        Some(micros) => format!(
+            "{}:{}",
+            step.share,
+            covey_state::time_span::format_time_span(micros)
+        ),
         None => step.share.to_string(),
     };
     card.with("rollout", rollout.steps.iter().map(step).collect::<Vec<_>>())

@@ -4,7 +4,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::Card;
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 
 use crate::definition::scaling::micros;
 

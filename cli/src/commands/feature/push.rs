@@ -226,7 +226,7 @@ impl Push {
     async fn reader(&self, client: &Client) -> Result<Reader, CliError> {
         let mut format = self.format.options()?;
         let ((keys, view), views) = stream::destination(&super::catalog(client).await?, &self.view)?;
-        let mut columns = ColumnSelection::for_view((&keys, &view), self.rename.clone());
+        let mut columns = ColumnSelection::for_view(&keys, view.pushed_columns(), self.rename.clone());
         crate::commands::input::check_columns(&format, &columns.types)?;
         if let Some(conventions) = self.conventions.clone() {
             (format, columns.evidence) = *conventions;

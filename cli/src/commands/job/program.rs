@@ -4,7 +4,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_json, print_line, timestamp_json};
 use covey_client::Client;
 use covey_proto::v1;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 
 use super::state_text;
 

@@ -8,7 +8,7 @@ use covey_cli_core::output::print_notice;
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::access::{NODE, Secret};
-use covey_state::window::HOUR;
+use covey_state::time_span::HOUR;
 use tonic::{Code, Status};
 
 use crate::commands::cert::CertDirectory;

@@ -9,7 +9,8 @@ use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::ensemble::{self, Choice, Member};
 use covey_proto::v1::get_version_request::Which;
 use covey_proto::v1::value::Kind;
-use covey_state::registry::{FeatureKind, component};
+use covey_state::registry::component;
+use covey_state::value::FeatureKind;
 use covey_state::{DataType, Value};
 
 use crate::commands::deploy;

@@ -12,8 +12,8 @@ use arrow_array::types::{
 use arrow_array::{Array, ArrayRef, ArrowPrimitiveType};
 use arrow_cast::cast;
 use arrow_schema::{ArrowError, DataType as ArrowType, Field, TimeUnit};
-use covey_state::value::vector::Vector;
-use covey_state::{DataType, Timestamp, Value};
+use covey_values::value::vector::Vector;
+use covey_values::{DataType, Timestamp, Value};
 
 use super::type_choice::{BOOL8, UUID, file_type, item_field, type_name};
 use super::{is_binary, is_text};

@@ -3,9 +3,9 @@
 use arrow_array::types::Float32Type;
 use arrow_array::{Decimal128Array, Decimal256Array, TimestampSecondArray, UInt64Array};
 use arrow_buffer::i256;
-use covey_state::Timestamp;
-use covey_state::value::list::List;
-use covey_state::value::vector::Vector;
+use covey_values::Timestamp;
+use covey_values::value::list::List;
+use covey_values::value::vector::Vector;
 
 use super::reading::Cell;
 use super::*;

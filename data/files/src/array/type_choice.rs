@@ -2,8 +2,8 @@
 
 use arrow_schema::extension::EXTENSION_TYPE_NAME_KEY;
 use arrow_schema::{DataType as ArrowType, Field, FieldRef};
-use covey_state::DataType;
-use covey_state::value::list::Element;
+use covey_values::DataType;
+use covey_values::value::list::Element;
 
 use super::{infer_type, is_binary};
 use crate::sequence;

@@ -12,8 +12,8 @@ use arrow_array::{Array, RecordBatch};
 use arrow_cast::cast;
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 use arrow_schema::{ArrowError, DataType as ArrowType, TimeUnit};
-use covey_state::Value;
-use covey_state::value::Content;
+use covey_values::Value;
+use covey_values::value::Content;
 
 use super::decoder::{self, Decoder};
 use super::projection::{self, FileColumn};

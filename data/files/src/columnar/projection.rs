@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray as _;
 use arrow_array::{Array as _, ArrayRef, RecordBatch};
 use arrow_buffer::NullBuffer;
 use arrow_schema::{DataType as ArrowType, FieldRef, Fields};
-use covey_state::Value;
+use covey_values::Value;
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::schema::types::Type;
 

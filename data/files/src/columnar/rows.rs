@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow_array::{BooleanArray, RecordBatch};
 use arrow_schema::ArrowError;
 use arrow_select::filter::filter_record_batch;
-use covey_state::{DataType, Value};
+use covey_values::{DataType, Value};
 
 use super::decoder::{self, Decoder};
 use super::projection::{self, FileColumn};

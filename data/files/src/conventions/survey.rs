@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::DataType;
+use covey_values::DataType;
 use serde::{Deserialize, Serialize};
 
 use super::{Conventions, Dates, Decimal, Notation, Unit, notation};

@@ -1,6 +1,6 @@
 //! Distinguishes a report's totals line from a row whose first value is a word such as `Total`.
 
-use covey_state::DataType;
+use covey_values::DataType;
 use csv::ByteRecord;
 
 use super::DelimitedReader;

@@ -1,7 +1,7 @@
 //! The values of a column without an allocation per value. Pure.
 
-use covey_state::value::Content;
-use covey_state::{DataType, Timestamp, Value};
+use covey_values::value::Content;
+use covey_values::{DataType, Timestamp, Value};
 
 /// The type tag of null.
 const NULL: u8 = 0;

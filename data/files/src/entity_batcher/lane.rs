@@ -1,6 +1,6 @@
 //! The rows that wait in one lane, in a compact form without an allocation per value.
 
-use covey_state::Value;
+use covey_values::Value;
 
 use super::column::CompactColumn;
 use crate::batch::{BadCell, BadRow, Batch, RowLocation};

@@ -220,7 +220,7 @@ mod tests {
         for first in (0..ROWS).step_by(1_000) {
             let mut rows = batch("a", first..first + 1_000, CARDS);
             rows.batch.names.push("note".to_owned());
-            let note = covey_state::Value::String("n".repeat(1_500));
+            let note = covey_values::Value::String("n".repeat(1_500));
             rows.batch.columns.push(vec![note; 1_000]);
             batcher.add(rows, &mut sink).unwrap();
         }

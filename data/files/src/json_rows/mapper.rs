@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use covey_state::{DataType, Value};
+use covey_values::{DataType, Value};
 use serde_json::Value as Json;
 
 use crate::batch::{Batch, RowLocation};

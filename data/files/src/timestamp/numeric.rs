@@ -2,7 +2,7 @@
 //!
 //! Invariant: a number is read only in a unit that its column has. One number merely suggests a unit.
 
-use covey_state::Timestamp;
+use covey_values::Timestamp;
 use jiff::civil::DateTime;
 use serde::{Deserialize, Serialize};
 

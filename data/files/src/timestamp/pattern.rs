@@ -1,6 +1,6 @@
 //! Timestamps in a format that the user gives, in `strptime` notation.
 
-use covey_state::Timestamp;
+use covey_values::Timestamp;
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::tz::TimeZone;
 

@@ -1,6 +1,6 @@
 //! The time zone of a local time: `Z`, `+01:00`, `+0100`, `Europe/Berlin`, `[Europe/Berlin]`.
 
-use covey_state::Timestamp;
+use covey_values::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 

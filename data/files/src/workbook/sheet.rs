@@ -2,7 +2,7 @@
 //!
 //! Dates and booleans are written as unambiguous text. Other typed cells start with a byte that UTF-8 never contains, and a tag.
 
-use covey_state::DataType;
+use covey_values::DataType;
 use csv::ByteRecord;
 use serde_json::Value as Json;
 

@@ -17,8 +17,8 @@ use covey_runtime::memory;
 use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, Prediction, ReplicaTable};
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::lineage::{Owner, Provenance};
-use covey_state::registry::{FeatureKind, VersionId, component};
-use covey_state::value::embedding;
+use covey_state::registry::{VersionId, component, embedding};
+use covey_state::value::FeatureKind;
 use covey_state::{DataType, Digest, Timestamp, Value, outputs};
 use tokio::time::Instant;
 

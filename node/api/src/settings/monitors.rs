@@ -6,7 +6,8 @@ use covey_state::access::ObjectKind;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::ensemble::Member;
 use covey_state::monitor::Monitor;
-use covey_state::registry::{FeatureKind, ModelVersion, SignatureField};
+use covey_state::registry::{ModelVersion, SignatureField};
+use covey_state::value::FeatureKind;
 
 use super::deployments::{Columns, target_version, version_id};
 use super::spelling::suggest;

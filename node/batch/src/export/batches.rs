@@ -11,7 +11,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, Lease};
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{DataType, Timestamp};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::Instant;

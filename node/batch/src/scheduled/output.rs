@@ -14,7 +14,7 @@ use covey_runtime::pipeline_trigger::deterministic_caller;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::InstalledView;
 use covey_state::job::Job;
-use covey_state::value::embedding;
+use covey_state::registry::embedding;
 use covey_state::{DataType, Timestamp, Value};
 
 use super::Run;

@@ -12,7 +12,8 @@ use covey_state::deployment::Deployment;
 use covey_state::labels::{ClassIndex, DefaultLabel, LabelRule, class_label};
 use covey_state::quality::{QUALITY_METRICS_MAX, QualitySettings};
 use covey_state::retrieval::REQUEST_ID_COLUMN;
-use covey_state::window::{WINDOW_MICROS_MAX, WINDOW_MICROS_MIN, format_time_span};
+use covey_state::time_span::format_time_span;
+use covey_state::window::{WINDOW_MICROS_MAX, WINDOW_MICROS_MIN};
 
 use crate::model_task::ModelTask;
 use crate::{monitor_of, window_micros_of};
@@ -265,7 +266,7 @@ fn parse(names: &[String]) -> Result<Vec<Metric>, InvalidField> {
 pub(super) mod tests {
     use covey_state::deployment::Target;
     use covey_state::labels::LabelPolicy;
-    use covey_state::window::DAY;
+    use covey_state::time_span::DAY;
 
     use super::*;
 

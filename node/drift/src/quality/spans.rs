@@ -10,7 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::prediction_log::LogChanges;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 
@@ -205,7 +205,7 @@ async fn list_days(
 
 #[cfg(test)]
 mod tests {
-    use covey_state::window::HOUR;
+    use covey_state::time_span::HOUR;
 
     use super::*;
 

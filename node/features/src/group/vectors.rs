@@ -259,7 +259,7 @@ impl<'a> Reader<'a> {
 mod tests {
     use std::sync::Arc;
 
-    use covey_state::window::{HOUR, MINUTE};
+    use covey_state::time_span::{HOUR, MINUTE};
     use covey_testkit::sample;
 
     use super::*;

@@ -14,7 +14,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::load::{CLEAR_BATCH_MAX, LoadCommand};
-use covey_state::window::{DAY, SECOND};
+use covey_state::time_span::{DAY, SECOND};
 use covey_state::{Command, GroupId, Key, ViewId};
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;

@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::{Column, InstalledView};
-use covey_state::event::DELETED;
-use covey_state::row::IncomingRow;
+use covey_state::row::{DELETED, IncomingRow};
 use covey_state::validation::VALUE_BYTES_MAX;
 use covey_state::{DataType, Timestamp, Value};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::InstalledView;
-use covey_state::event::DELETED;
+use covey_state::row::DELETED;
 use covey_state::{ClusterVersion, Rejection};
 
 use super::{Push, mapping};

@@ -160,7 +160,11 @@ impl ViewWrite {
     /// Sets the reasons of the rows with a bad cell in a column of the view.
     pub(super) fn add_reasons(&mut self, bad_cells: &[BadCell]) {
         if !bad_cells.is_empty() {
-            let own = ColumnSelection::for_view((&self.view.join_keys, &self.view.definition), Vec::new());
+            let own = ColumnSelection::for_view(
+                &self.view.join_keys,
+                self.view.definition.pushed_columns(),
+                Vec::new(),
+            );
             self.reasons =
                 super::columns::row_errors(bad_cells.iter().filter(|it| own.types.contains_key(&it.column)));
         }

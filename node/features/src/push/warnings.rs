@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
-use covey_state::catalog::{FeatureView, JoinKey};
+use covey_state::catalog::FeatureView;
+use covey_state::entity::JoinKey;
 use covey_state::output::RowWarning;
 
 /// The message for skipped rows in a view with an event key.

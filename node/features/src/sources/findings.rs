@@ -11,7 +11,7 @@ use covey_runtime::context::Context;
 use covey_state::catalog::InstalledView;
 use covey_state::dead_letter::{LETTER_BYTES_MAX, LETTERS_MAX, LetterCounts};
 use covey_state::source::SourceRecord;
-use covey_state::window::SECOND;
+use covey_state::time_span::SECOND;
 use futures::future::join;
 use tokio::time::Instant;
 

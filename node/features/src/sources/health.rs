@@ -4,7 +4,7 @@ use covey_files::format_timestamp;
 use covey_proto::v1::SourceState;
 use covey_state::Timestamp;
 use covey_state::source::{Lag, SourceRecord};
-use covey_state::window::MINUTE;
+use covey_state::time_span::MINUTE;
 
 use super::session::HEARTBEAT_INTERVAL;
 

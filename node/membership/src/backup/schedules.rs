@@ -133,7 +133,7 @@ pub(super) fn resolve(context: &Context, spec: &BackupSchedule) -> Result<(PathB
 mod tests {
     use covey_state::backup::Published;
     use covey_state::schedule::Schedule;
-    use covey_state::window::{DAY, HOUR};
+    use covey_state::time_span::{DAY, HOUR};
 
     use super::*;
 

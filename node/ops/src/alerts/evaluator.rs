@@ -84,7 +84,7 @@ impl RuleEvaluator {
 pub(super) mod tests {
     use covey_state::Timestamp;
     use covey_state::alerting::{AlertInstance, AlertRule, AlertSignal, Urgency};
-    use covey_state::window::{MINUTE, SECOND};
+    use covey_state::time_span::{MINUTE, SECOND};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use covey_runtime::config::AlertFormat;
 use covey_state::Timestamp;
 use covey_state::alerting::AlertRuleState;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use tokio::time::Instant;
 
 /// The backoff after a failed attempt. It doubles up to the maximum.

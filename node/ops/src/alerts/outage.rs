@@ -167,7 +167,7 @@ impl Survivors {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::window::SECOND;
+    use covey_state::time_span::SECOND;
 
     use super::*;
     use crate::alerts::evaluator::tests::rule_with_alerts;

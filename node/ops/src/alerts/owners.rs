@@ -12,7 +12,7 @@ use covey_state::alerting::{
     AlertCommand, AlertRule, AlertRuleState, AlertSignal, OWNER_RULE, RECEIVERS_MAX, Urgency,
 };
 use covey_state::project::SEPARATOR;
-use covey_state::window::HOUR;
+use covey_state::time_span::HOUR;
 use covey_state::{ClusterVersion, Timestamp};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use covey_proto::node::v1::Machine;
 use covey_proto::v1::{Finding, Node, Severity};
 use covey_runtime::byte_count::ByteCount;
 use covey_state::Timestamp;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 
 use super::finding;
 

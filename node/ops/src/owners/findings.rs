@@ -8,7 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::SHARE_REVOKED;
 use covey_runtime::owners::TRANSFER_HINT;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, Timestamp};
 use futures::future::BoxFuture;
 

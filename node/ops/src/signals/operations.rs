@@ -12,7 +12,7 @@ use covey_runtime::group_client::{same_kind, same_named};
 use covey_runtime::metrics::SignalGauge;
 use covey_state::job::{JobSpec, JobState};
 use covey_state::rollout::RolloutTransition;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{Key, Record, Timestamp, pipeline, rollout};
 
 use super::{Observation, Readings, Scope, age, caller, flag};

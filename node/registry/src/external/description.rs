@@ -9,7 +9,7 @@ use covey_formats::OutputSemantics;
 use covey_runtime::byte_count::ByteCount;
 use covey_runtime::error::Failure;
 use covey_state::TimeSpan;
-use covey_state::registry::FeatureKind;
+use covey_state::value::FeatureKind;
 use serde::Deserialize;
 
 /// The maximum size of a description, which may name every component of the longest vector.

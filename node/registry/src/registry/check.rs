@@ -7,7 +7,8 @@ use covey_formats::Format;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::registry::{FeatureKind, SignatureField, VersionSpec, component};
+use covey_state::registry::{SignatureField, VersionSpec, component};
+use covey_state::value::FeatureKind;
 use covey_state::{ClusterVersion, DataType, Rejection};
 
 use super::external;

@@ -4,7 +4,7 @@
 //! converted to RFC 3339 when the text leaves the cluster.
 
 use covey_files::format_timestamp;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 
 /// The text before a duration, which is also in microseconds but is not a timestamp.
 const DURATION_PREFIX: &str = "tolerance of ";

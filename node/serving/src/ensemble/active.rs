@@ -10,9 +10,8 @@ use covey_runtime::metrics::Meter;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::{Ensemble, EnsembleStrategy, Member};
-use covey_state::registry::ModelVersion;
 use covey_state::registry::typed::OutputField;
-use covey_state::value::embedding;
+use covey_state::registry::{ModelVersion, embedding};
 
 use super::entries::entry;
 use super::signature;

@@ -9,7 +9,8 @@ use covey_registry::registry::check_vectors;
 use covey_runtime::error::Failure;
 use covey_state::deployment::Deployment;
 use covey_state::ensemble::{Case, EnsembleStrategy};
-use covey_state::registry::{FeatureKind, ModelVersion, SignatureField, VersionSpec, component};
+use covey_state::registry::{ModelVersion, SignatureField, VersionSpec, component};
+use covey_state::value::FeatureKind;
 
 /// The features of the service that all models read, and its name.
 pub(super) type ServiceFeatures<'a> = (&'a str, BTreeMap<Cow<'a, str>, FeatureKind>);

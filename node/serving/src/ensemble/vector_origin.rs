@@ -11,8 +11,7 @@ use covey_state::deployment::Target;
 use covey_state::ensemble::{Ensemble, Member};
 use covey_state::pipeline::Stage;
 use covey_state::project::{local_name, project_of};
-use covey_state::registry::{ModelVersion, component};
-use covey_state::value::embedding;
+use covey_state::registry::{ModelVersion, component, embedding};
 use covey_state::{Key, Record, Timestamp};
 
 use super::check::inspect_member;

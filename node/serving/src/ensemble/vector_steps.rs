@@ -5,8 +5,7 @@
 use covey_runtime::error::Failure;
 use covey_state::deployment::Target;
 use covey_state::ensemble::{Ensemble, EnsembleStrategy, Step};
-use covey_state::registry::{ModelVersion, component};
-use covey_state::value::embedding;
+use covey_state::registry::{ModelVersion, component, embedding};
 
 use super::active::OutputSchema;
 

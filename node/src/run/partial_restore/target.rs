@@ -8,7 +8,7 @@ use covey_runtime::control::ControlState;
 use covey_state::catalog::InstalledView;
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::project::ProjectOrigin;
-use covey_state::window::{DAY, SECOND};
+use covey_state::time_span::{DAY, SECOND};
 use tonic::{Code, Status};
 
 use super::interrupt::Interrupt;

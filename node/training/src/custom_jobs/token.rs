@@ -11,7 +11,7 @@ use covey_runtime::error::Failure;
 use covey_state::access::{AccessCommand, Secret, TokenSpec};
 use covey_state::custom_job::Program;
 use covey_state::job::Job;
-use covey_state::window::MINUTE;
+use covey_state::time_span::MINUTE;
 use covey_state::{Command, Digest, GroupId, Key, Record};
 
 use super::RUNNER;

@@ -10,7 +10,7 @@ use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::JobSpec;
 use covey_state::pipeline::Pipeline;
 use covey_state::revision::ServiceRef;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 
 use super::run::build_job_spec;
 use crate::options::Options;

@@ -7,7 +7,7 @@ use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::pipeline::Pipeline;
-use covey_state::window::format_time_span;
+use covey_state::time_span::format_time_span;
 
 /// The candidate's training set for a run as of `as_of`, with the same specification as the newest version of the pipeline's
 /// dataset. `deployment_maturity` is the label maturity of the deployment whose prediction log it reads, or 0.

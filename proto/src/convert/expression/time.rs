@@ -82,7 +82,7 @@ pub(super) fn literal(literal: &ast::TypedString) -> ParseResult {
     let at =
         parse_utc(text).ok_or_else(|| format!("`{text}` is not a UTC time such as `2025-12-24 18:00:00`"))?;
     Ok(Expression::Constant(Value::Timestamp(match literal.data_type {
-        ast::DataType::Date => at.floor_to(covey_state::window::DAY),
+        ast::DataType::Date => at.floor_to(covey_state::time_span::DAY),
         _ => at,
     })))
 }

@@ -1,6 +1,7 @@
 //! Checks that a view agrees with the other views of its stream.
 
-use covey_state::catalog::{FeatureView, InstalledView, JoinKey};
+use covey_state::catalog::{FeatureView, InstalledView};
+use covey_state::entity::JoinKey;
 use covey_state::key::Key;
 use covey_state::rejection::Rejection;
 use covey_state::stream::{STREAM_VIEWS_MAX, common_type, members};

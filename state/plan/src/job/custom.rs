@@ -7,8 +7,8 @@ use covey_state::custom_job::{
 };
 use covey_state::job::JobSpec;
 use covey_state::rejection::Rejection;
+use covey_state::time_span::{SECOND, format_time_span};
 use covey_state::validation::{abbreviate, check_limit, check_name, ensure};
-use covey_state::window::{SECOND, format_time_span};
 
 /// Maximum length of an image, variable or file name, in bytes.
 const NAME_BYTES_MAX: usize = 255;

@@ -216,11 +216,11 @@ fn new_letter(
         is_deletion: incoming.deleted.contains(ordinal),
         is_partial: incoming.faults.contains_key(ordinal),
         copy: incoming.copies.get(*ordinal as usize).copied().unwrap_or(0),
-        producer: ProducerId::of(incoming.request),
+        producer: incoming.request.producer(),
         origin,
         written: incoming
             .is_partial
-            .then(|| Partial::omitting(schema, incoming.omitted).written),
+            .then(|| schema.partial_marker(incoming.omitted).written),
     };
     DeadLetter {
         row: incoming.rows[*ordinal as usize].clone(),

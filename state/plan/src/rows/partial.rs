@@ -29,7 +29,7 @@ pub(super) fn mark(
     (batch, rejected): (&mut Batch, &mut Vec<RefusedRow>),
     (current, oldest): (&[Option<Row>], Timestamp),
 ) -> Result<(), Fault> {
-    let marker = Partial::omitting(schema, incoming.omitted);
+    let marker = schema.partial_marker(incoming.omitted);
     let omitted = schema.columns().filter(|(it, _)| !marker.written.contains(*it));
     let required: Vec<_> = omitted.filter(|(_, column)| !column.nullable).collect();
     let mut earlier = EarlierRows {

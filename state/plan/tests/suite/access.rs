@@ -6,7 +6,7 @@ use covey_state::access::{
     AccessCommand, AccessSettings, Action, ApiToken, Grant, Limits, Method, Object, Principal, Role,
     RoleBinding, Rules, TokenEndReason, TokenSpec, built_in,
 };
-use covey_state::window::{DAY, HOUR};
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::{ClusterVersion, Command, Key, Record, Request, Timestamp};
 
 use crate::suite::generated::access::{binding, role, token};

@@ -8,7 +8,7 @@ use covey_state::alerting::{
     ACTIVE_ALERTS_MAX, AlertCommand, AlertRule, AlertRuleState, AlertSignal, CopyKind, QualityCondition,
     Urgency,
 };
-use covey_state::window::MINUTE;
+use covey_state::time_span::MINUTE;
 use covey_state::{Command, Key, Record, Timestamp};
 
 use crate::suite::samples;

@@ -7,7 +7,7 @@ use covey_state::audit::{
     SealedRecord, verify,
 };
 use covey_state::restore::{RestoreEvent, audit_restore};
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{Change, ClusterVersion, Command, Digest, Key, Record, Request, Timestamp};
 
 use crate::suite::generated::access::{observed, origin, token};

@@ -2,8 +2,8 @@
 
 use covey_state::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published, SCHEDULES_MAX};
 use covey_state::schedule::Schedule;
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::topology::Cluster;
-use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Key, NodeId, Record, Timestamp};
 
 use crate::suite::samples;

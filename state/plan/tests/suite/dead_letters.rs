@@ -15,8 +15,8 @@ use covey_state::erasure::Erasure;
 use covey_state::expiry::DEAD_LETTER_RETENTION_MICROS;
 use covey_state::output::CommandOutput;
 use covey_state::row::IncomingRow;
+use covey_state::time_span::DAY;
 use covey_state::validation::ROWS_MAX;
-use covey_state::window::DAY;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Request, Timestamp, Value};
 
 use crate::suite::samples::{self, VIEW};

@@ -9,7 +9,7 @@ use covey_state::monitor::{
 };
 use covey_state::output::CommandOutput;
 use covey_state::registry::VersionId;
-use covey_state::window::HOUR;
+use covey_state::time_span::HOUR;
 use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 
 use crate::suite::samples;

@@ -10,7 +10,7 @@ use covey_state::id::NodeId;
 use covey_state::monitor::FlushSource;
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
-use covey_state::window::{DAY, HOUR};
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Timestamp, Value};
 
 use crate::suite::world::{START, TestGroup, is_envelope};

@@ -10,7 +10,8 @@ use covey_state::entity::EntityKey;
 use covey_state::output::{CommandOutput, RowWarning};
 use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, latest_row};
 use covey_state::row::IncomingRow;
-use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
+use covey_state::time_span::{DAY, HOUR, MINUTE};
+use covey_state::window::{Aggregate, Function};
 use covey_state::{Command, DataType, Timestamp, Value};
 
 use crate::suite::samples;

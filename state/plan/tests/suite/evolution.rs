@@ -11,8 +11,9 @@ use covey_state::lifecycle::LifecycleCommand;
 use covey_state::output::{CommandOutput, RowWarning};
 use covey_state::read::{self, AsOf, ReadTime};
 use covey_state::row::IncomingRow;
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::window::condition::from_text;
-use covey_state::window::{Aggregate, DAY, Function, HOUR};
+use covey_state::window::{Aggregate, Function};
 use covey_state::{ClusterVersion, Command, DataType, Key, Value};
 use proptest::prelude::*;
 

@@ -19,8 +19,9 @@ use covey_state::namespace::Policy;
 use covey_state::prediction_log::ServedBatch;
 use covey_state::registry::ProtectionStep;
 use covey_state::row::IncomingRow;
+use covey_state::time_span::{DAY, HOUR, MINUTE};
 use covey_state::topology::{NodeState, Placement};
-use covey_state::window::{DAY, Function, HOUR, MINUTE};
+use covey_state::window::Function;
 use covey_state::{ClusterVersion, Command, Request, RequestId, Timestamp, Value};
 
 use crate::suite::world::START;

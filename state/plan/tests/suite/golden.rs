@@ -16,8 +16,9 @@ use covey_state::id::{GroupId, NodeId};
 use covey_state::monitor::{Alert, DriftReport, FeatureCounts, FlushSource, LoggedPrediction, WindowCounts};
 use covey_state::namespace::Policy;
 use covey_state::pipeline::Stage;
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::topology::{NodeState, Placement};
-use covey_state::window::{DAY, Function, HOUR};
+use covey_state::window::Function;
 use covey_state::{Change, Command, Value};
 
 use crate::suite::difference::differences;

@@ -7,8 +7,8 @@ use covey_state::labels::{DefaultLabel, LabelBatch, LabelPolicy, LabelSource, Su
 use covey_state::monitor::{FlushSource, LoggedPrediction, PredictionRecord};
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::{CORRECTIONS_MAX, ServedBatch};
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::validation::check_deployment;
-use covey_state::window::{DAY, HOUR};
 use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 
 use crate::suite::world::{START, TestGroup};

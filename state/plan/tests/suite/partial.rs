@@ -10,7 +10,8 @@ use covey_state::erasure::Erasure;
 use covey_state::output::{CommandOutput, RowWarning};
 use covey_state::read::{AsOf, KeptValues, ReadTime, latest_row};
 use covey_state::row::IncomingRow;
-use covey_state::window::{DAY, Function, MINUTE};
+use covey_state::time_span::{DAY, MINUTE};
+use covey_state::window::Function;
 use covey_state::{Command, DataType, Digest, GroupId, Key, Record, Timestamp, Value};
 
 use crate::suite::samples::{self, VIEW};

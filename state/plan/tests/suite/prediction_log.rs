@@ -12,7 +12,7 @@ use covey_state::prediction_log::{
     slot_of_prediction,
 };
 use covey_state::split::{Cut, Shard, ShardState};
-use covey_state::window::{DAY, HOUR};
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Command, DataType, Key, Record, Rejection, Request, Timestamp, Value};
 
 use crate::suite::samples;

@@ -5,7 +5,7 @@ use covey_state::expiry::{DEAD_LETTER_RETENTION_MICROS, FINISHED_WORK_RETENTION_
 use covey_state::id::NodeId;
 use covey_state::output::CommandOutput;
 use covey_state::pipeline::Stage;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{Command, Key, Record, Request, Timestamp, Value};
 
 use crate::suite::samples;

@@ -7,7 +7,7 @@ use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::rollout::{
     Evidence, Limits, ManualAction, PPM_SCALE, Progress, Rollout, RolloutChange, STEPS_MAX, Stage, Step,
 };
-use covey_state::window::SECOND;
+use covey_state::time_span::SECOND;
 use covey_state::{ClusterVersion, Command, Key, Record};
 
 use crate::suite::samples;

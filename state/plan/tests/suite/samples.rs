@@ -5,20 +5,22 @@ mod jobs;
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::{
-    Column, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, RequestFeature, Rule,
-    ViewSelection,
+    Column, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, Rule, ViewSelection,
 };
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::deployment::{Deployment, Target};
+use covey_state::entity::JoinKey;
 use covey_state::id::{Digest, ViewId};
 use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
 use covey_state::read::Cutoff;
-use covey_state::registry::{Artifact, FeatureKind, Lineage, SignatureField, VersionId, VersionSpec};
+use covey_state::registry::{Artifact, Lineage, SignatureField, VersionId, VersionSpec};
 use covey_state::row::IncomingRow;
 use covey_state::slot::Span;
+use covey_state::time_span::{DAY, HOUR, MINUTE};
 use covey_state::topology::NodeSpec;
-use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
+use covey_state::value::FeatureKind;
+use covey_state::window::{Aggregate, Function};
 use covey_state::{Command, DataType, Timestamp, Value};
 
 use crate::suite::world::START;

@@ -6,7 +6,7 @@ use covey_state::erasure::{Erasure, PredictionLogPosition};
 use covey_state::monitor::FlushSource;
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::ServedBatch;
-use covey_state::window::{DAY, HOUR};
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::{ClusterVersion, Command, Key, NodeId, Request, Timestamp};
 
 use crate::suite::prediction_log;

@@ -8,7 +8,7 @@ use covey_state::source::{
     Advance, Counts, IngestPosition, Mark, MarkChange, MarkIssue, MessageFormat, Offsets, Source,
     SourceCommand, SourceRecord, SourceReport, StartPosition, TableMode,
 };
-use covey_state::window::MINUTE;
+use covey_state::time_span::MINUTE;
 use covey_state::{ClusterVersion, Command, Key, Record};
 
 use crate::suite::world::TestGroup;

@@ -4,7 +4,7 @@ use covey_state::access::Method;
 use covey_state::audit::Origin;
 use covey_state::catalog::FeatureView;
 use covey_state::row::IncomingRow;
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 use covey_state::{Command, Key, Record, Request, Timestamp};
 
 use crate::suite::generated::access::origin;

@@ -11,7 +11,7 @@ use covey_state::project::ProjectOrigin;
 use covey_state::row::IncomingRow;
 use covey_state::split::Shard;
 use covey_state::suppression::{HASH_KEYS_MAX, HashKey, ListFile, SuppressionCommand, SuppressionLevel};
-use covey_state::window::SECOND;
+use covey_state::time_span::SECOND;
 use covey_state::{Command, Digest, Key, Timestamp, Value};
 
 use crate::suite::samples::{self, VIEW, payment};

@@ -5,12 +5,12 @@ use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use covey_state::output::CommandOutput;
+use covey_state::time_span::DAY;
 use covey_state::tracking::{
     Attribute, Batch, Column, Comparison, Condition, Lifecycle, MetricValue, Order, Point, RunChange,
     RunKind, RunSortKey, RunSpec, SOFT_DELETE_RETENTION_MICROS, Search, TrackingCommand, ValuePredicate,
     content, experiments_with_runs, files, find, history,
 };
-use covey_state::window::DAY;
 use covey_state::{Command, Fault, Key, MemoryState, Record, Rejection, Request, StateReader, Timestamp};
 use proptest::prelude::*;
 

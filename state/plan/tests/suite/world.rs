@@ -4,7 +4,7 @@ use covey_plan::plan;
 use covey_state::entity::EntityKey;
 use covey_state::history::HistoryEntry;
 use covey_state::output::CommandOutput;
-use covey_state::window::SECOND;
+use covey_state::time_span::SECOND;
 use covey_state::{
     Change, ClusterVersion, Command, Decision, GroupId, Key, MemoryState, Position, Record, Rejection,
     Request, RequestId, Row, StateReader, Timestamp,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::window::DAY;
+use covey_state::time_span::DAY;
 
 use super::logs::LogBound;
 use super::writer::BackupWriter;

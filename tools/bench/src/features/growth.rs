@@ -11,7 +11,7 @@ use covey_demo::command;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::value::Kind;
-use covey_state::window::{DAY, HOUR, format_time_span};
+use covey_state::time_span::{DAY, HOUR, format_time_span};
 
 use super::load::{Cell, Session};
 use super::store::Store;

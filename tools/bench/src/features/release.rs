@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use covey_client::{TableBuilder, Transport};
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
-use covey_state::window::{DAY, HOUR};
+use covey_state::time_span::{DAY, HOUR};
 
 use super::load::{Cell, Session};
 use super::store::{self, Reader};

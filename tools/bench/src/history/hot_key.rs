@@ -10,7 +10,7 @@ use covey_client::{TableBuilder, Transport};
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::value::Kind;
-use covey_state::window::{DAY, MINUTE, SECOND, format_time_span};
+use covey_state::time_span::{DAY, MINUTE, SECOND, format_time_span};
 
 use crate::percentile;
 use crate::single_node::{SingleNode, now_micros, push};

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use covey_state::catalog::{Column, FeatureView, InstalledView, JoinKey, Phase};
+use covey_state::catalog::{Column, FeatureView, InstalledView, Phase};
+use covey_state::entity::JoinKey;
 use covey_state::id::{NodeId, ViewId};
 use covey_state::monitor::{FeatureCounts, FlushSource, WindowCounts};
 use covey_state::registry::{Artifact, Lineage, VersionId, VersionSpec};
 use covey_state::row::IncomingRow;
 use covey_state::slot::Span;
-use covey_state::window::{DAY, HOUR, SECOND};
+use covey_state::time_span::{DAY, HOUR, SECOND};
 use covey_state::{ClusterVersion, Command, DataType, Digest, Request, RequestId, Timestamp, Value};
 
 use super::MODELS;

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use covey_cli_core::error::CliError;
 use covey_files::{ColumnSelection, EVENT_TIME, FileFormat, HEAD_BYTES, TableFile, detect_format};
-use covey_state::event::DELETED;
+use covey_state::row::DELETED;
 
 use super::files::Opened;
 use super::reader::Reader;

@@ -6,7 +6,8 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::Listing;
 use covey_files::{Batch, ColumnSelection, ColumnTypes, DuplicateCounter};
 use covey_proto::v1;
-use covey_state::catalog::{FeatureView, JoinKey};
+use covey_state::catalog::FeatureView;
+use covey_state::entity::JoinKey;
 use covey_state::stream;
 
 /// The join keys and the declaration of a view.
@@ -45,7 +46,7 @@ pub(super) fn destination(catalog: &v1::Catalog, name: &str) -> Result<(Declarat
 /// The types of the columns that a stream or view takes.
 pub(crate) fn event_types(catalog: &v1::Catalog, name: &str) -> Result<ColumnTypes, CliError> {
     let ((keys, view), _) = destination(catalog, name)?;
-    Ok(ColumnSelection::for_view((&keys, &view), Vec::new()).types)
+    Ok(ColumnSelection::for_view(&keys, view.pushed_columns(), Vec::new()).types)
 }
 
 fn declaration(catalog: &v1::Catalog, view: &v1::FeatureView) -> Result<Declaration, CliError> {

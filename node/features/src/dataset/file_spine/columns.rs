@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(first.column("id").unwrap(), [Value::Int64(7)]);
         assert_eq!(first.column("x").unwrap(), [Value::Float64(0.5)]);
         let second = columns.next(10, &memory(1_000)).unwrap();
-        let day = Timestamp::from_micros(covey_state::window::DAY);
+        let day = Timestamp::from_micros(covey_state::time_span::DAY);
         assert_eq!(second.column("day").unwrap(), [Value::Timestamp(day)]);
         assert_eq!(second.column("id").unwrap(), [Value::Null]);
         assert_eq!(second.column("name").unwrap(), [Value::String("b".to_owned())]);

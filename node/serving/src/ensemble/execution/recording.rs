@@ -6,7 +6,7 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::ensemble::EnsembleStrategy;
 use covey_state::prediction_log::ServedColumn;
-use covey_state::value::embedding;
+use covey_state::registry::embedding;
 use covey_state::{DataType, Timestamp};
 
 use super::{EnsembleRequest, MemberResult};

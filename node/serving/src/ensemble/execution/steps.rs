@@ -11,8 +11,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
-use covey_state::registry::SignatureField;
-use covey_state::value::embedding;
+use covey_state::registry::{SignatureField, embedding};
 
 use super::{EnsembleRequest, MemberResult};
 use crate::failed_rows;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::prediction_log::LogChanges;
+use covey_state::time_span::DAY;
 use covey_state::version::ClusterVersion;
-use covey_state::window::DAY;
 
 use crate::draft::{Draft, PlanError};
 

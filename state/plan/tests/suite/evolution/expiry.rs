@@ -5,7 +5,8 @@ use covey_state::erasure::Erasure;
 use covey_state::history::HistoryEntry;
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::row::IncomingRow;
-use covey_state::window::{Aggregate, DAY, Function, SECOND};
+use covey_state::time_span::{DAY, SECOND};
+use covey_state::window::{Aggregate, Function};
 use covey_state::{Change, Command, Key, Record, Timestamp, Value};
 use proptest::prelude::*;
 

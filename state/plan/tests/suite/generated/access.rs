@@ -8,7 +8,7 @@ use covey_state::access::{
     Subject, TokenSpec,
 };
 use covey_state::audit::{Observation, Origin, Outcome};
-use covey_state::window::{DAY, HOUR};
+use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Command, Digest, RequestId};
 
 use crate::suite::world::START;

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use covey_state::catalog::{Removable, Rule};
 use covey_state::id::{GroupId, NodeId};
 use covey_state::namespace::Policy;
+use covey_state::time_span::{DAY, MINUTE};
 use covey_state::topology::{NodeState, Placement};
-use covey_state::window::{DAY, Function, MINUTE};
+use covey_state::window::Function;
 use covey_state::{Command, DataType};
 
 use crate::suite::samples;

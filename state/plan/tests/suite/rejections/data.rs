@@ -5,8 +5,8 @@ use covey_state::job::BatchPrediction;
 use covey_state::monitor::{DriftReport, FlushSource, LoggedPrediction};
 use covey_state::output::CommandOutput;
 use covey_state::pipeline::Stage;
+use covey_state::time_span::HOUR;
 use covey_state::validation::BATCH_CHUNKS_MAX;
-use covey_state::window::HOUR;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, Timestamp};
 
 use crate::suite::samples;

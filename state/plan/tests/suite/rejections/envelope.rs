@@ -3,7 +3,7 @@
 use covey_state::clock::GroupClock;
 use covey_state::output::CommandOutput;
 use covey_state::request::RETENTION_MICROS;
-use covey_state::window::SECOND;
+use covey_state::time_span::SECOND;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, RequestId};
 
 use crate::suite::samples;

@@ -10,9 +10,10 @@ use covey_state::catalog::FeatureView;
 use covey_state::entity::EntityKey;
 use covey_state::exact_sum::ExactSum;
 use covey_state::read::{AsOf, ReadTime};
+use covey_state::time_span::{DAY, HOUR, MINUTE, SECOND};
 use covey_state::value::list::{Element, List};
 use covey_state::window::condition::from_text;
-use covey_state::window::{Aggregate, DAY, Function, HOUR, LIFETIME_MICROS, MINUTE, SECOND};
+use covey_state::window::{Aggregate, Function, LIFETIME_MICROS};
 use covey_state::{ClusterVersion, Command, DataType, Request, Row, Value};
 
 use super::{as_of, assert_same_bits, every_window, facts, ingest, is_visible, read, row, rows_of};

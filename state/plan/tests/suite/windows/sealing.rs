@@ -14,7 +14,8 @@ use covey_state::lifecycle::LifecycleCommand;
 use covey_state::output::CommandOutput;
 use covey_state::read::{self, AsOf, ReadTime, Scan, Sweep, WindowPlan, Windows, latest_row};
 use covey_state::row::{Columns, IncomingRow, RowVersion};
-use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE, SECOND};
+use covey_state::time_span::{DAY, HOUR, MINUTE, SECOND};
+use covey_state::window::{Aggregate, Function};
 use covey_state::{Change, ClusterVersion, Command, Fault, Key, Record, Row, StateReader, Timestamp, Value};
 
 use super::{every_window, read};

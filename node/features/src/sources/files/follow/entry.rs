@@ -6,7 +6,7 @@ use covey_files::{Batch, EVENT_TIME};
 use covey_runtime::group_client::encode;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::event::DELETED;
+use covey_state::row::DELETED;
 use covey_state::{DataType, Digest, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 

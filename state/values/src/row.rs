@@ -7,6 +7,9 @@ use crate::partial::Partial;
 use crate::producer::ProducerId;
 use crate::value::Value;
 
+/// The column of a push that marks rows as deletions, in a view with an event key.
+pub const DELETED: &str = "deleted";
+
 /// One version of an entity's row. Values follow the columns of the schema version it was written under.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Row {
@@ -89,7 +92,7 @@ impl RowVersion {
     };
 
     /// A version that sorts in the opposite order. It is its own inverse.
-    pub(crate) const fn inverted(self) -> Self {
+    pub const fn inverted(self) -> Self {
         Self {
             event_time: Timestamp::from_micros(!self.event_time.micros()),
             created_time: Timestamp::from_micros(!self.created_time.micros()),
@@ -113,7 +116,7 @@ impl RowVersion {
 impl Row {
     /// A copy with the first `columns` values, which reuses the allocation of `values`.
     #[inline]
-    pub(crate) fn truncated(&self, columns: usize, mut values: Vec<Value>) -> Self {
+    pub fn truncated(&self, columns: usize, mut values: Vec<Value>) -> Self {
         let kept = &self.values[..columns.min(self.values.len())];
         values.clear();
         values.reserve_exact(kept.len());
@@ -141,5 +144,13 @@ impl Row {
             log_index: self.log_index,
             ordinal: self.ordinal,
         }
+    }
+}
+
+impl IncomingRow {
+    /// Whether the join keys of two rows are equal bit for bit.
+    pub fn has_same_key(&self, other: &Self) -> bool {
+        let mut parts = self.key.iter().zip(&other.key);
+        self.key.len() == other.key.len() && parts.all(|(one, other)| one.same_bits(other))
     }
 }

@@ -4,7 +4,6 @@
 //! has one file: messages in `proto/src/convert/value.rs`, texts and JSON in `data/files/src/cell.rs`, Arrow in `data/files/src/array.rs`.
 
 mod coercion;
-pub mod embedding;
 mod encoding;
 pub mod list;
 mod provided;
@@ -17,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::entity::KeyPart;
 use crate::id::Timestamp;
-use crate::registry::FeatureKind;
 
 use self::list::{Element, List};
 use self::vector::Vector;
@@ -56,6 +54,19 @@ pub enum DataType {
     Vector(u16),
     /// Any number of values of one type.
     List(Element),
+}
+
+/// Whether the model treats a feature as numeric or categorical.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+pub enum FeatureKind {
+    /// A number.
+    #[n(0)]
+    Numeric,
+    /// One of a set of names.
+    #[n(1)]
+    Categorical,
 }
 
 impl DataType {
@@ -198,6 +209,19 @@ pub enum Content<'a> {
 }
 
 impl Value {
+    /// A stored value as a schema version with this column type reads it. An integer that is out of range is null.
+    #[must_use]
+    #[inline]
+    pub fn read_as(self, data_type: DataType) -> Self {
+        match (&self, data_type) {
+            (Self::Int32(_), DataType::Int64)
+            | (Self::Int64(_), DataType::Int32)
+            | (Self::Float32(_), DataType::Float64)
+            | (Self::Float64(_), DataType::Float32) => self.stored_as(data_type).unwrap_or(Self::Null),
+            _ => self,
+        }
+    }
+
     /// Builds a value of this type from its bits; `None` for variable-length types.
     #[inline]
     pub const fn from_bits(data_type: DataType, bits: u64) -> Option<Self> {
@@ -280,7 +304,7 @@ impl Value {
 
     /// Assigns `value`. Unlike `=`, it makes no call to drop a number.
     #[inline(always)]
-    pub(crate) fn overwrite(&mut self, value: Self) {
+    pub fn overwrite(&mut self, value: Self) {
         match (self, value) {
             (Self::Int64(old), Self::Int64(new)) => *old = new,
             (Self::Float64(old), Self::Float64(new)) => *old = new,
@@ -291,7 +315,7 @@ impl Value {
 
     /// Appends a copy to `values`. For numbers this is several times faster than pushing a clone, which is built on the stack.
     #[inline(always)]
-    pub(crate) fn copy_to(&self, values: &mut Vec<Self>) {
+    pub fn copy_to(&self, values: &mut Vec<Self>) {
         match self {
             Self::Null => values.push(Self::Null),
             Self::Bool(flag) => values.push(Self::Bool(*flag)),

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::value::{DataType, Value};
@@ -71,4 +72,15 @@ impl fmt::Display for EntityKey {
         }
         Ok(())
     }
+}
+
+/// A typed join key of an entity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct JoinKey {
+    /// The column's name in rows and requests.
+    #[n(0)]
+    pub name: String,
+    /// Its type: int64 or string.
+    #[n(1)]
+    pub data_type: DataType,
 }

@@ -1,9 +1,9 @@
 //! The vector output of a model. A model returns a vector if its outputs are named `embedding[0]`, `embedding[1]` and so on, which
 //! lets every protocol carry it like any other outputs.
 
-use super::Value;
-use super::vector::Vector;
-use crate::registry::component;
+use super::component;
+use crate::value::Value;
+use crate::value::vector::Vector;
 
 /// The name of the output, and of its column in results.
 pub const NAME: &str = "embedding";

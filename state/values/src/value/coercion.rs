@@ -4,7 +4,7 @@ use super::list::List;
 use super::vector::Vector;
 use super::{DataType, Value};
 use crate::id::Timestamp;
-use crate::window::DAY;
+use crate::time_span::DAY;
 
 /// The largest integer up to which every integer has an exact representation as a float: 2^53.
 const EXACT_FLOAT_MAX: u64 = 1 << 53;

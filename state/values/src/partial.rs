@@ -2,19 +2,17 @@
 //!
 //! Without an event key, history stores such a row *sparse*, with nulls in the other columns, so windows count only the values that
 //! it wrote. A column's value is that of the newest visible row that wrote it. The current row holds this merge for the whole
-//! history, and [`crate::read::KeptValues`] computes it for earlier times.
+//! history, and a point-in-time read computes it for earlier times.
 //!
 //! With an event key, the row replaces its event, so it is stored *filled* with the values of the previous version.
 //!
 //! Invariant: merging depends only on the set of rows, not on their order.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::InstalledView;
 use crate::id::Timestamp;
 use crate::row::{Row, RowVersion};
 use crate::value::Value;
@@ -77,16 +75,6 @@ pub struct Writer {
 }
 
 impl Partial {
-    /// The marker for the rows of a partial push that omits these stored columns.
-    pub fn omitting(schema: &InstalledView, omitted: &BTreeSet<usize>) -> Self {
-        let positions = 0..schema.stored().columns.len();
-        Self {
-            written: positions.filter(|it| !omitted.contains(it)).collect(),
-            is_sparse: schema.definition.event_key.is_empty(),
-            kept: Vec::new(),
-        }
-    }
-
     /// The stored form.
     pub fn to_bytes(&self) -> Vec<u8> {
         postcard::to_extend(self, Vec::new()).expect("postcard can write numbers and lists")
@@ -95,20 +83,6 @@ impl Partial {
     /// Reads the stored form; `None` if it is malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Box<Self>> {
         postcard::from_bytes(bytes).ok()
-    }
-}
-
-impl InstalledView {
-    /// The schema that validates a partial push: these stored columns are optional, unless they identify the event.
-    #[must_use]
-    pub fn with_optional(&self, positions: &BTreeSet<usize>) -> Self {
-        let mut view = self.clone();
-        let stored = view.storage.as_mut();
-        let stored = stored.map_or(&mut view.definition, |storage| &mut storage.definition);
-        for (position, column) in stored.columns.iter_mut().enumerate() {
-            column.nullable |= positions.contains(&position) && !stored.event_key.contains(&column.name);
-        }
-        view
     }
 }
 

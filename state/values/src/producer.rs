@@ -5,8 +5,6 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::request::RequestId;
-
 /// The prefix of the producer names that the cluster generates for its sources. Clients cannot use it.
 pub const SOURCE_PREFIX: &str = "covey:source/";
 /// The prefix of the stored names that give a producer separate sequence numbers in a project or view. Clients cannot use it.
@@ -20,13 +18,15 @@ pub const UPLOAD_DIGITS: usize = 16;
 pub struct ProducerId(pub [u8; 8]);
 
 impl ProducerId {
-    /// The producer that a client named in a request, if any.
-    pub fn of(request: &RequestId) -> Option<Self> {
-        let name = match request {
-            RequestId::Producer(name, ..) if !name.starts_with(SOURCE_PREFIX) => without_upload(name),
-            RequestId::Producer(..) | RequestId::Unique(..) => return None,
-        };
-        Sha256::digest(name).first_chunk().copied().map(Self)
+    /// The id of the producer with this name; `None` for one of the cluster's sources.
+    pub fn of(name: &str) -> Option<Self> {
+        if name.starts_with(SOURCE_PREFIX) {
+            return None;
+        }
+        Sha256::digest(without_upload(name))
+            .first_chunk()
+            .copied()
+            .map(Self)
     }
 }
 
@@ -48,21 +48,16 @@ fn without_upload(producer: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn id(name: &str) -> Option<ProducerId> {
-        ProducerId::of(&RequestId::Producer(name.to_owned(), 1, 0))
-    }
-
     #[test]
     fn all_uploads_of_a_producer_share_one_stable_id() {
         let expected = Some(ProducerId(0xba78_16bf_8f01_cfea_u64.to_be_bytes()));
-        assert_eq!(id("abc"), expected);
-        assert_eq!(id("abc/0123456789abcdef"), expected);
-        assert_ne!(id("abc/1"), id("abc/2"));
+        assert_eq!(ProducerId::of("abc"), expected);
+        assert_eq!(ProducerId::of("abc/0123456789abcdef"), expected);
+        assert_ne!(ProducerId::of("abc/1"), ProducerId::of("abc/2"));
     }
 
     #[test]
-    fn sources_and_anonymous_requests_have_no_producer() {
-        assert_eq!(id("covey:source/orders/0/0"), None);
-        assert_eq!(ProducerId::of(&RequestId::Unique(7, 0)), None);
+    fn sources_have_no_producer() {
+        assert_eq!(ProducerId::of("covey:source/orders/0/0"), None);
     }
 }

@@ -68,14 +68,14 @@ impl ExactSum {
     }
 
     /// Adds the exact product of two numbers. Its last bit must not be below 2^-1074, nor the product above the largest number.
-    pub(crate) fn add_product(&mut self, a: f64, b: f64) {
+    pub fn add_product(&mut self, a: f64, b: f64) {
         let rounded = a * b;
         self.add(a.mul_add(b, -rounded));
         self.add(rounded);
     }
 
     /// This sum multiplied by `factor`; see [`Self::add_product`].
-    pub(crate) fn times(&self, factor: f64) -> Self {
+    pub fn times(&self, factor: f64) -> Self {
         let mut product = Self::default();
         self.parts
             .iter()
@@ -84,7 +84,7 @@ impl ExactSum {
     }
 
     /// This sum minus the square of `other`; see [`Self::add_product`].
-    pub(crate) fn minus_square_of(mut self, other: &Self) -> Self {
+    pub fn minus_square_of(mut self, other: &Self) -> Self {
         for one in &other.parts {
             other.parts.iter().for_each(|part| self.add_product(-*one, *part));
         }

@@ -88,7 +88,7 @@ impl Timestamp {
     pub const MAX: Self = Self(i64::MAX);
 
     /// Whether it is the epoch, the placeholder in records that have no timestamp yet.
-    pub(crate) const fn is_default(&self) -> bool {
+    pub const fn is_default(&self) -> bool {
         self.0 == 0
     }
 

@@ -31,7 +31,7 @@ impl Span {
         self.first + self.groups
     }
 
-    /// Its groups in order, without those that were split off. For all groups, use [`crate::split::SlotTable::groups`].
+    /// Its groups in order, without those that were split off. The slot table has all of them.
     pub fn roots(self) -> impl Iterator<Item = GroupId> {
         (self.first..self.end()).map(GroupId::new)
     }
@@ -41,12 +41,12 @@ impl Span {
         self.first <= group.get() && group.get() < self.end()
     }
 
-    /// The first owner of a slot. For the current one, use [`crate::split::SlotTable::group_of_slot`].
+    /// The first owner of a slot. The slot table has the current one.
     pub fn root_of_slot(self, slot: u16) -> GroupId {
         GroupId::new(self.first + u64::from(slot) % self.groups.max(1))
     }
 
-    /// The first owner of an entity. For the current one, use [`crate::split::SlotTable::group_of_entity`].
+    /// The first owner of an entity. The slot table has the current one.
     pub fn root_of_entity(self, entity: &EntityKey) -> GroupId {
         self.root_of_slot(slot_of_entity(entity))
     }

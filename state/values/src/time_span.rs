@@ -4,8 +4,16 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::window::{DAY, HOUR, MINUTE, SECOND, format_time_span};
 use serde::Deserialize;
+
+/// One second in microseconds.
+pub const SECOND: i64 = 1_000_000;
+/// One minute in microseconds.
+pub const MINUTE: i64 = 60 * SECOND;
+/// One hour in microseconds.
+pub const HOUR: i64 = 60 * MINUTE;
+/// One day in microseconds.
+pub const DAY: i64 = 24 * HOUR;
 
 /// One millisecond in microseconds.
 const MILLISECOND: i64 = SECOND / 1_000;
@@ -65,6 +73,21 @@ impl fmt::Display for TimeSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&format_time_span(self.0))
     }
+}
+
+/// Formats a duration in the largest unit that divides it, for instance `90m` or `7d`.
+pub fn format_time_span(micros: i64) -> String {
+    for (unit, suffix) in [(DAY, "d"), (HOUR, "h"), (MINUTE, "m"), (SECOND, "s")] {
+        if micros % unit == 0 {
+            return format!("{}{suffix}", micros / unit);
+        }
+    }
+    format!("{micros}us")
+}
+
+/// Formats microseconds since 1970 in RFC 3339, or as a number if they are outside the calendar's range.
+pub fn format_timestamp(micros: i64) -> String {
+    jiff::Timestamp::from_microsecond(micros).map_or_else(|_| micros.to_string(), |at| at.to_string())
 }
 
 #[cfg(test)]
