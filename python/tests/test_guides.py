@@ -1,15 +1,20 @@
-"""Runs the quickstart and the guides that build on it, in order, against one node."""
+"""Runs the quickstart and the guides, and compares their output with the documented one."""
 
 from __future__ import annotations
 
+import re
+
 import pandas as pd
-from manual import ROOT, Shell, block, commands
+import pytest
+from manual import ROOT, Shell, block, blocks, commands
 
 QUICKSTART = "docs/getting-started/quickstart.md"
+# These pages continue with the quickstart's node, in this order.
 GUIDES = {
     name: f"docs/guides/{name}.md"
     for name in (
         "training-sets",
+        "lineage-and-deletion",
         "train",
         "import-models",
         "serve",
@@ -19,12 +24,32 @@ GUIDES = {
         "batch-prediction",
         "promote-models",
         "retraining-pipelines",
+        "autoscaling",
+        "ensembles",
+        "decisions",
+        "online-reads",
+        "score-and-record",
+        "backfill",
+        "change-features",
+        "transformations",
     )
+} | {name: f"docs/security/{name}.md" for name in ("audit-log", "data-erasure")}
+# These pages start from an empty node, with these flags.
+STANDALONE = {
+    "docs/guides/forecasting.md": "",
+    "docs/guides/python-runtime.md": "--python-runtime $(command -v python)",
+    "docs/guides/recommendations.md": "",
+    "docs/guides/streams.md": "",
+    "docs/guides/vector-features.md": "",
 }
+# These also need authentication.
+SECURED = {"docs/guides/custom-jobs.md": "--allow-job-commands", "docs/security/pii.md": ""}
 # Pages whose commands run here or in `test_docs.py`, `test_feast.py`, `test_rows.py` and `test_splits.py`.
 TESTED_PAGES = {
     QUICKSTART,
     *GUIDES.values(),
+    *STANDALONE,
+    *SECURED,
     "docs/reference/api.md",
     "docs/integrations/feast.md",
     "docs/guides/dead-letters.md",
@@ -37,12 +62,55 @@ TESTED_PAGES = {
 }
 
 
+def start_node(shell: Shell, flags: str = "") -> None:
+    """Starts an empty node, with the examples in the working directory."""
+    (shell.directory / "examples").symlink_to(ROOT / "examples")
+    shell.run(f"covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init guide {flags} &")
+
+
+def files(page: str) -> dict[str, str]:
+    """The blocks that the page says to save: those that follow a file name and a colon."""
+    pattern = r"`([\w-]+\.\w+)`:\n\n```\w+\n(.*?)^```"
+    return dict(re.findall(pattern, (ROOT / page).read_text(), re.MULTILINE | re.DOTALL))
+
+
+def documented_output(page: str, language: str = "console") -> dict[str, str]:
+    """The output that the page shows, by command."""
+    result = {}
+    for _, text in blocks(page, language):
+        for step in re.split(r"^\$ ", re.sub(r"\s*\\\n\s*", " ", text), flags=re.MULTILINE)[1:]:
+            command, _, output = step.partition("\n")
+            result[command] = output
+    return result
+
+
+def shape(text: str) -> str:
+    """The text without its alignment, and without words with digits, such as IDs and timestamps."""
+    return " ".join(re.sub(r"\S*\d\S*", "#", text).split())
+
+
+def run_step(shell: Shell, command: str, documented: str) -> str:
+    """Runs a command, and checks that it prints the shape of each documented line."""
+    output = shell.run(f"({command}) 2>&1", code=int(documented.startswith("error:")))
+    for line in documented.splitlines():
+        assert shape(line.removesuffix("...")) in shape(output), f"{command}\n{output}"
+    return output
+
+
+def run_page(shell: Shell, page: str) -> str:
+    """Saves the page's files, runs its commands and returns their output."""
+    for name, text in files(page).items():
+        shell.write(name, text)
+    documented = documented_output(page)
+    return "".join(run_step(shell, command, documented.get(command, "")) for command in commands(page))
+
+
 def test_the_quickstart_and_the_guides_run_as_written(shell: Shell) -> None:
     (shell.directory / "examples").symlink_to(ROOT / "examples")
     payments = pd.read_csv(ROOT / "examples" / "quickstart" / "payments.csv")
     shell.environment["COVEY_API_LISTEN"] = shell.localize("127.0.0.1:7400")
     shell.environment["COVEY_PEER_LISTEN"] = shell.localize("127.0.0.1:7401")
-    shell.write("monitor.yaml", block(GUIDES["drift-monitoring"], "yaml", "kind: Monitor"))
+    shell.environment["COVEY_USER"] = "alice"
     shell.write("pipeline.yaml", block("docs/reference/yaml/pipeline.md", "yaml", "kind: Pipeline"))
 
     *setup, predict = commands(QUICKSTART)
@@ -50,7 +118,7 @@ def test_the_quickstart_and_the_guides_run_as_written(shell: Shell) -> None:
         shell.run(command)
     assert shell.json(predict)[0]["prediction"] > 0.5
 
-    output = {name: "".join(map(shell.run, commands(page))) for name, page in GUIDES.items()}
+    output = {name: run_page(shell, page) for name, page in GUIDES.items()}
     for name in ("train", "drift-monitoring", "explanations"):
         assert "card_payments__amount_mean_7d" in output[name], name
     assert len(pd.read_parquet(shell.directory / "january.parquet")) == len(payments)
@@ -59,3 +127,27 @@ def test_the_quickstart_and_the_guides_run_as_written(shell: Shell) -> None:
     assert scores["prediction"][~payments["fraud"]].mean() < 0.1
     assert len(shell.json("covey model versions imported")) == 1
     assert len(shell.json("covey model versions fraud")) == 3
+
+
+@pytest.mark.parametrize("page", STANDALONE)
+def test_a_standalone_guide_runs_as_written(shell: Shell, page: str) -> None:
+    start_node(shell, STANDALONE[page])
+    run_page(shell, page)
+
+
+@pytest.mark.parametrize("page", SECURED)
+def test_a_guide_for_a_secured_node_runs_as_written(shell: Shell, page: str) -> None:
+    start_node(shell, SECURED[page])
+    shell.environment["COVEY_TOKEN"] = shell.json("covey token create root --role admin")["token"]
+    shell.run("covey auth enable")
+    run_page(shell, page)
+
+
+def test_the_one_time_ingestion_example_runs_as_written(shell: Shell) -> None:
+    page = "docs/guides/ingest-files.md"
+    start_node(shell)
+    for name, text in files(page).items():
+        shell.write(name, text)
+    for command, documented in documented_output(page, "text").items():
+        run_step(shell, command, documented)
+    assert shell.json("covey sql 'select amount from card_payments'") == [{"amount": 7}]

@@ -9,12 +9,20 @@ import environments
 import lightgbm
 import numpy as np
 import pandas as pd
+import pytest
 from manual import ROOT, Shell, block, commands
-from test_guides import TESTED_PAGES
+from test_guides import TESTED_PAGES, documented_output, files, run_page, run_step, start_node
+from test_sources import python as lake_python
+from topics.broker import Broker, Topic
+from topics.log import Partition, Record
+
+import covey
 
 TOUR, WEB_UI = "docs/getting-started/three-node-cluster.md", "docs/operations/web-ui.md"
 ROLLOUTS, VECTORS = "docs/guides/rollouts.md", "docs/guides/vector-search.md"
 EXTERNAL_MODELS = "docs/guides/external-models.md"
+DELTA, ICEBERG = "docs/guides/delta-and-iceberg.md", "docs/guides/iceberg.md"
+KAFKA, EMBEDDINGS = "docs/guides/ingest-kafka.md", "docs/guides/text-embeddings.md"
 OPERATIONS = [
     "docs/operations/backup-restore.md",
     "docs/operations/bootstrap.md",
@@ -38,30 +46,14 @@ SKIPPED = {
     r"flight.delay": "it needs the cluster that `covey demo --keep` leaves after minutes",
 }
 TRITON = "tritonclient[grpc]==2.73.0"
-ETA = """---
-kind: FeatureService
-name: eta
-request: [{name: distance, type: float64}, {name: city, type: string}]
-"""
-# A model that multiplies its first input by its weight.
-SERVER = """
-import concurrent.futures, sys, grpc, numpy
-from tritonclient.grpc import service_pb2 as messages, service_pb2_grpc as services
+ICEBERG_TABLE = """
+import os, pyarrow
+from pyiceberg.catalog.sql import SqlCatalog
 
-class Model(services.GRPCInferenceServiceServicer):
-    def ModelReady(self, request, context):
-        return messages.ModelReadyResponse(ready=True)
-
-    def ModelInfer(self, request, context):
-        result = numpy.frombuffer(request.raw_input_contents[0]) * float(open("weights.bin").read())
-        output = {"name": "eta", "datatype": "FP64", "shape": [len(result)]}
-        return messages.ModelInferResponse(outputs=[output], raw_output_contents=[result.tobytes()])
-
-server = grpc.server(concurrent.futures.ThreadPoolExecutor())
-services.add_GRPCInferenceServiceServicer_to_server(Model(), server)
-server.add_insecure_port(f"127.0.0.1:{sys.argv[1]}")
-server.start()
-server.wait_for_termination()
+catalog = SqlCatalog("lake", uri="sqlite:///catalog.db", warehouse=f"file://{os.getcwd()}/warehouse")
+catalog.create_namespace("shop")
+rows = {"card_id": ["c1", "c2"], "event_time": ["2026-01-05T10:00:00Z"] * 2, "amount": [5.0, 7.0]}
+catalog.create_table("shop.payments", pyarrow.table(rows).schema).append(pyarrow.table(rows))
 """
 
 
@@ -112,7 +104,8 @@ def write_flights(shell: Shell) -> None:
 def test_every_page_with_commands_has_its_test() -> None:
     pages = {str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")}
     with_commands = {page for page in pages - TESTED_PAGES if runnable_commands(page)}
-    assert with_commands == {TOUR, *OPERATIONS, ROLLOUTS, VECTORS, EXTERNAL_MODELS, WEB_UI}
+    guides = {ROLLOUTS, VECTORS, EXTERNAL_MODELS, DELTA, ICEBERG, KAFKA, EMBEDDINGS}
+    assert with_commands == {TOUR, *OPERATIONS, *guides, WEB_UI}
 
 
 def test_the_cluster_tutorial_and_triton_example(shell: Shell) -> None:
@@ -143,23 +136,63 @@ def test_rollout_vector_external_model_and_web_ui_guides(shell: Shell) -> None:
     for command in runnable_commands(ROLLOUTS):
         shell.run(command)
 
-    page = PendingCommands(shell, VECTORS, EXTERNAL_MODELS)
-    shell.write("items.yaml", block(VECTORS, "yaml", "vector(384)") + ETA)
-    shell.run("covey apply -f items.yaml")
     vectors = list(np.random.default_rng(1).random((50, 384), np.float32))
     items = {"item_id": range(50), "embedding": vectors, "categories": [["a"]] * 50}
     pd.DataFrame(items).assign(event_time=pd.Timestamp.now("UTC")).to_parquet(
         shell.directory / "items.parquet"
     )
-    assert len(page.run("feature push", "feature index", "feature nearest").splitlines()) > 20
-    shell.write("server.py", SERVER)
-    shell.write("weights.bin", "3")
-    page.run("model import")
-    shell.run("covey deploy eta --model eta --alias champion")
-    assert shell.json("covey predict eta --row distance=5 city=Bern")[0]["prediction"] == 15
-    assert not page.remaining
+    run_page(shell, VECTORS)
+    for name, text in files(EXTERNAL_MODELS).items():
+        shell.write(name, text)
+    *setup, predict = runnable_commands(EXTERNAL_MODELS)
+    for command in setup:
+        shell.run(command)
+    assert shell.json(predict)[0]["prediction"] == 15
     for command in runnable_commands(WEB_UI):
         assert "covey_" in shell.run(command)
+
+
+def test_the_table_guides_run_as_written(shell: Shell) -> None:
+    lake = shell.directory / "lake"
+    lake.mkdir()
+    start_node(shell, f"--allow-source {lake}")
+    for name, text in files(DELTA).items():
+        shell.write(name, text.replace("/var/lake", str(lake)))
+    write, apply, query = commands(DELTA)
+    shell.run(write.replace("python", str(lake_python())))
+    shell.run(apply)
+    shell.wait_for(query, documented_output(DELTA)[query])
+
+    shell.write("view.yaml", files("docs/guides/ingest-files.md")["view.yaml"])
+    shell.write("create.py", ICEBERG_TABLE)
+    shell.run(f"covey apply -f view.yaml && {lake_python()} create.py")
+    run_page(shell, ICEBERG)
+    assert len(shell.json("covey sql 'select * from card_payments'")) == 2
+
+
+def test_the_kafka_guide_runs_as_written(shell: Shell) -> None:
+    partition = Partition()
+    partition.add([Record(b'{"card_id": "c1", "amount": 5}')] * 3)
+    with Broker() as broker:
+        broker.topics["payments"] = Topic([partition])
+        start_node(shell, f"--allow-source kafka://{broker.address}")
+        shell.write("view.yaml", files("docs/guides/ingest-files.md")["view.yaml"])
+        shell.write("topic.yaml", files(KAFKA)["topic.yaml"].replace("broker:9092", broker.address))
+        apply, show = commands(KAFKA)
+        shell.run(f"covey apply -f view.yaml && {apply}")
+        shell.wait_for(f"{show} --output json", '"rows": 3')
+        run_step(shell, show, documented_output(KAFKA)[show])
+
+
+def test_the_text_embedding_guide_runs_as_written(shell: Shell) -> None:
+    try:
+        covey.OnnxEncoder("Xenova/all-MiniLM-L6-v2", pooling="mean", normalize=True, max_tokens=256)
+    except covey.InvalidError as error:
+        if "LocalEntryNotFoundError" in str(error):
+            pytest.skip("the model is not cached, and Hugging Face is unreachable")
+        raise
+    start_node(shell, "--python-runtime $(command -v python)")
+    assert "(3, 384)" in run_page(shell, EMBEDDINGS)
 
 
 def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(shell: Shell) -> None:
