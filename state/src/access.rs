@@ -27,7 +27,7 @@ use crate::validation::is_label;
 
 pub use self::built_in::{ADMIN, NODE, built_in};
 pub use self::built_in::{is_built_in, is_reserved};
-pub use self::command::{AccessCommand, AccessSettings};
+pub use self::command::{AUDIT_RETENTION_MICROS, AccessCommand, AccessSettings};
 pub use self::decision::{HeldRole, Method, Principal, Rules, Verdict};
 pub use self::limits::Limits;
 pub use self::secret::Secret;

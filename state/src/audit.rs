@@ -21,22 +21,20 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 pub use self::target::target_key;
-use crate::access::{Action, Method, Object};
+use crate::access::{AUDIT_RETENTION_MICROS, Action, Method, Object};
 use crate::command::Command;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
 use crate::record::Record;
 use crate::request::RequestId;
 use crate::state_reader::{Fault, StateReader};
-use crate::time_span::{DAY, MINUTE};
+use crate::time_span::MINUTE;
 use crate::tracking::{RunChange, TrackingCommand};
 
 pub use self::change::DefinitionChange;
 pub use self::definition::Definition;
 pub use self::effect::Effect;
 
-/// Default audit log retention, in microseconds.
-pub const AUDIT_RETENTION_MICROS: i64 = 400 * DAY;
 /// The period over which high-volume requests are aggregated into one record, in microseconds.
 pub const AGGREGATION_WINDOW_MICROS: i64 = 10 * MINUTE;
 /// The maximum length of a string in an audit record, in bytes.

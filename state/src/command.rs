@@ -59,7 +59,7 @@ pub enum Command {
         /// The number of groups, a power of two. `None` is one for a new namespace and no change for an existing one.
         #[n(2)] groups: Option<u64>,
         /// The regions that its data is restricted to. `None` is no restriction for a new namespace, and no change for an existing one.
-        #[n(3)] #[serde(skip)] regions: Option<crate::residency::Regions>,
+        #[n(3)] #[serde(skip)] regions: Option<crate::regions::Regions>,
     },
     /// Control: records that a group has been created by its only voter.
     #[n(6)]

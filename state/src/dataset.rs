@@ -13,6 +13,7 @@ use crate::id::{Digest, GroupId, Timestamp};
 use crate::labels::LabelRule;
 use crate::read::Cutoff;
 use crate::registry::Artifact;
+use crate::revision::ServiceRef;
 
 pub use self::grid::{
     GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_TIME_COLUMN,
@@ -191,5 +192,12 @@ impl DatasetManifest {
     /// The column with the row weights, if negative examples were sampled.
     pub fn weight_column(&self) -> Option<&'static str> {
         self.spec.sampling.map(|_| WEIGHT_COLUMN)
+    }
+}
+
+impl DatasetManifest {
+    /// The definitions that it was built with.
+    pub fn pinned_service(&self) -> ServiceRef<'_> {
+        ServiceRef::pinned(&self.spec.service, self.service_revision)
     }
 }

@@ -3,8 +3,6 @@
 //! Invariant: a stored column and a tile part keep their positions permanently. Every schema version can therefore read the rows
 //! and tiles of every other one.
 
-mod dropped;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
@@ -13,8 +11,6 @@ use crate::backfill::BackfillProgress;
 use crate::catalog::{Column, FeatureView, InstalledView};
 use crate::row::DELETED;
 use crate::value::{DataType, Value};
-
-pub use self::dropped::Dropped;
 
 /// Separates the last name of a dropped column from its position. Declared names cannot contain it.
 pub const DROPPED: char = '#';

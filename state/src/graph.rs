@@ -361,3 +361,10 @@ impl Graph {
         reached
     }
 }
+
+impl Key {
+    /// The key of a view's or model's usage.
+    pub fn usage(kind: Kind, name: &str) -> Self {
+        Self::Usage(kind.named(name).to_string())
+    }
+}

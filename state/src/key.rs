@@ -158,7 +158,7 @@ pub enum Key {
     /// Control: an alert rule, with its alerts.
     AlertRule(String),
     /// Data: the count of a caller's rows that expire on one day: [`crate::access::Method::account`], end of that day. Also
-    /// the count of a view's rows; see [`crate::usage::RowCount`].
+    /// the count of a view's rows; see [`crate::row_count::RowCount`].
     StoredRows(String, Timestamp),
     /// Control: records that a transformation (first name) was derived from a feature (second name). With the first name
     /// `OBJECT/LIST`, it keeps a part of the [lineage](crate::lineage) of a service or deployment.

@@ -7,7 +7,6 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::prediction_log::JoinedLabel;
 
 /// When a deployment's labels are complete, and what a missing label means.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -220,6 +219,21 @@ impl ClassIndex {
             self.0.iter().position(|value| *value == label)
         }
     }
+}
+
+/// A label joined to its prediction.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct JoinedLabel {
+    /// The ground truth: 0 or 1 for classification, otherwise the value.
+    #[n(0)]
+    pub label: f64,
+    /// The index of the entry that joined the two, so that a read as of an earlier index can leave the label out.
+    #[n(1)]
+    pub log_index: u64,
+    /// The class name, if the label was given as one.
+    #[n(2)]
+    #[serde(skip)]
+    pub class: Option<String>,
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::deployment::DeploymentRecord;
 use crate::outputs::parse_logged_name;
 use crate::revision::ServiceRevision;
 
-pub use self::provenance::{Provenance, TrainingLineage};
+pub use self::provenance::Provenance;
 use self::trace::Trace;
 
 /// The object that a column belongs to.

@@ -9,11 +9,9 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::residency::Regions;
+use crate::regions::Regions;
 use crate::slot::Span;
 
-/// The namespace that every cluster has from the start.
-pub const DEFAULT_NAMESPACE: &str = "default";
 /// The voters needed to survive a zone outage, each in a different zone of the home region.
 pub const ZONE_VOTERS: usize = 3;
 /// The voters needed to survive a region outage, at most two per region.

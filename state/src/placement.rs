@@ -39,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
-use crate::residency::Regions;
+use crate::regions::Regions;
 use crate::topology::{Node, Pins, Placement, Weight};
 
 pub use self::cost::is_close;

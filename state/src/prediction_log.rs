@@ -16,7 +16,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::labels::{LabelSource, SubmittedLabel};
+use crate::labels::{JoinedLabel, LabelSource, SubmittedLabel};
 use crate::monitor::Outcome;
 use crate::outputs::parse_logged_name;
 use crate::registry::VersionId;
@@ -101,21 +101,6 @@ pub struct ServedPrediction {
     #[cbor(n(5), skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub replaced: Vec<JoinedLabel>,
-}
-
-/// A label joined to its prediction.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
-pub struct JoinedLabel {
-    /// The ground truth: 0 or 1 for classification, otherwise the value.
-    #[n(0)]
-    pub label: f64,
-    /// The index of the entry that joined the two, so that a read as of an earlier index can leave the label out.
-    #[n(1)]
-    pub log_index: u64,
-    /// The class name, if the label was given as one.
-    #[n(2)]
-    #[serde(skip)]
-    pub class: Option<String>,
 }
 
 /// A label that waits for its prediction.

@@ -5,7 +5,6 @@
 
 mod name;
 mod quota;
-mod references;
 
 use std::collections::BTreeSet;
 
@@ -17,8 +16,9 @@ use crate::usage::UsageFlush;
 
 pub use self::name::{DEFAULT_PROJECT, SEPARATOR, Scope, local_name, project_of, qualify, split};
 pub use self::quota::Quota;
-pub use self::references::Definition;
 
+/// The namespace that every cluster has from the start.
+pub const DEFAULT_NAMESPACE: &str = "default";
 /// Maximum number of projects, including deleted ones.
 pub const PROJECTS_MAX: usize = 10_000;
 /// Maximum number of locations per project.

@@ -2,9 +2,10 @@
 
 pub mod component;
 pub mod embedding;
+mod inputs;
 pub mod typed;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use minicbor::{Decode, Encode};
@@ -12,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use self::typed::{OutputField, ScoreMeaning, TypedSignature};
 use crate::id::{Digest, Timestamp};
-use crate::lineage::TrainingLineage;
 use crate::value::{DataType, FeatureKind};
 
 /// A registered model.
@@ -125,6 +125,26 @@ pub struct SignatureField {
     /// How the model reads it.
     #[n(1)]
     pub kind: FeatureKind,
+}
+
+/// What a model version records about its training set, which a copy of the version cannot look up.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct TrainingLineage {
+    /// The features that were masked in it. The version always receives null for them.
+    #[n(0)]
+    pub masked: Vec<String>,
+    /// The views whose columns have supplied the request features of the same names.
+    #[n(1)]
+    pub spines: BTreeSet<String>,
+    /// The views and columns that have supplied labels.
+    #[n(2)]
+    pub labels: BTreeSet<(String, String)>,
+    /// The other services under which its examples were logged.
+    #[n(3)]
+    pub services: BTreeSet<String>,
+    /// Whether it predates service revisions.
+    #[n(4)]
+    pub is_legacy: bool,
 }
 
 /// Where a version came from.

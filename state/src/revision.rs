@@ -8,9 +8,6 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{FeatureService, InstalledView, ViewSelection};
-use crate::dataset::DatasetManifest;
-use crate::id::Digest;
-use crate::registry::VersionSpec;
 use crate::time_span::format_time_span;
 use crate::window::Aggregate;
 use crate::window::condition::to_text;
@@ -76,20 +73,6 @@ impl<'a> ServiceRef<'a> {
     }
 }
 
-impl VersionSpec {
-    /// The definitions of its inputs; `None` if requests provide them directly.
-    pub fn pinned_service(&self) -> Option<ServiceRef<'_>> {
-        Some(ServiceRef::pinned(self.service.as_ref()?, self.service_revision))
-    }
-}
-
-impl DatasetManifest {
-    /// The definitions that it was built with.
-    pub fn pinned_service(&self) -> ServiceRef<'_> {
-        ServiceRef::pinned(&self.spec.service, self.service_revision)
-    }
-}
-
 impl ServiceRevision {
     /// The definitions of all features, in vector order.
     pub fn features(&self) -> Vec<FeatureDefinition> {
@@ -122,22 +105,6 @@ impl ServiceRevision {
         }
         found.sort_by(|left, right| left.name.cmp(&right.name));
         found
-    }
-
-    /// The definitions that a model's inputs depend on.
-    pub fn inputs_of(&self, model: &VersionSpec) -> Vec<FeatureDefinition> {
-        let features = model.signature.iter().map(|field| field.feature().to_owned());
-        self.closure(&features.collect::<BTreeSet<String>>())
-    }
-
-    /// A digest of [`Self::inputs_of`] that is the same in every cluster with these definitions.
-    pub fn inputs_digest(&self, model: &VersionSpec) -> Digest {
-        let texts: Vec<_> = self
-            .inputs_of(model)
-            .into_iter()
-            .map(|it| (it.name, it.text))
-            .collect();
-        Digest::of(&minicbor::to_vec(texts).expect("writing to a Vec cannot fail"))
     }
 
     /// The names of the features that `other` adds, removes or computes differently.

@@ -2,14 +2,9 @@
 //!
 //! They decide log entries, so a change must be gated on the cluster version.
 
-mod deployment;
 mod field;
 mod limits;
-mod row;
 
-pub use self::deployment::{
-    QUEUE_LIMIT_MAX, REPLICAS_MAX, check_deployment, check_deployment_at, check_retention,
-};
 pub use self::field::{
     NAME_LENGTH_MAX, TEXT_BYTES_MAX, abbreviate, check_column_name, check_finite, check_label, check_limit,
     check_name, check_object_name, check_text, check_token, conflict, ensure, invalid, is_label, wrong_state,
@@ -17,7 +12,4 @@ pub use self::field::{
 pub use self::limits::{
     BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, FLUSH_DAYS_MAX, LABELS_MAX, OBSERVATIONS_MAX,
     PREDICTIONS_MAX, ROWS_MAX,
-};
-pub use self::row::{
-    AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, RowChecker, VALUE_BYTES_MAX, row_error, row_validator,
 };

@@ -8,8 +8,7 @@ use covey_runtime::error::Failure;
 use covey_state::access::{
     Action, ApiToken, Method, Object, ObjectKind, Principal, Role, TokenSpec, built_in,
 };
-use covey_state::namespace::DEFAULT_NAMESPACE;
-use covey_state::project::SEPARATOR;
+use covey_state::project::{DEFAULT_NAMESPACE, SEPARATOR};
 
 use super::Visibility;
 

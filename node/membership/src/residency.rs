@@ -10,7 +10,8 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::graph::Graph;
 use covey_state::namespace::Namespace;
-use covey_state::residency::{Flow, Regions, Violation};
+use covey_state::regions::Regions;
+use covey_state::residency::{Flow, Violation};
 use covey_state::topology::NodeState;
 use covey_state::{Key, NodeId, Record};
 

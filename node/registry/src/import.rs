@@ -15,10 +15,9 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::lineage::TrainingLineage;
 use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
-    Artifact, Lineage, ModelVersion, SignatureField, VersionSpec, component, embedding,
+    Artifact, Lineage, ModelVersion, SignatureField, TrainingLineage, VersionSpec, component, embedding,
 };
 use covey_state::validation::{check_name, check_object_name};
 use covey_state::value::FeatureKind;

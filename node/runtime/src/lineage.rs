@@ -4,8 +4,8 @@ use covey_cluster::Consistency;
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::deployment::{DefaultService, Deployment, Target};
 use covey_state::ensemble::Ensemble;
-use covey_state::lineage::{Catalog, Provenance, TrainingLineage};
-use covey_state::registry::{ModelVersion, VersionId, VersionSpec};
+use covey_state::lineage::{Catalog, Provenance};
+use covey_state::registry::{ModelVersion, TrainingLineage, VersionId, VersionSpec};
 use covey_state::{ClusterVersion, Key, Record};
 use futures::future::BoxFuture;
 

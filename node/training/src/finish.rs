@@ -17,8 +17,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::lineage;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
-use covey_state::lineage::TrainingLineage;
-use covey_state::registry::{Lineage, ModelVersion, VersionSpec};
+use covey_state::registry::{Lineage, ModelVersion, TrainingLineage, VersionSpec};
 use covey_state::{Digest, RequestId};
 
 /// The file name of the model among a version's artifacts.

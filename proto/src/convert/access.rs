@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use covey_state::access::{
-    AccessSettings, ApiToken, Grant, Limits, Principal, Role, RoleBinding, Rules, TokenSpec, Verdict,
-    built_in,
+    AUDIT_RETENTION_MICROS, AccessSettings, ApiToken, Grant, Limits, Principal, Role, RoleBinding, Rules,
+    TokenSpec, Verdict, built_in,
 };
-use covey_state::audit::{
-    AUDIT_RETENTION_MICROS, AuditBook, AuditIntegrity, AuditRecord, DefinitionChange, Outcome,
-};
+use covey_state::audit::{AuditBook, AuditIntegrity, AuditRecord, DefinitionChange, Outcome};
 use covey_state::{Digest, GroupId, Timestamp};
 
 use super::{InvalidField, digest, non_empty, required, try_convert_all};

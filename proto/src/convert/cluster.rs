@@ -6,7 +6,7 @@ use covey_state::GroupId;
 use covey_state::NodeId;
 use covey_state::namespace::{Namespace, Policy};
 use covey_state::placement::Move;
-use covey_state::residency::Regions;
+use covey_state::regions::Regions;
 use covey_state::split::{Cut, Shard};
 use covey_state::topology::NodeSpec;
 use covey_state::topology::{Node, NodeState, Placement};

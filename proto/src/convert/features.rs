@@ -8,8 +8,8 @@ use covey_state::catalog::{
     ViewSelection,
 };
 use covey_state::entity::JoinKey;
-use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::output::RefusedRow;
+use covey_state::project::DEFAULT_NAMESPACE;
 use covey_state::value::list::Element;
 
 use super::{InvalidField, convert_all, data_type, required, try_convert_all};

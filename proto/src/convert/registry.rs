@@ -1,10 +1,10 @@
 //! Models, their immutable versions, aliases and artifacts.
 
 use covey_state::Timestamp;
-use covey_state::lineage::TrainingLineage;
 use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
-    AliasMove, Artifact, Lineage, Model, ModelVersion, SignatureField, Verification, VersionSpec,
+    AliasMove, Artifact, Lineage, Model, ModelVersion, SignatureField, TrainingLineage, Verification,
+    VersionSpec,
 };
 use covey_state::value::FeatureKind;
 

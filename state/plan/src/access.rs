@@ -21,7 +21,7 @@ use covey_state::validation::{check_label, check_limit, check_name, check_text, 
 use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{project, topology};
+use crate::project;
 
 /// Maximum number of declared roles, and of bindings.
 pub const ROLES_MAX: usize = 1_000;
@@ -47,7 +47,7 @@ const AUDIT_RETENTION_MICROS_MIN: i64 = DAY;
 
 /// Handles an access control command.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &AccessCommand) -> PlanResult {
-    topology::cluster(draft)?;
+    draft.cluster()?;
     match command {
         AccessCommand::PutRole(role) => put_role(draft, role),
         AccessCommand::RemoveRole(name) => remove_role(draft, name),

@@ -22,10 +22,11 @@ use covey_state::tile::{Layout, TILE_ROWS_MIN, Tile};
 use covey_state::time_span::SECOND;
 use covey_state::window::Hop;
 
+use crate::catalog::backfill::{is_converted, start};
 use crate::catalog::newest_schema;
 use crate::clearing::ClearedColumns;
 use crate::draft::{Draft, PlanResult};
-use crate::sealing::{Sealer, block_span};
+use crate::sealing::Sealer;
 use crate::tile_builder::TileBuilder;
 
 /// The bytes that clearing a row is assumed to free.
@@ -35,48 +36,6 @@ const CLEARED_ROW_BYTES: u64 = 8;
 const PAGE_ENTITIES: usize = 16;
 /// Maximum number of pages per step.
 const STEP_PAGES: usize = 8;
-
-/// Starts or restarts the group's backfill if the stored history does not suit `next`.
-pub(crate) fn begin(
-    draft: &mut Draft<'_>,
-    previous: &InstalledView,
-    next: &InstalledView,
-) -> Result<(), Fault> {
-    let (before, after) = (previous.stored(), next.stored());
-    let mut new_hops = after.hops();
-    let is_converted = is_converted(draft, next.id)?;
-    new_hops.retain(|hop| !is_converted && !before.hops().contains(hop));
-    if new_hops.is_empty()
-        && previous.cleared_in() == next.cleared_in()
-        && Layout::of(before).shape() == Layout::of(after).shape()
-        && block_span(&previous.definition) <= block_span(&next.definition)
-    {
-        return Ok(());
-    }
-    let key = Key::Backfill(next.id);
-    new_hops.extend(
-        draft
-            .get::<BackfillCursor>(&key)?
-            .into_iter()
-            .flat_map(|running| running.new_hops),
-    );
-    draft.put(key, start(new_hops, false));
-    Ok(())
-}
-
-fn is_converted(draft: &Draft<'_>, id: ViewId) -> Result<bool, Fault> {
-    Ok(draft.view().get(&Key::Columnar(id))?.is_some())
-}
-
-/// The beginning of a pass.
-const fn start(new_hops: Vec<Hop>, is_second_pass: bool) -> BackfillCursor {
-    BackfillCursor {
-        new_hops,
-        is_second_pass,
-        entity: EntityKey(Vec::new()),
-        newest: Timestamp::MAX,
-    }
-}
 
 /// Performs one step of about `rows` rows. Returns the number read, or `Done` if the view needs no backfill.
 pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {

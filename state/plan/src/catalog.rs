@@ -3,6 +3,7 @@
 //! Invariants: stored columns are only ever appended to, so a row written under any schema version can be read under
 //! every later one; tiles stored under one version remain valid under every later one.
 
+pub(crate) mod backfill;
 mod evolution;
 mod feature_view;
 mod lookups;
@@ -32,7 +33,6 @@ use covey_state::value::vector::DIMENSION_MAX;
 use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{backfill, namespace, topology};
 
 /// Maximum number of join keys per entity.
 pub const JOIN_KEYS_MAX: usize = 8;
@@ -55,7 +55,7 @@ fn check_annotations(annotations: &Annotations) -> Result<(), Rejection> {
 
 /// Declares an entity, or changes its description.
 pub(crate) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
-    topology::cluster(draft)?;
+    draft.cluster()?;
     check_object_name(draft.version, "name", &entity.name)?;
     check_text("description", &entity.description)?;
     check_annotations(&entity.annotations)?;
@@ -99,7 +99,7 @@ pub(crate) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
             return Err(invalid("namespace", reason).into());
         }
         Some(_) => {}
-        None => drop(namespace::require_ready(draft, &entity.namespace)?),
+        None => drop(draft.ready_namespace(&entity.namespace)?),
     }
     if existing.as_ref() != Some(entity) {
         draft.put(entity_key, entity.clone());
@@ -109,7 +109,7 @@ pub(crate) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
 
 /// Declares a view, or a new schema version of it.
 pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanResult {
-    let mut cluster = topology::cluster(draft)?;
+    let mut cluster = draft.cluster()?;
     check_object_name(draft.version, "name", &definition.name)?;
     let entity: Entity = draft.require(
         &Key::Entity(definition.entity.clone()),
@@ -167,7 +167,7 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
         schema_version,
         phase: Phase::Installing,
         join_keys: entity.join_keys,
-        span: namespace::require_ready(draft, &entity.namespace)?.span,
+        span: draft.ready_namespace(&entity.namespace)?.span,
         definition: definition.clone(),
         changed_at: draft.now,
         kept_since,
@@ -247,7 +247,7 @@ fn check_request_type(
 
 /// Declares or changes a feature service.
 pub(crate) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> PlanResult {
-    topology::cluster(draft)?;
+    draft.cluster()?;
     check_object_name(draft.version, "name", &service.name)?;
     check_text("description", &service.description)?;
     check_annotations(&service.annotations)?;
@@ -277,7 +277,7 @@ pub(crate) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
     lookups::check_service(draft, service)?;
     let service = &transformations::round_constants(draft, service)?;
     transformations::declare(draft, service)?;
-    super::lineage::keep_marks(draft, service)?;
+    crate::lineage::keep_marks(draft, service)?;
     let key = Key::Service(service.name.clone());
     if draft.get::<FeatureService>(&key)?.as_ref() != Some(service) {
         draft.put(key, service.clone());

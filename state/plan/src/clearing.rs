@@ -7,8 +7,8 @@ use std::ops::{ControlFlow, Range};
 
 use covey_state::backfill::BackfillProgress;
 use covey_state::catalog::{InstalledView, Phase};
+use covey_state::dropped::Dropped;
 use covey_state::entity::EntityKey;
-use covey_state::evolution::Dropped;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::output::CommandOutput;

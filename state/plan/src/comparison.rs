@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use covey_state::comparison::{
     Comparison, PAIRS_MAX, PAIRS_PER_COMMAND_MAX, PairChange, PairCommand, PairSet, ScorePair,
 };
+use covey_state::deployment_checks::check_retention;
 use covey_state::expiry::Expiry;
 use covey_state::key::Key;
 use covey_state::monitor::PredictionRecord;
 use covey_state::output::CommandOutput;
 use covey_state::rejection::Rejection;
-use covey_state::validation::{check_finite, check_limit, check_object_name, check_retention, check_text};
+use covey_state::validation::{check_finite, check_limit, check_object_name, check_text};
 
 use crate::draft::{Draft, PlanError, PlanResult};
 

@@ -115,7 +115,7 @@ fn delete_model(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
     let versions: Vec<ModelVersion> = versions
         .filter_map(|(_, it)| ModelVersion::try_from(it).ok())
         .collect();
-    super::lineage::keep_versions(draft, name, &versions)?;
+    crate::lineage::keep_versions(draft, name, &versions)?;
     usage::delete(draft, Kind::Model, name)?;
     for from in [
         Key::Model(owned()),
@@ -137,7 +137,7 @@ fn delete_version(draft: &mut Draft<'_>, name: &str, number: u64) -> Result<(), 
     let mut model: Model = draft.require(&Key::Model(name.to_owned()), "model", name)?;
     let key = Key::ModelVersion(name.to_owned(), number);
     let version: ModelVersion = draft.require(&key, "model version", &format!("{name}@{number}"))?;
-    super::lineage::keep_versions(draft, name, &[version])?;
+    crate::lineage::keep_versions(draft, name, &[version])?;
     let versions = draft.list(&Key::ModelVersion(name.to_owned(), 0))?;
     let newest = versions.iter().rev().find_map(|(key, _)| match key {
         Key::ModelVersion(_, other) if *other != number => Some(*other),

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 
 use covey_state::approval::DeploymentChange;
 use covey_state::deployment::{Deployment, DeploymentRecord};
+use covey_state::deployment_checks::check_deployment_at;
 use covey_state::id::NodeId;
 use covey_state::key::Key;
 use covey_state::output::CommandOutput;
@@ -17,7 +18,7 @@ use covey_state::prediction_log::LogSample;
 use covey_state::receipt::{RESULT_BYTES_MAX, Receipt};
 use covey_state::record::Record;
 use covey_state::topology::NodeState;
-use covey_state::validation::{check_deployment_at, check_limit, conflict, wrong_state};
+use covey_state::validation::{check_limit, conflict, wrong_state};
 use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -29,7 +30,7 @@ pub(crate) use scaling::scale;
 
 /// Declares or changes a deployment.
 pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
-    topology::cluster(draft)?;
+    draft.cluster()?;
     check_deployment_at(spec, draft.version)?;
     let key = Key::Deployment(spec.name.clone());
     let existing = draft.get::<DeploymentRecord>(&key)?;
@@ -54,7 +55,7 @@ pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         approval::consume(draft, &mut existing, &change, record.service_revision)?;
         record.approval = existing.approval.take();
         record.owner.clone_from(&existing.owner);
-        super::lineage::keep_deployment(draft, &existing)?;
+        crate::lineage::keep_deployment(draft, &existing)?;
         record.revision += existing.revision;
         record.progress = rollout::carry_over(&existing, spec);
         record.earlier_log_sample = LogSample::earlier_share(&existing, spec, draft.now);
@@ -89,7 +90,7 @@ fn pin_service(
             if draft.version >= ClusterVersion::V3
                 && draft.view().get(&Key::Service(name.clone()))?.is_some() =>
         {
-            super::lifecycle::pin(draft, name).map(Some)
+            crate::revisions::pin(draft, name).map(Some)
         }
         Some(_) | None => Ok(None),
     }
@@ -136,7 +137,7 @@ pub(crate) fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     approval::consume(draft, &mut record, &DeploymentChange::Remove, None)?;
     check_unmonitored(draft, name)?;
     check_unscheduled(draft, name)?;
-    super::lineage::keep_deployment(draft, &record)?;
+    crate::lineage::keep_deployment(draft, &record)?;
     draft.delete(key);
     Ok(CommandOutput::Done)
 }

@@ -13,10 +13,13 @@ use covey_state::decision::Position;
 use covey_state::expiry::Expiry;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
+use covey_state::namespace::Namespace;
 use covey_state::output::CommandOutput;
 use covey_state::record::{Record, WrongKind};
 use covey_state::rejection::Rejection;
 use covey_state::state_reader::{Fault, StateReader};
+use covey_state::topology::{Cluster, Placement};
+use covey_state::validation::{check_name, wrong_state};
 use covey_state::version::ClusterVersion;
 
 /// Why a command did not succeed.
@@ -314,4 +317,33 @@ pub(crate) fn read<T: TryFrom<Record, Error = WrongKind>>(
 
 fn typed<T: TryFrom<Record, Error = WrongKind>>(record: Record) -> Result<T, Fault> {
     T::try_from(record).map_err(|error| Fault(Box::new(error)))
+}
+
+impl Draft<'_> {
+    /// The cluster, or a rejection if it is not initialized.
+    pub(crate) fn cluster(&self) -> Result<Cluster, PlanError> {
+        self.get(&Key::Cluster)?.ok_or_else(|| {
+            wrong_state(
+                "cluster",
+                "-",
+                "not initialised",
+                "make it with `covey init` on one node first",
+            )
+            .into()
+        })
+    }
+
+    /// The namespace of that name, if all its groups have been created.
+    pub(crate) fn ready_namespace(&self, name: &str) -> Result<Namespace, PlanError> {
+        let namespace: Namespace = self.require(&Key::Namespace(name.to_owned()), "namespace", name)?;
+        check_name("namespace", name)?;
+        for group in namespace.span.roots() {
+            let placement: Placement = self.require(&Key::Placement(group), "group", &group.to_string())?;
+            if !placement.is_created() {
+                let hint = "wait a moment and try again";
+                return Err(wrong_state("namespace", name, "being made", hint).into());
+            }
+        }
+        Ok(namespace)
+    }
 }

@@ -3,7 +3,6 @@
 //! Invariants: a view holds all of an entity's data or none, so the current row, history and tiles stay consistent; erased data
 //! is never needed to read the rest.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use covey_state::dataset::{DatasetManifest, Rewrite};
@@ -18,17 +17,16 @@ use covey_state::prediction_log::ServedRows;
 use covey_state::receipt::Receipt;
 use covey_state::record::{Answered, Record};
 use covey_state::request::RequestId;
-use covey_state::row::RowVersion;
 use covey_state::validation::{check_limit, ensure, wrong_state};
-use covey_state::window::Hop;
 
 use crate::draft::{Draft, PlanError, PlanResult};
+use crate::key_ranges::ranges;
 
 /// Erases the listed records, and returns how many existed.
 pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
     let erased = match erasure {
         Erasure::Rows { view, entity } => rows(draft, *view, entity)?,
-        Erasure::RowsUntil { view, entity, until } => super::erase_until::rows(draft, *view, entity, *until)?,
+        Erasure::RowsUntil { view, entity, until } => crate::erase_until::rows(draft, *view, entity, *until)?,
         Erasure::DeadLetters { view, letters } => dead_letters(draft, *view, letters)?,
         Erasure::Predictions { place: position, ids } => predictions(draft, position, ids)?,
         Erasure::Outcomes { deployment, outcomes } => self::outcomes(draft, deployment, outcomes)?,
@@ -63,8 +61,8 @@ fn receipts(draft: &mut Draft<'_>, receipts: &BTreeSet<(Timestamp, u128)>) -> Re
 /// Uses range deletes, because an entity may have any number of rows. Only the current row is counted.
 fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize, PlanError> {
     let version = draft.require::<u64>(&Key::SchemaHead(view), "view", &view.to_string())?;
-    if let Some(head) = super::catalog::newest_schema(draft, view, Some(version))? {
-        super::stored_rows::release(draft, (entity, &head), Timestamp::MAX)?;
+    if let Some(head) = crate::catalog::newest_schema(draft, view, Some(version))? {
+        crate::stored_rows::release(draft, (entity, &head), Timestamp::MAX)?;
     }
     let current = Key::Latest(entity.clone(), view);
     let existed = draft.view().get(&current)?.is_some();
@@ -74,20 +72,6 @@ fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize
         draft.delete_range(from, until);
     }
     Ok(usize::from(existed))
-}
-
-/// The half-open key ranges of an entity's history, replaced rows, events and tiles in a view.
-pub(crate) fn ranges(view: ViewId, entity: &EntityKey) -> [(Key, Key); 4] {
-    // Rows are stored newest first.
-    let newest = Reverse(RowVersion::newest_at(Timestamp::MAX));
-    let start_keys: [&dyn Fn(ViewId) -> Key; 4] = [
-        &|view| Key::History(entity.clone(), view, newest),
-        &|view| Key::Replaced(entity.clone(), view, newest),
-        &|view| Key::Event(entity.clone(), view, EntityKey(Vec::new())),
-        &|view| Key::Tile(entity.clone(), view, Hop::FiveMinutes, Timestamp::MIN),
-    ];
-    let next = ViewId::new(view.get().saturating_add(1));
-    start_keys.map(|first| (first(view), first(next)))
 }
 
 fn dead_letters(
@@ -100,7 +84,7 @@ fn dead_letters(
         ERASURE_BATCH_MAX,
         "dead letters that are erased at once",
     )?;
-    Ok(super::rows::remove_letters(draft, view, letters)?)
+    Ok(crate::rows::remove_letters(draft, view, letters)?)
 }
 
 fn predictions(
@@ -113,7 +97,7 @@ fn predictions(
         ERASURE_BATCH_MAX,
         "predictions that are erased at once",
     )?;
-    super::comparison::erase_pairs(draft, &position.deployment, ids)?;
+    crate::comparison::erase_pairs(draft, &position.deployment, ids)?;
     let Some(mut rows) = draft.get::<ServedRows>(&position.key())? else {
         return Ok(0);
     };
@@ -181,7 +165,7 @@ fn rewrite(draft: &mut Draft<'_>, name: &str, versions: &[DatasetManifest]) -> R
     let key = |version: u64| Key::Dataset(name.to_owned(), version);
     let (mut successors, mut originals, mut previous) = (Vec::new(), Vec::new(), 0);
     for manifest in versions {
-        super::dataset::check(manifest, draft.version)?;
+        crate::dataset::check(manifest, draft.version)?;
         let from = manifest.rewritten.map_or(0, |rewrite| rewrite.from);
         ensure(manifest.spec.name == name && from > previous, "versions", || {
             format!("each must be rewritten from a later version of `{name}` than the one before it")
@@ -207,7 +191,7 @@ fn rewrite(draft: &mut Draft<'_>, name: &str, versions: &[DatasetManifest]) -> R
         successors.push(*newest);
     }
     let (first, now, count) = (
-        super::dataset::last_version(draft, name)? + 1,
+        crate::dataset::last_version(draft, name)? + 1,
         draft.now,
         originals.len(),
     );

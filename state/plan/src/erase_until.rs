@@ -32,7 +32,7 @@ pub(crate) fn rows(
     let Some(head) = newest_schema(draft, view, Some(version))? else {
         return Ok(0);
     };
-    super::stored_rows::release(draft, (entity, &head), until)?;
+    crate::stored_rows::release(draft, (entity, &head), until)?;
     let sealer = Sealer::new(&head, draft.now);
     let stored_events = events_of(draft, (entity, view))?;
     let refilled = refill(draft, (entity, view), &stored_events, until, sealer.oldest)?;

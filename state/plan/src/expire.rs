@@ -73,7 +73,7 @@ pub(crate) fn run_due_deletions(
             Expiry::Experiment(id, since) => purge_experiment(draft, id, since)?,
             Expiry::Run(id, since) => forget_tracked(draft, id, since)?,
             Expiry::StoredRows(account) => draft.delete(Key::StoredRows(account, at)),
-            Expiry::ScorePairs(deployment) => super::comparison::delete_pairs(draft, &deployment),
+            Expiry::ScorePairs(deployment) => crate::comparison::delete_pairs(draft, &deployment),
         }
     }
     Ok(clock)

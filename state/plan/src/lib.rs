@@ -26,6 +26,7 @@ mod export;
 mod fence;
 pub mod invariants;
 mod job;
+mod key_ranges;
 mod lifecycle;
 mod lineage;
 mod load;
@@ -37,9 +38,11 @@ mod placement;
 mod project;
 mod protection;
 mod recovery;
+mod regions;
 mod registry;
 mod requests;
 mod residency;
+mod revisions;
 mod rows;
 mod sealing;
 mod source;
@@ -49,6 +52,7 @@ mod suppression;
 mod tile_builder;
 mod topology;
 mod tracking;
+mod upgrade;
 mod usage;
 
 use covey_state::catalog::Removable;
@@ -141,7 +145,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::SetNodeState(id, state) => topology::set_state(draft, *id, *state),
         Command::SetPlacement { group, expected, placement } => placement::set(draft, *group, *expected, placement),
         Command::PutNamespace { name, policy, groups, regions } => namespace::put(draft, name, (policy, regions.as_ref()), *groups),
-        Command::RaiseVersion => topology::raise_version(draft),
+        Command::RaiseVersion => upgrade::raise_version(draft),
         Command::SetReplicationFactor(factor) => topology::set_factor(draft, *factor),
         Command::Recover(command) => recovery::decide(draft, command),
         Command::Fence(is_fenced) => fence::set(draft, *is_fenced),

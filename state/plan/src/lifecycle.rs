@@ -1,19 +1,15 @@
 //! Handles lifecycle commands: pinning revisions and atomic applies. Backfills and deletions have their own modules.
 
-use std::collections::BTreeMap;
-
-use covey_state::catalog::{FeatureService, InstalledView};
+use covey_state::catalog::InstalledView;
 use covey_state::change::Change;
 use covey_state::dry_run::DryRunState;
-use covey_state::graph::Kind;
 use covey_state::key::Key;
 use covey_state::lifecycle::{ATOMIC_OBJECTS_MAX, Declarations, LifecycleCommand};
 use covey_state::output::CommandOutput;
-use covey_state::record::Record;
-use covey_state::revision::ServiceRevision;
 use covey_state::validation::{check_limit, conflict, invalid, wrong_state};
 
 use crate::draft::{Draft, PlanError, PlanResult};
+use crate::revisions::pin;
 use crate::{backfill, catalog, deletion};
 
 /// Handles a lifecycle command.
@@ -29,44 +25,10 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &LifecycleCommand) -> PlanR
             groups,
         } => backfill::report(draft, (view, *schema_version), *rows, *groups),
         LifecycleCommand::Delete(object) => deletion::delete(draft, object),
-        LifecycleCommand::RecordExport(output, location) => super::export::record(draft, output, location),
+        LifecycleCommand::RecordExport(output, location) => crate::export::record(draft, output, location),
         LifecycleCommand::ClearDropped(view) => crate::clearing::begin(draft, view),
         LifecycleCommand::Purged(view) => deletion::mark_purged(draft, *view),
     }
-}
-
-/// Returns the revision with a service's current definitions, creating it if needed.
-pub(crate) fn pin(draft: &mut Draft<'_>, name: &str) -> Result<u64, PlanError> {
-    let service: FeatureService = draft.require(&Key::Service(name.to_owned()), "feature service", name)?;
-    let mut views = BTreeMap::new();
-    for name in service.views.iter().map(|selection| &selection.view) {
-        let view: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
-        views.insert(name.clone(), view);
-    }
-    let current = ServiceRevision { service, views };
-    let features = current.features();
-    for entry in draft.list(&Key::Revision(name.to_owned(), 0))? {
-        if let (Key::Revision(_, number), Record::Revision(existing)) = entry
-            && existing.features() == features
-        {
-            return Ok(number);
-        }
-    }
-    let counter = Key::last_number(Kind::Revision, name);
-    let number = draft.get::<u64>(&counter)?.unwrap_or(0) + 1;
-    draft.put(counter, number);
-    draft.put(Key::Revision(name.to_owned(), number), current);
-    Ok(number)
-}
-
-/// Creates the [`covey_state::revision::UPGRADE_REVISION`] of every service.
-pub(crate) fn pin_all(draft: &mut Draft<'_>) -> Result<(), PlanError> {
-    for (key, _) in draft.list(&Key::Service(String::new()))? {
-        if let Key::Service(name) = key {
-            pin(draft, &name)?;
-        }
-    }
-    Ok(())
 }
 
 /// Rejects a conditional apply that would overwrite another change of a view, or discard its open load.

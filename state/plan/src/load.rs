@@ -17,7 +17,7 @@ use covey_state::version::ClusterVersion;
 use crate::catalog::newest_schema;
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::sealing::estimated_bytes;
-use crate::{erase, stored_rows, topology};
+use crate::stored_rows;
 
 /// Ranges of up to this many keys use point deletes, because range tombstones slow reads until they are compacted.
 const POINT_DELETES_MAX: usize = 32;
@@ -75,7 +75,7 @@ fn update_loads(draft: &mut Draft<'_>, name: &str, change: impl FnOnce(&mut Load
 }
 
 fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
-    let (mut cluster, mut view) = (topology::cluster(draft)?, require_view(draft, name)?);
+    let (mut cluster, mut view) = (draft.cluster()?, require_view(draft, name)?);
     if view.phase != Phase::Active {
         return Err(wrong_state("feature view", name, "being installed", "try again in a moment").into());
     }
@@ -176,7 +176,7 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
     for entity in entities {
         draft.delete(Key::Latest(entity.clone(), id));
         draft.delete(Key::Replacement(entity.clone(), id));
-        for (from, until) in erase::ranges(id, entity) {
+        for (from, until) in crate::key_ranges::ranges(id, entity) {
             let mut keys = Vec::new();
             draft.scan(&from, &mut |key, _| {
                 if key >= until || keys.len() > POINT_DELETES_MAX {

@@ -8,18 +8,19 @@ use std::ops::ControlFlow;
 use covey_state::id::ViewId;
 use covey_state::id::{GroupId, NodeId};
 use covey_state::key::Key;
-use covey_state::namespace::{DEFAULT_NAMESPACE, Namespace, Policy};
+use covey_state::namespace::{Namespace, Policy};
 use covey_state::output::CommandOutput;
 use covey_state::placement::feasible;
+use covey_state::project::DEFAULT_NAMESPACE;
 use covey_state::record::Record;
+use covey_state::regions::Regions;
 use covey_state::rejection::Rejection;
-use covey_state::residency::Regions;
 use covey_state::slot::{SLOTS, Span};
-use covey_state::topology::{Cluster, Placement};
+use covey_state::topology::Cluster;
 use covey_state::validation::{check_name, ensure, invalid, wrong_state};
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{placement, residency, split, topology};
+use crate::{placement, regions, split, topology};
 
 /// Creates a new cluster's default namespace.
 pub(crate) fn put_default(draft: &mut Draft<'_>, groups: u64) {
@@ -40,7 +41,7 @@ pub(crate) fn put(
     (policy, regions): (&Policy, Option<&Regions>),
     groups: Option<u64>,
 ) -> PlanResult {
-    let cluster = topology::cluster(draft)?;
+    let cluster = draft.cluster()?;
     check_name("name", name)?;
     let key = Key::Namespace(name.to_owned());
     let existing = draft.get::<Namespace>(&key)?;
@@ -63,7 +64,7 @@ pub(crate) fn put(
     {
         return Ok(CommandOutput::Done);
     }
-    residency::check_regions(draft, (policy, &regions), existing.as_ref())?;
+    regions::check_regions(draft, (policy, &regions), existing.as_ref())?;
     if existing
         .as_ref()
         .is_none_or(|existing| existing.policy != *policy)
@@ -95,7 +96,7 @@ pub(crate) fn put(
 
 /// Deletes a namespace without entities. Its groups remain, and no longer constrain placement.
 pub(crate) fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
-    let namespace = require_ready(draft, name)?;
+    let namespace = draft.ready_namespace(name)?;
     ensure(name != DEFAULT_NAMESPACE, "name", || {
         format!("`{name}` holds the model registry and cannot be deleted")
     })?;
@@ -190,20 +191,6 @@ fn allocate_groups(
         },
     );
     Ok(span)
-}
-
-/// The namespace of that name, if all its groups have been created.
-pub(crate) fn require_ready(draft: &Draft<'_>, name: &str) -> Result<Namespace, PlanError> {
-    let namespace: Namespace = draft.require(&Key::Namespace(name.to_owned()), "namespace", name)?;
-    check_name("namespace", name)?;
-    for group in namespace.span.roots() {
-        let placement: Placement = draft.require(&Key::Placement(group), "group", &group.to_string())?;
-        if !placement.is_created() {
-            let hint = "wait a moment and try again";
-            return Err(wrong_state("namespace", name, "being made", hint).into());
-        }
-    }
-    Ok(namespace)
 }
 
 /// The policy of a group's namespace. The control group belongs to none and has the default policy.

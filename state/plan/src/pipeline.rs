@@ -24,7 +24,7 @@ use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::registry::{check_numbers, check_strings};
-use crate::{comparison, job, topology};
+use crate::{comparison, job};
 
 /// Maximum consecutive failed runs skipped when finding the run that starts the cooldown.
 const SKIPPED_FAILURES_MAX: usize = 100;
@@ -35,7 +35,7 @@ const EXCLUDED_MAX: usize = 10_000;
 
 /// Declares or changes a pipeline.
 pub(crate) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> PlanResult {
-    topology::cluster(draft)?;
+    draft.cluster()?;
     check(pipeline, draft.version)?;
     if let Some(predict) = &pipeline.predict {
         predict::check_views(draft, predict)?;

@@ -18,7 +18,7 @@ use covey_state::validation::{conflict, ensure, invalid, wrong_state};
 use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{namespace, residency, topology};
+use crate::{namespace, regions, topology};
 
 /// Sets the desired members of a group.
 pub(crate) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placement: &Placement) -> PlanResult {
@@ -28,7 +28,7 @@ pub(crate) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placemen
         return Err(conflict("placement", &name, expected.to_string(), found).into());
     }
     check_consistent(draft, group, placement)?;
-    residency::check_placement(draft, group, (&current, placement))?;
+    regions::check_placement(draft, group, (&current, placement))?;
     if !current.is_created() {
         ensure(placement.voters.len() == 1, "placement.voters", || {
             format!("group {group} has not been made yet, so only the node that is to make it votes")
@@ -76,7 +76,7 @@ pub(crate) fn mark_created(draft: &mut Draft<'_>, group: GroupId, node: NodeId) 
 
 /// The placement of a group that exists.
 fn existing(draft: &Draft<'_>, group: GroupId) -> Result<Placement, PlanError> {
-    topology::cluster(draft)?;
+    draft.cluster()?;
     draft.require(&Key::Placement(group), "group", &group.to_string())
 }
 

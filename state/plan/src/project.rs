@@ -28,7 +28,7 @@ use covey_state::validation::{abbreviate, check_limit, check_name, check_text, e
 use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{access, namespace, topology, usage};
+use crate::{access, usage};
 
 /// The first key of a kind for a name.
 type KeyOf = fn(String) -> Key;
@@ -47,7 +47,7 @@ const DEFINITIONS: [(&str, KeyOf); 7] = [
 /// Handles a project command.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &ProjectCommand) -> PlanResult {
     if !matches!(command, ProjectCommand::RecordUsage(_)) {
-        topology::cluster(draft)?;
+        draft.cluster()?;
     }
     match command {
         ProjectCommand::RecordUsage(flush) => return usage::record(draft, flush),
@@ -178,7 +178,7 @@ fn check_own_name(name: &str) -> Result<(), PlanError> {
 /// records in the other groups.
 fn reserve_name(draft: &mut Draft<'_>, project: &Project) -> Result<Option<Timestamp>, PlanError> {
     let name = &project.name;
-    namespace::require_ready(draft, &project.namespace)?;
+    draft.ready_namespace(&project.namespace)?;
     let experiments = owned(draft, name, Key::ExperimentName)?;
     if let Some(experiment) = experiments.first().and_then(|(key, _)| key.name()) {
         let reason = format!(
@@ -214,7 +214,7 @@ fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
     }
     draft.delete(Key::Project(name.to_owned()));
     // The namespace can be deleted and its name reused, but its groups remain.
-    let home = namespace::require_ready(draft, &project.namespace)?.span;
+    let home = draft.ready_namespace(&project.namespace)?.span;
     draft.put(Key::DeletedProject(name.to_owned()), Record::Number(home.first));
     Ok(())
 }

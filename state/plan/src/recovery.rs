@@ -9,13 +9,13 @@ use covey_state::topology::{Node, NodeState, Placement};
 use covey_state::validation::{conflict, ensure};
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{placement, topology};
+use crate::placement;
 
 /// The view IDs that a recovered control group skips, because data groups may know IDs that it has lost.
 const SKIPPED_VIEW_IDS: u32 = 1_024;
 
 pub(crate) fn decide(draft: &mut Draft<'_>, command: &RecoveryCommand) -> PlanResult {
-    let mut cluster = topology::cluster(draft)?;
+    let mut cluster = draft.cluster()?;
     match command {
         RecoveryCommand::Begin(loss) => {
             remove_nodes(draft, loss)?;

@@ -29,11 +29,11 @@ use covey_state::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::output::{CommandOutput, RefusedRow};
-use covey_state::producer::ProducerId;
 use covey_state::rejection::Rejection;
 use covey_state::request::RequestId;
 use covey_state::row::{IncomingRow, Row, RowVersion};
-use covey_state::validation::{ROWS_MAX, RowChecker, check_limit, ensure, invalid};
+use covey_state::row_checks::RowChecker;
+use covey_state::validation::{ROWS_MAX, check_limit, ensure, invalid};
 use covey_state::version::ClusterVersion;
 
 use self::events::EventChanges;

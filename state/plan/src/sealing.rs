@@ -10,15 +10,15 @@ use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use covey_state::block::{BLOCK_ROWS_MAX, Block};
-use covey_state::catalog::{FeatureView, InstalledView};
+use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::history::{self, HistoryEntry};
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::row::{Row, RowVersion};
 use covey_state::state_reader::{Fault, StateReader};
-use covey_state::time_span::DAY;
 
+use crate::catalog::backfill::block_span;
 use crate::clearing::ClearedColumns;
 use crate::draft::Draft;
 
@@ -30,8 +30,6 @@ const BLOCK_ROWS_MIN: usize = 4;
 const BLOCK_BYTES_MAX: usize = 32 << 10;
 /// A block with more encoded bytes is not rewritten only to add newer rows.
 const EXTENDED_BYTES_MAX: usize = 4 << 10;
-/// A block expires with its newest row, so it spans at most this fraction of the view's retention, or one day.
-const RETENTION_PARTS: i64 = 8;
 
 /// Whether a row triggers sealing. The choice depends only on its log position, so all replicas agree.
 pub(crate) const fn is_sampled(row: &Row) -> bool {
@@ -41,12 +39,6 @@ pub(crate) const fn is_sampled(row: &Row) -> bool {
         .wrapping_add(row.ordinal as u64);
     let mixed = position.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 32).is_multiple_of(SAMPLE_PERIOD)
-}
-
-/// The multiple of event time that a view's blocks do not cross, in microseconds.
-pub(crate) fn block_span(view: &FeatureView) -> i64 {
-    let span = |retention: i64| (retention / RETENTION_PARTS / DAY).max(1) * DAY;
-    view.retention_micros.map_or(i64::MAX, span)
 }
 
 /// Writes the history of one view.

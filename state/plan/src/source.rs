@@ -13,7 +13,7 @@ use covey_state::time_span::DAY;
 use covey_state::validation::{check_limit, check_name, check_object_name, check_text, conflict, ensure};
 use covey_state::version::ClusterVersion;
 
-use super::catalog::COLUMNS_MAX;
+use crate::catalog::COLUMNS_MAX;
 use crate::draft::{Draft, PlanResult};
 
 /// The allowed poll intervals, in microseconds.

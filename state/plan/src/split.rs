@@ -15,7 +15,7 @@ use covey_state::topology::{Cluster, Pins, Placement, Weight};
 use covey_state::validation::{check_limit, conflict, ensure, invalid, wrong_state};
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{namespace, topology};
+use crate::namespace;
 
 /// Handles a step of a split.
 pub(crate) fn decide(draft: &mut Draft<'_>, command: SplitCommand) -> PlanResult {
@@ -79,9 +79,7 @@ fn set_target(draft: &mut Draft<'_>, first: GroupId, groups: u64) -> PlanResult 
     })?;
     let is_pending = |group: &GroupId| table.pending.contains_key(group);
     let reserved = table.groups(span).into_iter().filter(is_pending).count() as u64;
-    let others = topology::cluster(draft)?
-        .next_group
-        .saturating_sub(current + reserved);
+    let others = draft.cluster()?.next_group.saturating_sub(current + reserved);
     let total = usize::try_from(others.saturating_add(groups) - 1).unwrap_or(usize::MAX);
     check_limit(total, usize::from(SLOTS), "data groups of all namespaces")?;
     table.policies.entry(first).or_default().target = groups;
@@ -123,7 +121,7 @@ fn span_of(draft: &Draft<'_>, first: GroupId) -> Result<Span, PlanError> {
 }
 
 fn reserve(draft: &mut Draft<'_>, parent: GroupId, expected: Shard) -> PlanResult {
-    let (cluster, mut table) = (topology::cluster(draft)?, table(draft)?);
+    let (cluster, mut table) = (draft.cluster()?, table(draft)?);
     check_shard(parent, expected, listed_shard(draft, &table, parent)?)?;
     if let Some(child) = table.pending.get(&parent) {
         return Ok(CommandOutput::Number(child.get()));

@@ -16,9 +16,9 @@ use covey_state::load::RetiredState;
 use covey_state::output::CommandOutput;
 use covey_state::request::Request;
 use covey_state::row::Columns;
+use covey_state::row_count::{counts_rows, row_count_key};
 use covey_state::state_reader::Fault;
 use covey_state::time_span::DAY;
-use covey_state::usage::{counts_rows, row_count_key};
 
 use crate::draft::Draft;
 

@@ -18,7 +18,7 @@ use covey_state::validation::{check_text, check_token, ensure, wrong_state};
 use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{namespace, placement, residency};
+use crate::{namespace, placement, regions};
 
 /// The largest number of voters per group.
 pub const REPLICATION_FACTOR_MAX: u32 = 7;
@@ -85,52 +85,10 @@ pub(crate) fn init(draft: &mut Draft<'_>, cluster: Cluster, first: &NodeSpec) ->
     Ok(CommandOutput::Node(FIRST_NODE))
 }
 
-/// The cluster, or a rejection if it is not initialized.
-pub(crate) fn cluster(draft: &Draft<'_>) -> Result<Cluster, PlanError> {
-    draft.get(&Key::Cluster)?.ok_or_else(|| {
-        wrong_state(
-            "cluster",
-            "-",
-            "not initialised",
-            "make it with `covey init` on one node first",
-        )
-        .into()
-    })
-}
-
-/// Upgrades the cluster to the entry's version. Every node that has not been removed must run a binary that supports it.
-pub(crate) fn raise_version(draft: &mut Draft<'_>) -> PlanResult {
-    let mut cluster = cluster(draft)?;
-    let mut outdated = None;
-    draft.scan(&Key::Node(NodeId::new(0)), &mut |_, record| {
-        let Record::Node(node) = record else {
-            return ControlFlow::Break(());
-        };
-        if node.state != NodeState::Removed && ClusterVersion::of_binary(&node.binary) < draft.version {
-            outdated = Some(node);
-            return ControlFlow::Break(());
-        }
-        ControlFlow::Continue(())
-    })?;
-    if let Some(node) = outdated {
-        let state = format!("still of release {}", node.binary);
-        let hint = "start the new release there, or remove the node";
-        return Err(wrong_state("node", &node.id.to_string(), state, hint).into());
-    }
-    if cluster.version < ClusterVersion::V3 && draft.version >= ClusterVersion::V3 {
-        super::lifecycle::pin_all(draft)?;
-    }
-    if cluster.version < draft.version {
-        cluster.version = draft.version;
-        draft.put(Key::Cluster, cluster);
-    }
-    Ok(CommandOutput::Number(u64::from(draft.version.get())))
-}
-
 /// Changes the replication factor. Raising it requires enough nodes. It cannot drop to 1 while a namespace has a survival policy,
 /// because the control group would not survive the same failure.
 pub(crate) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> PlanResult {
-    let mut cluster = cluster(draft)?;
+    let mut cluster = draft.cluster()?;
     check_factor(factor)?;
     if factor == cluster.replication_factor {
         return Ok(CommandOutput::Done);
@@ -165,7 +123,7 @@ fn check_factor(factor: u32) -> Result<(), Rejection> {
 
 /// Assigns a joining node its id.
 pub(crate) fn register(draft: &mut Draft<'_>, spec: &NodeSpec) -> PlanResult {
-    let mut cluster = cluster(draft)?;
+    let mut cluster = draft.cluster()?;
     check_spec(spec)?;
     check_binary(&cluster, spec)?;
     check_unique(draft, spec, None)?;
@@ -181,7 +139,7 @@ pub(crate) fn register(draft: &mut Draft<'_>, spec: &NodeSpec) -> PlanResult {
 pub(crate) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> PlanResult {
     let node = require_node(draft, id)?;
     check_spec(spec)?;
-    check_binary(&cluster(draft)?, spec)?;
+    check_binary(&draft.cluster()?, spec)?;
     check_unique(draft, spec, Some(id))?;
     if let (Some(own), Some(presented)) = (&node.certificate, &spec.certificate)
         && own != presented
@@ -197,7 +155,7 @@ pub(crate) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> Plan
         certificate: node.certificate.clone().or_else(|| spec.certificate.clone()),
         ..new_node(draft, id, spec)
     };
-    residency::check_relabeled(draft, &node, &updated)?;
+    regions::check_relabeled(draft, &node, &updated)?;
     if updated != node {
         draft.put(Key::Node(id), updated);
     }
@@ -310,7 +268,7 @@ fn check_unique(draft: &Draft<'_>, spec: &NodeSpec, own: Option<NodeId>) -> Resu
 
 /// Rejects decommissioning a node if that would reduce any group's voter count or make a namespace's policy unsatisfiable.
 fn check_can_decommission(draft: &Draft<'_>, leaving: &Node) -> Result<(), PlanError> {
-    let cluster = cluster(draft)?;
+    let cluster = draft.cluster()?;
     let staying = |state| matches!(state, NodeState::Active | NodeState::Draining);
     let with: Vec<Node> = nodes(draft)?
         .into_iter()
@@ -325,7 +283,7 @@ fn check_can_decommission(draft: &Draft<'_>, leaving: &Node) -> Result<(), PlanE
     for namespace in namespace::all(draft)? {
         let desired = namespace.policy.voters(cluster.replication_factor as usize);
         let regions = &namespace.regions;
-        let voters = |nodes: &[Node]| largest_odd(desired.min(residency::inside(regions, nodes).count()));
+        let voters = |nodes: &[Node]| largest_odd(desired.min(regions::inside(regions, nodes).count()));
         let (before, after) = (voters(&with), voters(&without));
         if after < before {
             let state = format!("needed: without it each group would have {after} of {before} voters");
@@ -339,7 +297,7 @@ fn check_can_decommission(draft: &Draft<'_>, leaving: &Node) -> Result<(), PlanE
             };
             return Err(reject(state, &hint).into());
         }
-        let check_policy = |nodes: &[Node]| feasible(&namespace.policy, residency::inside(regions, nodes));
+        let check_policy = |nodes: &[Node]| feasible(&namespace.policy, regions::inside(regions, nodes));
         if let (Ok(()), Err(reason)) = (check_policy(&with), check_policy(&without)) {
             let state = format!("needed by namespace `{}`: {reason}", namespace.name);
             return Err(reject(state, "add a node first, or change the namespace's policy").into());

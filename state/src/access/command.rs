@@ -4,8 +4,11 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{Role, RoleBinding, TokenSpec};
-use crate::audit::AUDIT_RETENTION_MICROS;
 use crate::id::Timestamp;
+use crate::time_span::DAY;
+
+/// Default audit log retention, in microseconds.
+pub const AUDIT_RETENTION_MICROS: i64 = 400 * DAY;
 
 /// Cluster-wide access settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]

@@ -7,8 +7,7 @@ use std::ops::ControlFlow;
 
 use super::{Action, Object, ObjectKind, Role, is_reserved, is_wildcard, matches};
 use crate::key::Key;
-use crate::namespace::DEFAULT_NAMESPACE;
-use crate::project::{DEFAULT_PROJECT, Project, SEPARATOR, Share, split};
+use crate::project::{DEFAULT_NAMESPACE, DEFAULT_PROJECT, Project, SEPARATOR, Share, split};
 use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dataset::{DatasetManifest, DatasetSpec};
 use crate::project::project_of;
-use crate::registry::VersionSpec;
+use crate::registry::{TrainingLineage, VersionSpec};
 use crate::revision::ServiceRef;
 
 /// The definitions and views behind an object's columns. All names are stored names.
@@ -31,26 +31,6 @@ pub struct Provenance {
     /// Whether its definitions are unknown, so that every name is matched in all projects.
     #[n(5)]
     pub is_unknown: bool,
-}
-
-/// What a model version records about its training set, which a copy of the version cannot look up.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct TrainingLineage {
-    /// The features that were masked in it. The version always receives null for them.
-    #[n(0)]
-    pub masked: Vec<String>,
-    /// See [`Provenance::spines`].
-    #[n(1)]
-    pub spines: BTreeSet<String>,
-    /// See [`Provenance::labels`].
-    #[n(2)]
-    pub labels: BTreeSet<(String, String)>,
-    /// The other services under which its examples were logged.
-    #[n(3)]
-    pub services: BTreeSet<String>,
-    /// Whether it predates service revisions.
-    #[n(4)]
-    pub is_legacy: bool,
 }
 
 impl Provenance {

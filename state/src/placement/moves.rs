@@ -7,7 +7,7 @@ use super::spread::{score, with_swap};
 use super::{Fleet, Problem, fleet::Eligibility};
 use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
-use crate::residency::{ANYWHERE, Regions};
+use crate::regions::{ANYWHERE, Regions};
 use crate::topology::Placement;
 
 /// The reason for a move.

@@ -5,13 +5,14 @@
 
 use std::ops::ControlFlow;
 
-use super::{Flow, Regions};
+use super::Flow;
 use crate::catalog::InstalledView;
 use crate::graph::{Kind, Vertex};
 use crate::key::Key;
-use crate::namespace::{DEFAULT_NAMESPACE, Namespace};
-use crate::project::project_of;
+use crate::namespace::Namespace;
+use crate::project::{DEFAULT_NAMESPACE, project_of};
 use crate::record::Record;
+use crate::regions::Regions;
 use crate::rejection::Rejection;
 use crate::state_reader::{Fault, StateReader};
 

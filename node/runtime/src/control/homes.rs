@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::namespace::{DEFAULT_NAMESPACE, Namespace};
-use covey_state::project::{Project, SEPARATOR};
-use covey_state::residency::{ANYWHERE, Regions};
+use covey_state::namespace::Namespace;
+use covey_state::project::{DEFAULT_NAMESPACE, Project, SEPARATOR};
+use covey_state::regions::{ANYWHERE, Regions};
 use covey_state::{GroupId, NodeId};
 
 use super::ControlState;

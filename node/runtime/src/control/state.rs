@@ -7,7 +7,7 @@ use covey_state::Command;
 use covey_state::catalog::{Entity, FeatureService, InstalledView};
 use covey_state::clock::GroupClock;
 use covey_state::deployment::DeploymentRecord;
-use covey_state::evolution::Dropped;
+use covey_state::dropped::Dropped;
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::monitor::Monitor;
 use covey_state::namespace::Namespace;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_state::project::{SEPARATOR, qualify};
-use covey_state::residency::{Flow, Regions, Rule, Violation};
+use covey_state::regions::Regions;
+use covey_state::residency::{Flow, Rule, Violation};
 use covey_state::slot::{Span, slot_of};
 use covey_state::source::SourceCommand;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Rejection};

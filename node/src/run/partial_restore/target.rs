@@ -6,8 +6,7 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
 use covey_state::catalog::InstalledView;
-use covey_state::namespace::DEFAULT_NAMESPACE;
-use covey_state::project::ProjectOrigin;
+use covey_state::project::{DEFAULT_NAMESPACE, ProjectOrigin};
 use covey_state::time_span::{DAY, SECOND};
 use tonic::{Code, Status};
 

@@ -6,12 +6,13 @@
 use covey_state::approval::{ApprovalCommand, ChangeApproval, DeploymentChange};
 use covey_state::command::Command;
 use covey_state::deployment::DeploymentRecord;
+use covey_state::deployment_checks::check_deployment;
 use covey_state::key::Key;
 use covey_state::output::CommandOutput;
 use covey_state::record::Record;
 use covey_state::rollout::RolloutChange;
 use covey_state::state_reader::Fault;
-use covey_state::validation::{check_deployment, ensure, wrong_state};
+use covey_state::validation::{ensure, wrong_state};
 
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::project;
@@ -25,7 +26,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &ApprovalCommand) -> PlanRe
             is_protected,
         } => {
             let key = Key::ProtectedAlias(model.clone(), alias.clone());
-            if is_protected {
+            if *is_protected {
                 draft.put(key, Record::Marker);
             } else {
                 draft.delete(key);

@@ -6,21 +6,21 @@
 use std::collections::BTreeSet;
 
 use covey_state::ClusterVersion;
+use covey_state::deployment_checks::check_retention;
 use covey_state::expiry::Expiry;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
+use covey_state::labels::JoinedLabel;
 use covey_state::monitor::{DriftBook, Outcome, PredictionRecord};
 use covey_state::output::CommandOutput;
 use covey_state::prediction_log::{
-    JoinedLabel, LogBatch, LogCommand, LogSpread, ServedBatch, ServedPrediction, ServedRows,
-    slot_of_prediction,
+    LogBatch, LogCommand, LogSpread, ServedBatch, ServedPrediction, ServedRows, slot_of_prediction,
 };
 use covey_state::quality::{QUALITY_METRICS_MAX, QualitySettings};
 use covey_state::rejection::Rejection;
 use covey_state::split::ShardState;
 use covey_state::validation::{
-    FLUSH_DAYS_MAX, TEXT_BYTES_MAX, check_limit, check_object_name, check_retention, check_text, ensure,
-    wrong_state,
+    FLUSH_DAYS_MAX, TEXT_BYTES_MAX, check_limit, check_object_name, check_text, ensure, wrong_state,
 };
 
 use super::labels::{ChangedDays, EarlyLabelMap, find_early, put_outcomes};

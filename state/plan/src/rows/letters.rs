@@ -15,8 +15,6 @@ use covey_state::expiry::Expiry;
 use covey_state::id::{Digest, Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::output::{CommandOutput, RefusedRow};
-use covey_state::partial::Partial;
-use covey_state::producer::ProducerId;
 use covey_state::record::{DeadLetter, Record};
 use covey_state::state_reader::Fault;
 use covey_state::validation::{check_limit, check_text};

@@ -12,7 +12,6 @@ use covey_state::history;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::output::RefusedRow;
-use covey_state::partial::Partial;
 use covey_state::read::event_of;
 use covey_state::row::{Columns, Row, RowVersion};
 use covey_state::state_reader::Fault;

@@ -14,8 +14,8 @@ use covey_state::tracking::{
 use covey_state::validation::{check_limit, wrong_state};
 
 use crate::draft::{Draft, PlanError, PlanResult};
+use crate::project;
 use crate::tracking::{check_length, check_tag, check_title};
-use crate::{project, topology};
 
 /// The object kind used in rejections.
 const KIND: &str = "experiment";
@@ -29,7 +29,7 @@ pub(super) fn create(
     tags: &BTreeMap<String, String>,
     files_at: Option<&str>,
 ) -> PlanResult {
-    topology::cluster(draft)?;
+    draft.cluster()?;
     check_title("name", name)?;
     check_length(
         "artifact_location",
@@ -90,7 +90,7 @@ pub(super) fn change(draft: &mut Draft<'_>, id: u64, change: &ExperimentChange) 
 }
 
 fn require_experiment(draft: &Draft<'_>, id: u64) -> Result<Experiment, PlanError> {
-    let cluster = topology::cluster(draft)?;
+    let cluster = draft.cluster()?;
     match draft.get(&Key::Experiment(id))? {
         Some(experiment) => Ok(experiment),
         None if id == Experiment::DEFAULT => Ok(Experiment::initial(cluster.created_at)),

@@ -4,9 +4,9 @@
 
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
-use covey_state::labels::{LabelBatch, SubmittedLabel};
+use covey_state::labels::{JoinedLabel, LabelBatch, SubmittedLabel};
 use covey_state::monitor::{Outcome, PredictionRecord};
-use covey_state::prediction_log::{CORRECTIONS_MAX, EarlyLabel, JoinedLabel, ServedPrediction};
+use covey_state::prediction_log::{CORRECTIONS_MAX, EarlyLabel, ServedPrediction};
 use covey_state::validation::{abbreviate, check_limit};
 
 use super::ChangedDays;

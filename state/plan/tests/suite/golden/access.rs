@@ -1,8 +1,8 @@
 //! Scenarios for roles, tokens and the audit log.
 
 use covey_state::Command;
-use covey_state::access::{AccessCommand, AccessSettings};
-use covey_state::audit::{AUDIT_RETENTION_MICROS, Outcome};
+use covey_state::access::{AUDIT_RETENTION_MICROS, AccessCommand, AccessSettings};
+use covey_state::audit::Outcome;
 
 use super::Scenario;
 use crate::suite::generated::access::{binding, observed, origin, role, token};

@@ -7,8 +7,9 @@ use covey_state::graph::Kind;
 use covey_state::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::load::LoadCommand;
 use covey_state::project::ProjectCommand;
+use covey_state::row_count::RowCount;
 use covey_state::time_span::{DAY, SECOND};
-use covey_state::usage::{Counters, RowCount, Usage, UsageFlush, UsedObject};
+use covey_state::usage::{Counters, Usage, UsageFlush, UsedObject};
 use covey_state::{Command, Key, Record, Timestamp};
 
 use crate::suite::samples::{self, VIEW, payment};

@@ -1,9 +1,9 @@
 //! Validates an autoscaling policy.
 
+use crate::deployment_checks::REPLICAS_MAX;
 use crate::rejection::Rejection;
 use crate::scaling::{Scaling, ScalingMetric};
-use crate::validation::deployment::REPLICAS_MAX;
-use crate::validation::field::ensure;
+use crate::validation::ensure;
 
 /// Validates an autoscaling policy.
 pub(super) fn check(scaling: &Scaling) -> Result<(), Rejection> {

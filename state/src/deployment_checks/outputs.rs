@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::deployment::Deployment;
 use crate::outputs::{OUTPUTS_MAX, Output, RESERVED_NAMES, RULES_MAX};
 use crate::rejection::Rejection;
-use crate::validation::field::{check_limit, check_name, check_text, check_token, ensure};
+use crate::validation::{check_limit, check_name, check_text, check_token, ensure};
 
 /// Rejects invalid or repeated names and codes, and outputs beyond the limits.
 pub(super) fn check(spec: &Deployment) -> Result<(), Rejection> {

@@ -2,7 +2,6 @@
 //!
 //! The control group checks its own commands. A data group does not know the projects, so the proposing node checks its commands.
 
-use super::{DEFAULT_PROJECT, SEPARATOR, project_of, split};
 use crate::access::{ObjectKind, Rules};
 use crate::alerting::AlertCommand;
 use crate::catalog::{FeatureService, FeatureView};
@@ -12,6 +11,7 @@ use crate::deployment::Deployment;
 use crate::job::JobSpec;
 use crate::lifecycle::LifecycleCommand;
 use crate::pipeline::{Pipeline, PredictInput};
+use crate::project::{DEFAULT_PROJECT, SEPARATOR, project_of, split};
 use crate::registry::VersionSpec;
 use crate::rejection::Rejection;
 use crate::source::SourceCommand;

@@ -5,7 +5,7 @@ use crate::entity::{EntityKey, JoinKey, KeyPart};
 use crate::id::Timestamp;
 use crate::row::IncomingRow;
 use crate::tile::SQUARED_MAGNITUDE_MAX;
-use crate::validation::field::abbreviate;
+use crate::validation::abbreviate;
 use crate::value::{DataType, Value};
 use crate::version::ClusterVersion;
 use crate::window::Function;

@@ -1,11 +1,11 @@
 //! Static validation of ensemble declarations.
 
+use crate::deployment_checks::check_target;
 use crate::ensemble::{
     Case, Ensemble, EnsembleStrategy, Fallback, MEMBERS_MAX, Member, Step, WeightedMember,
 };
 use crate::rejection::Rejection;
-use crate::validation::deployment::check_target;
-use crate::validation::field::{check_finite, check_limit, check_object_name, check_text, ensure, invalid};
+use crate::validation::{check_finite, check_limit, check_object_name, check_text, ensure, invalid};
 use crate::version::ClusterVersion;
 
 /// Validates an ensemble whose primary model is `primary`.

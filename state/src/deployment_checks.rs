@@ -11,7 +11,7 @@ use crate::labels::{DefaultLabel, LabelPolicy};
 use crate::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
 use crate::rejection::Rejection;
 use crate::time_span::{DAY, HOUR, format_time_span};
-use crate::validation::field::{check_finite, check_name, check_object_name, check_text, ensure};
+use crate::validation::{check_finite, check_name, check_object_name, check_text, ensure};
 use crate::version::ClusterVersion;
 
 /// Maximum number of replicas per deployment.

@@ -6,7 +6,7 @@ use crate::rejection::Rejection;
 use crate::retrieval::{
     COUNT_MAX, CandidateSource, NEIGHBORS_MAX, POSITION_COLUMN, REQUEST_ID_COLUMN, Retrieval, SOURCES_MAX,
 };
-use crate::validation::field::{check_limit, check_text, ensure};
+use crate::validation::{check_limit, check_text, ensure};
 
 pub(super) fn check(spec: &Deployment, retrieval: &Retrieval) -> Result<(), Rejection> {
     let item = retrieval.item.as_str();

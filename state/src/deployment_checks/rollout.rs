@@ -3,7 +3,7 @@
 use crate::deployment::Deployment;
 use crate::rejection::Rejection;
 use crate::rollout::{Limits, PPM_SCALE, QUALITY_LIMITS_MAX, ROUTING_COLUMNS_MAX, Rollout, STEPS_MAX};
-use crate::validation::field::{check_limit, check_text, ensure};
+use crate::validation::{check_limit, check_text, ensure};
 
 /// Validates a rollout declaration.
 pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> {
