@@ -11,7 +11,7 @@ use covey_client::{Builder, Client, ConnectError, Files, Identity};
 use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
 use covey_state::TimeSpan;
-use covey_state::project::DEFAULT_PROJECT;
+use covey_state::access::project::DEFAULT_PROJECT;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_proto::v1;
-use covey_state::suppression::ListFile;
+use covey_state::rows::suppression::ListFile;
 use serde_json::{Value as Json, json};
 
 /// The `--suppression-list` option.

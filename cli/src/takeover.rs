@@ -10,8 +10,8 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::get_version_request::Which;
-use covey_state::deployment::Deployment;
-use covey_state::project;
+use covey_state::access::project;
+use covey_state::serving::deployment::Deployment;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::deploy::deployments;

@@ -3,9 +3,9 @@
 //! Invariant: changes depend only on the entry and the group's state, so every replica stages the same ones.
 
 use bytes::Bytes;
-use covey_state::output::encode_outcome;
-use covey_state::request::DecodeError;
-use covey_state::version::TooNew;
+use covey_state::machine::output::encode_outcome;
+use covey_state::machine::request::DecodeError;
+use covey_state::machine::version::TooNew;
 use covey_state::{Fault, PlanFn, Position, Request};
 use covey_storage::{DataLocation, Error, GroupBatch};
 
@@ -92,7 +92,7 @@ fn storage_error(position: LogPosition, fault: Fault) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::output::{CommandOutput, decode_outcome};
+    use covey_state::machine::output::{CommandOutput, decode_outcome};
     use covey_state::topology::NodeSpec;
     use covey_state::{ClusterVersion, Command, GroupId, Key, NodeId, RequestId, StateReader, Timestamp};
     use covey_storage::{StateDb, StateDbConfig};

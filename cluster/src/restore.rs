@@ -8,7 +8,7 @@ use std::sync::mpsc;
 
 use bytes::Bytes;
 use covey_proto::peer::v1 as wire;
-use covey_state::split::{Cut, ShardState};
+use covey_state::topology::split::{Cut, ShardState};
 use covey_state::{Change, GroupId, Key};
 use covey_storage::{Error as StorageError, GroupState, RaftDb, StateDb, WriteCallback};
 

@@ -16,8 +16,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use covey_state::access::project::Scope;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::project::Scope;
 
 pub use fields::Malformed;
 pub use pii::{PII_HANDLING, PiiHandling};

@@ -5,7 +5,7 @@ mod display;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::audit::Definition;
+use covey_state::governance::audit::Definition;
 use covey_state::time_span::{format_time_span, format_timestamp};
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};

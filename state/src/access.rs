@@ -11,8 +11,10 @@ mod command;
 mod decision;
 mod limits;
 mod ownership;
+pub mod project;
 mod secret;
 mod token;
+pub mod usage;
 mod work_owner;
 
 use std::collections::BTreeSet;
@@ -22,8 +24,8 @@ use std::str::FromStr;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::project::SEPARATOR;
-use crate::validation::is_label;
+use crate::access::project::SEPARATOR;
+use crate::machine::validation::is_label;
 
 pub use self::built_in::{ADMIN, NODE, built_in};
 pub use self::built_in::{is_built_in, is_reserved};

@@ -1,21 +1,34 @@
 //! The catalog: entities, feature views and feature services, in their declared and stored forms.
+//!
+//! For example, the view `payments` of the entity `card` declares the column `amount` and its sum over a [`window`] of seven days, and the
+//! service `fraud` selects both. A changed declaration only appends to the view's storage schema ([`evolution`]), so a model that has
+//! pinned an earlier [`revision`] of the service still reads the same values.
+
+pub mod backfill;
+pub mod evolution;
+pub mod load;
+pub mod revision;
+pub mod stream;
+pub mod transformation;
+pub mod vector_index;
+pub mod window;
 
 use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::access::project::local_name;
+use crate::catalog::evolution::StorageSchema;
+use crate::catalog::load::Loads;
+use crate::catalog::transformation::Transformation;
+use crate::catalog::vector_index::VectorIndex;
+use crate::catalog::window::{Aggregate, Hop};
 use crate::entity::JoinKey;
-use crate::evolution::StorageSchema;
 use crate::id::{Timestamp, ViewId};
-use crate::load::Loads;
-use crate::project::local_name;
 use crate::slot::Span;
 use crate::time_span::DAY;
-use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
-use crate::vector_index::VectorIndex;
-use crate::window::{Aggregate, Hop};
 
 /// The owner and tags of a catalog object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
@@ -155,7 +168,7 @@ pub struct FeatureView {
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
-    /// The [stream](crate::stream) that feeds it, since cluster version 3.
+    /// The [stream](crate::catalog::stream) that feeds it, since cluster version 3.
     #[n(11)]
     #[serde(skip)]
     pub stream: Option<String>,
@@ -213,7 +226,7 @@ pub struct InstalledView {
     /// Set if its project's name has been reused.
     #[n(10)]
     #[serde(skip)]
-    pub succession: Option<crate::project::Succession>,
+    pub succession: Option<crate::access::project::Succession>,
     /// The id that it was created with, which a load does not change. Producer sequence numbers are stored under it. `None` if
     /// it was created below cluster version 4, and shares them with the other such views of its project.
     #[n(11)]
@@ -223,7 +236,7 @@ pub struct InstalledView {
     #[n(12)]
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
-    pub origins: Vec<crate::project::ProjectOrigin>,
+    pub origins: Vec<crate::access::project::ProjectOrigin>,
 }
 
 /// A feature supplied by the caller with the request, not read from the store.

@@ -6,11 +6,14 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Entity, FeatureService, FeatureView, InstalledView, Removable};
-use crate::monitor::{Alert, DriftReport, FlushSource, LoggedPrediction, Monitor, WindowCounts};
-use crate::pipeline::{Pipeline, Stage};
+use crate::jobs::pipeline::{Pipeline, Stage};
+use crate::jobs::{dataset, job};
+use crate::monitoring::monitor::{Alert, DriftReport, FlushSource, LoggedPrediction, Monitor, WindowCounts};
+use crate::monitoring::prediction_log;
 use crate::registry::{Artifact, VersionId, VersionSpec};
-use crate::topology::{NodeSpec, NodeState, Placement};
-use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namespace, prediction_log, row};
+use crate::serving::deployment;
+use crate::topology::{NodeSpec, NodeState, Placement, namespace};
+use crate::{GroupId, NodeId, Timestamp, ViewId, row};
 
 /// A command to a group. Control commands go to group 0, the others to the group of the name or key they carry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -59,7 +62,7 @@ pub enum Command {
         /// The number of groups, a power of two. `None` is one for a new namespace and no change for an existing one.
         #[n(2)] groups: Option<u64>,
         /// The regions that its data is restricted to. `None` is no restriction for a new namespace, and no change for an existing one.
-        #[n(3)] #[serde(skip)] regions: Option<crate::regions::Regions>,
+        #[n(3)] #[serde(skip)] regions: Option<crate::topology::regions::Regions>,
     },
     /// Control: records that a group has been created by its only voter.
     #[n(6)]
@@ -119,7 +122,7 @@ pub enum Command {
         /// The schema version that the values follow.
         #[n(1)] schema_version: u32,
         /// The rows; each is accepted or rejected individually.
-        #[cbor(n(2), with = "crate::packed")] rows: Vec<row::IncomingRow>,
+        #[cbor(n(2), with = "crate::machine::packed")] rows: Vec<row::IncomingRow>,
         /// Rows to reject regardless of schema, by position, with a reason such as a missing timestamp.
         #[cbor(n(3), skip_if = "BTreeMap::is_empty")]
         #[serde(skip)]
@@ -135,7 +138,7 @@ pub enum Command {
         /// Positions of the columns that the client did not send, in a view that has changed or in a partial push.
         #[cbor(n(6), skip_if = "BTreeSet::is_empty")] #[serde(skip)] omitted: BTreeSet<usize>,
         /// Whether the omitted columns [keep their values](crate::partial).
-        #[cbor(n(7), skip_if = "crate::request::is_false")] #[serde(skip)] partial: bool,
+        #[cbor(n(7), skip_if = "crate::machine::request::is_false")] #[serde(skip)] partial: bool,
     },
     /// Data: registers a model.
     #[n(18)]
@@ -163,7 +166,7 @@ pub enum Command {
         /// The version to point to; `None` removes the alias.
         #[n(2)] version: Option<u64>,
         /// The version that it must point to; `Some(None)` means that the alias must not be set.
-        #[cbor(n(3), with = "crate::packed")] expected: Option<Option<u64>>,
+        #[cbor(n(3), with = "crate::machine::packed")] expected: Option<Option<u64>>,
         /// Human-readable reason.
         #[n(4)] reason: String,
     },
@@ -200,7 +203,7 @@ pub enum Command {
         /// The resulting loss.
         #[n(4)] loss: f64,
         /// Length of the previous checkpoint's prefix to keep before these bytes.
-        #[cbor(n(5), skip_if = "crate::request::is_zero")]
+        #[cbor(n(5), skip_if = "crate::machine::request::is_zero")]
         #[serde(skip)]
         kept: u64,
     },
@@ -246,7 +249,7 @@ pub enum Command {
         /// Increases with every flush of the source; a flush whose number is not larger than the last one is ignored.
         #[n(2)] sequence: u64,
         /// The deltas: version, start of window, counters.
-        #[cbor(n(3), with = "crate::packed")] windows: Vec<(VersionId, Timestamp, WindowCounts)>,
+        #[cbor(n(3), with = "crate::machine::packed")] windows: Vec<(VersionId, Timestamp, WindowCounts)>,
         /// Predictions to keep until their labels arrive.
         #[n(4)] predictions: Vec<LoggedPrediction>,
         /// Predictions to keep together with their features.
@@ -257,7 +260,7 @@ pub enum Command {
         #[n(6)]
         #[cbor(skip_if = "Vec::is_empty")]
         #[serde(skip)]
-        details: Vec<crate::monitor::WindowDetails>,
+        details: Vec<crate::monitoring::monitor::WindowDetails>,
     },
     /// Data: stores a window's drift report and alert, if any.
     #[n(29)]
@@ -313,34 +316,34 @@ pub enum Command {
     Access(#[n(0)] crate::access::AccessCommand),
     /// Adds non-mutating requests to the audit log.
     #[n(35)]
-    Observe(#[n(0)] Vec<crate::audit::Observation>),
+    Observe(#[n(0)] Vec<crate::governance::audit::Observation>),
     /// Data: erases some of an entity's data from the group.
     #[n(36)]
-    Erase(#[n(0)] crate::erasure::Erasure),
+    Erase(#[n(0)] crate::governance::erasure::Erasure),
     /// Changes experiments or runs.
     #[n(37)]
-    Track(#[n(0)] crate::tracking::TrackingCommand),
+    Track(#[n(0)] crate::registry::tracking::TrackingCommand),
     /// Data: sets and removes notes on a model or a version.
     #[n(38)]
-    Note(#[n(0)] crate::notes::NotesChange),
+    Note(#[n(0)] crate::registry::notes::NotesChange),
     /// Control: advances a deployment's rollout.
     #[n(39)]
-    Rollout(#[n(0)] String, #[n(1)] crate::rollout::RolloutChange),
+    Rollout(#[n(0)] String, #[n(1)] crate::serving::rollout::RolloutChange),
     /// Control: sets the replica count of an autoscaled deployment.
     #[n(40)]
-    Scale(#[n(0)] String, #[n(1)] crate::scaling::ScalingChange),
+    Scale(#[n(0)] String, #[n(1)] crate::serving::scaling::ScalingChange),
     /// Control: changes alert rules or alert state.
     #[n(41)]
-    Alert(#[n(0)] crate::alerting::AlertCommand),
+    Alert(#[n(0)] crate::monitoring::alerting::AlertCommand),
     /// Data: changes a source or its read offsets.
     #[n(42)]
-    Source(#[n(0)] crate::source::SourceCommand),
+    Source(#[n(0)] crate::rows::source::SourceCommand),
     /// Control: changes how many voters a group has; the placements follow.
     #[n(43)]
     SetReplicationFactor(#[n(0)] u32),
     /// Performs a step of a bulk load.
     #[n(44)]
-    Load(#[n(0)] crate::load::LoadCommand),
+    Load(#[n(0)] crate::catalog::load::LoadCommand),
     /// Fences the group so that it rejects writes, or lifts the fence.
     #[n(45)]
     Fence(#[n(0)] bool),
@@ -348,39 +351,39 @@ pub enum Command {
     #[n(46)]
     Protect(#[n(0)] crate::registry::ProtectionCommand),
     /// Control: changes a backup schedule, or records one of its attempts.
-    #[n(145)] Backup(#[n(0)] Box<crate::backup::BackupCommand>),
+    #[n(145)] Backup(#[n(0)] Box<crate::topology::backup::BackupCommand>),
     /// Pins, changes or deletes definitions.
-    #[n(47)] Lifecycle(#[n(0)] crate::lifecycle::LifecycleCommand),
+    #[n(47)] Lifecycle(#[n(0)] crate::governance::lifecycle::LifecycleCommand),
     /// Data: like [`Self::PushRows`], for the rows of a source or of replayed dead letters.
-    #[n(54)] PushTraced(#[n(0)] Box<crate::dead_letter::TracedPush>),
+    #[n(54)] PushTraced(#[n(0)] Box<crate::rows::dead_letter::TracedPush>),
     /// Data: deletes dead letters or changes their reasons.
-    #[n(55)] UpdateLetters(#[n(0)] crate::dead_letter::LetterUpdate),
+    #[n(55)] UpdateLetters(#[n(0)] crate::rows::dead_letter::LetterUpdate),
     /// Data: adds or discards the score pairs of a rollout.
-    #[n(50)] ScorePairs(#[n(0)] crate::comparison::PairCommand),
+    #[n(50)] ScorePairs(#[n(0)] crate::serving::comparison::PairCommand),
     /// Data: ends a pipeline run with the result of its gate.
-    #[n(51)] FinishGate(#[n(0)] crate::pipeline::FinishGate),
+    #[n(51)] FinishGate(#[n(0)] crate::jobs::pipeline::FinishGate),
     /// Data: joins labels that are class names or corrections to predictions.
-    #[n(52)] SubmitLabels(#[n(0)] crate::labels::LabelBatch),
+    #[n(52)] SubmitLabels(#[n(0)] crate::serving::labels::LabelBatch),
     /// Data: registers the result of a dataset build as a version.
     #[n(62)] RegisterBuild(#[n(0)] Box<job::RegisterBuild>),
     /// Data: like [`Self::FinishJob`], for a batch prediction whose result consists of several files.
     #[n(63)] FinishPrediction(#[n(0)] Box<job::FinishPrediction>),
     /// Data: like [`Self::PushRows`], with the rows encoded by column.
-    #[n(60)] PushColumns(#[n(0)] Box<crate::columnar_push::ColumnarPush>),
+    #[n(60)] PushColumns(#[n(0)] Box<crate::rows::columnar_push::ColumnarPush>),
     /// Data: stores only its response, which is the first receipt under its request id.
-    #[n(109)] KeepReceipt(#[n(0)] crate::receipt::Receipt),
+    #[n(109)] KeepReceipt(#[n(0)] crate::serving::receipt::Receipt),
     /// Data: spreads a prediction log over groups, or stores a group's part of a flush.
     #[n(140)] Log(#[n(0)] prediction_log::LogCommand),
     /// Performs a step of a shard split.
-    #[n(130)] Split(#[n(0)] crate::split::SplitCommand),
+    #[n(130)] Split(#[n(0)] crate::topology::split::SplitCommand),
     /// Changes the suppression list, or a data group's copy of it.
-    #[n(169)] Suppress(#[n(0)] crate::suppression::SuppressionCommand),
+    #[n(169)] Suppress(#[n(0)] crate::rows::suppression::SuppressionCommand),
     /// Control: changes a project, or the projects that a view is shared with.
-    #[n(170)] Project(#[n(0)] crate::project::ProjectCommand),
+    #[n(170)] Project(#[n(0)] crate::access::project::ProjectCommand),
     /// Control: approves a change of a deployment, or publishes the protection of an alias.
-    #[n(153)] Approval(#[n(0)] crate::approval::ApprovalCommand),
+    #[n(153)] Approval(#[n(0)] crate::serving::approval::ApprovalCommand),
     /// Transfers an object to another owner.
     #[n(190)] Owner(#[n(0)] crate::access::OwnerCommand),
     /// Control: performs a step of the recovery of lost groups.
-    #[n(191)] Recover(#[n(0)] Box<crate::recovery::RecoveryCommand>),
+    #[n(191)] Recover(#[n(0)] Box<crate::topology::recovery::RecoveryCommand>),
 }

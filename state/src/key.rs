@@ -7,14 +7,14 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::window::Hop;
 use crate::entity::EntityKey;
-use crate::expiry::Expiry;
 use crate::id::{Digest, GroupId, NodeId, Timestamp, ViewId};
+use crate::machine::expiry::Expiry;
+use crate::machine::request::RequestId;
 use crate::registry::VersionId;
-use crate::request::RequestId;
+use crate::registry::tracking::{IndexValue, MetricValue, PointKey, RunKind, RunPart};
 use crate::row::RowVersion;
-use crate::tracking::{IndexValue, MetricValue, PointKey, RunKind, RunPart};
-use crate::window::Hop;
 
 /// The column family of a key: rows, history and tiles are stored separately from small records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -94,7 +94,7 @@ pub enum Key {
     PipelineRun(String, u64),
     /// Data: the current row of an entity in a view.
     Latest(EntityKey, ViewId),
-    /// Data: a row or a block of rows of an entity in a view, newest first; see [`crate::history`].
+    /// Data: a row or a block of rows of an entity in a view, newest first; see [`crate::rows::history`].
     History(EntityKey, ViewId, Reverse<RowVersion>),
     /// Data: one tile of an entity in a view, oldest first.
     Tile(EntityKey, ViewId, Hop, Timestamp),
@@ -158,10 +158,10 @@ pub enum Key {
     /// Control: an alert rule, with its alerts.
     AlertRule(String),
     /// Data: the count of a caller's rows that expire on one day: [`crate::access::Method::account`], end of that day. Also
-    /// the count of a view's rows; see [`crate::row_count::RowCount`].
+    /// the count of a view's rows; see [`crate::rows::count::RowCount`].
     StoredRows(String, Timestamp),
     /// Control: records that a transformation (first name) was derived from a feature (second name). With the first name
-    /// `OBJECT/LIST`, it keeps a part of the [lineage](crate::lineage) of a service or deployment.
+    /// `OBJECT/LIST`, it keeps a part of the [lineage](crate::governance::lineage) of a service or deployment.
     Derived(String, String),
     /// Data: a source.
     Source(String),
@@ -207,7 +207,7 @@ pub enum Key {
     Share(String),
     /// Control: the first group of a deleted project's home. Its remaining records stay there, and do not pass to the default project.
     DeletedProject(String),
-    /// Control: marks an alias as protected: model, alias. See [`crate::approval`].
+    /// Control: marks an alias as protected: model, alias. See [`crate::serving::approval`].
     ProtectedAlias(String, String),
     /// Data: the merged provenance of a model's deleted versions, whose predictions may still be logged.
     DeletedVersions(String),
@@ -323,7 +323,7 @@ impl Key {
     }
 
     /// The key of an object's last version number.
-    pub fn last_number(kind: crate::graph::Kind, name: &str) -> Self {
+    pub fn last_number(kind: crate::governance::graph::Kind, name: &str) -> Self {
         Self::LastNumber(kind.named(name).to_string())
     }
 }

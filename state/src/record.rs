@@ -8,48 +8,48 @@ use std::convert::identity;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::access::project::{Project, Share};
+use crate::access::usage::Usage;
 use crate::access::{AccessSettings, ApiToken, Role, RoleBinding};
-use crate::alerting::AlertRuleState;
-use crate::audit::{AuditBook, AuditRecord, SealedRecord};
-use crate::backfill::BackfillCursor;
-use crate::block::Block;
+use crate::catalog::backfill::BackfillCursor;
+use crate::catalog::revision::ServiceRevision;
 use crate::catalog::{Entity, FeatureService, InstalledView};
-use crate::clock::GroupClock;
-use crate::comparison::{PairSet, ScorePair};
-use crate::dataset::DatasetManifest;
-use crate::dead_letter::{LetterCounts, LetterDetail, Receipt};
-use crate::deployment::DeploymentRecord;
-use crate::event::{Event, Replacement};
+use crate::governance::audit::{AuditBook, AuditRecord, SealedRecord};
+use crate::governance::lineage::Provenance;
 use crate::id::Timestamp;
-use crate::job::Job;
-use crate::lineage::Provenance;
-use crate::monitor::{
+use crate::jobs::dataset::DatasetManifest;
+use crate::jobs::job::Job;
+use crate::jobs::pipeline::{Pipeline, PipelineRun};
+use crate::machine::clock::GroupClock;
+use crate::machine::output::CommandOutput;
+use crate::machine::rejection::Rejection;
+use crate::machine::request::{LegacyResponse, Producer};
+use crate::monitoring::alerting::AlertRuleState;
+use crate::monitoring::monitor::{
     Alert, DriftBook, DriftReport, DriftWindow, FlushMark, Monitor, Outcome, PredictionRecord,
 };
-use crate::namespace::Namespace;
-use crate::notes::Notes;
-use crate::output::CommandOutput;
-use crate::pipeline::{Pipeline, PipelineRun};
-use crate::prediction_log::{EarlyLabel, LogChanges, ServedRows};
-use crate::project::{Project, Share};
+use crate::monitoring::prediction_log::{EarlyLabel, LogChanges, ServedRows};
+use crate::registry::notes::Notes;
+use crate::registry::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
 use crate::registry::{AliasMove, Model, ModelVersion};
-use crate::rejection::Rejection;
-use crate::request::{LegacyResponse, Producer};
-use crate::revision::ServiceRevision;
 use crate::row::{IncomingRow, Row};
-use crate::source::{Mark, SourceRecord};
-use crate::split::{ShardState, SlotTable};
-use crate::suppression::{Suppression, SuppressionList};
-use crate::tile::Tile;
+use crate::rows::block::Block;
+use crate::rows::dead_letter::{LetterCounts, LetterDetail, Receipt};
+use crate::rows::event::{Event, Replacement};
+use crate::rows::source::{Mark, SourceRecord};
+use crate::rows::suppression::{Suppression, SuppressionList};
+use crate::rows::tile::Tile;
+use crate::serving::comparison::{PairSet, ScorePair};
+use crate::serving::deployment::DeploymentRecord;
+use crate::topology::namespace::Namespace;
+use crate::topology::split::{ShardState, SlotTable};
 use crate::topology::{Cluster, Node, Placement};
-use crate::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
-use crate::usage::Usage;
 
 /// A rejected row, with the reason.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct DeadLetter {
     /// The row as received.
-    #[cbor(n(0), with = "crate::packed")]
+    #[cbor(n(0), with = "crate::machine::packed")]
     pub row: IncomingRow,
     /// Why it was rejected, naming field and value.
     #[n(1)]
@@ -154,10 +154,10 @@ pub enum Record {
     PipelineRun(#[n(0)] Box<PipelineRun>),
     /// See [`crate::Key::Latest`] and [`crate::Key::History`].
     #[n(26)]
-    Row(#[cbor(n(0), with = "crate::packed::row")] Row),
+    Row(#[cbor(n(0), with = "crate::machine::packed::row")] Row),
     /// See [`crate::Key::Tile`].
     #[n(27)]
-    Tile(#[cbor(n(0), with = "crate::packed")] Tile),
+    Tile(#[cbor(n(0), with = "crate::machine::packed")] Tile),
     /// See [`crate::Key::DriftBook`].
     #[n(28)]
     DriftBook(#[n(0)] DriftBook),
@@ -178,13 +178,13 @@ pub enum Record {
     Producer(#[n(0)] Producer),
     /// See [`crate::Key::Event`].
     #[n(40)]
-    Event(#[cbor(n(0), with = "crate::packed")] Event),
+    Event(#[cbor(n(0), with = "crate::machine::packed")] Event),
     /// See [`crate::Key::Replacement`].
     #[n(41)]
-    Replacement(#[cbor(n(0), with = "crate::packed")] Replacement),
+    Replacement(#[cbor(n(0), with = "crate::machine::packed")] Replacement),
     /// See [`crate::Key::Served`].
     #[n(34)]
-    Served(#[cbor(n(0), with = "crate::prediction_log::encoding")] ServedRows),
+    Served(#[cbor(n(0), with = "crate::monitoring::prediction_log::encoding")] ServedRows),
     /// See [`crate::Key::EarlyLabel`].
     #[n(35)]
     EarlyLabel(#[n(0)] EarlyLabel),
@@ -218,13 +218,13 @@ pub enum Record {
     /// See [`crate::Key::Experiment`].
     #[n(47)]
     Experiment(#[n(0)] Experiment),
-    /// See [`crate::tracking::RunPart::Head`].
+    /// See [`crate::registry::tracking::RunPart::Head`].
     #[n(48)]
     Run(#[n(0)] Box<Run>),
-    /// See [`crate::Key::RunPoint`] and [`crate::tracking::RunPart::Metric`].
+    /// See [`crate::Key::RunPoint`] and [`crate::registry::tracking::RunPart::Metric`].
     #[n(49)]
     Point(#[n(0)] Point),
-    /// See [`crate::tracking::RunPart::Dataset`].
+    /// See [`crate::registry::tracking::RunPart::Dataset`].
     #[n(50)]
     DatasetInput(#[n(0)] DatasetInput),
     /// See [`crate::Key::RunFile`].

@@ -1,8 +1,14 @@
 //! The model registry: models, immutable versions, aliases moved by compare-and-set, and alias history.
+//!
+//! For example, a training job registers version 7 of `fraud`, and a user moves the alias `live` from 6 to 7. The move fails if another
+//! one came first. Versions reference their files as artifacts, and [`tracking`] holds the experiments and runs that produced them.
 
 pub mod component;
 pub mod embedding;
 mod inputs;
+pub mod notes;
+pub mod output_files;
+pub mod tracking;
 pub mod typed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +72,7 @@ pub struct Approval {
     /// The approver.
     #[n(1)]
     pub by: String,
-    /// The creators of the approver's token; see [`crate::audit::Origin::creators`]. Empty in the default project.
+    /// The creators of the approver's token; see [`crate::governance::audit::Origin::creators`]. Empty in the default project.
     #[cbor(n(2), skip_if = "Vec::is_empty")]
     pub creators: Vec<String>,
 }
@@ -198,7 +204,7 @@ pub struct VersionSpec {
     #[n(8)]
     #[serde(skip)]
     pub service_revision: Option<u64>,
-    /// See [`crate::revision::ServiceRevision::inputs_digest`].
+    /// See [`crate::catalog::revision::ServiceRevision::inputs_digest`].
     #[n(9)]
     #[serde(skip)]
     pub inputs_digest: Option<Digest>,

@@ -1,4 +1,16 @@
-//! Cluster metadata: its identity, its nodes and the desired placement of its groups.
+//! Topology: the cluster, its nodes and namespaces, and the desired placement of its groups.
+//!
+//! A [`namespace`] is a range of data groups with one placement policy. For example, a namespace `eu` with four groups that must survive
+//! the loss of a zone gets three voters per group, each in another zone. [`placement`] computes those members, the control group stores
+//! them, and each group's leader moves towards them. A [`split`] adds a group, and a [`recovery`] rebuilds one that has lost its majority.
+
+pub mod backup;
+pub mod namespace;
+pub mod placement;
+pub mod recovery;
+pub mod regions;
+pub mod schedule;
+pub mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,8 +19,8 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
-use crate::recovery::Recoveries;
-use crate::version::ClusterVersion;
+use crate::machine::version::ClusterVersion;
+use crate::topology::recovery::Recoveries;
 
 /// The cluster as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -48,7 +60,7 @@ pub struct Cluster {
     #[n(10)]
     #[serde(skip)]
     pub mirror_as_of: Option<Timestamp>,
-    /// The id of the previous [history](crate::recovery), and the time before which no group lacks an acknowledged write.
+    /// The id of the previous [history](crate::topology::recovery), and the time before which no group lacks an acknowledged write.
     /// Since cluster version 3.
     #[n(11)]
     #[serde(skip)]
@@ -57,7 +69,7 @@ pub struct Cluster {
     #[n(15)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
-    pub backup_schedules: BTreeMap<String, crate::backup::ScheduleState>,
+    pub backup_schedules: BTreeMap<String, crate::topology::backup::ScheduleState>,
     /// Fenced nodes and pending repairs. Since cluster version 4.
     #[n(16)]
     #[cbor(skip_if = "Recoveries::is_empty")]
@@ -128,7 +140,7 @@ pub struct Node {
     pub certificate: Option<String>,
     /// Whether it only serves models, and holds nothing but a copy of the catalog. It never changes.
     #[n(9)]
-    #[cbor(skip_if = "crate::request::is_false")]
+    #[cbor(skip_if = "crate::machine::request::is_false")]
     #[serde(skip)]
     pub serves_only: bool,
 }
@@ -164,7 +176,7 @@ pub struct NodeSpec {
     pub certificate: Option<String>,
     /// Whether it only serves models. Applies only when the node joins.
     #[n(6)]
-    #[cbor(skip_if = "crate::request::is_false")]
+    #[cbor(skip_if = "crate::machine::request::is_false")]
     #[serde(skip)]
     pub serves_only: bool,
 }

@@ -170,7 +170,7 @@ mod tag {
 mod tests {
     use std::cmp::Reverse;
 
-    use covey_state::tracking::{IndexValue, MetricValue, RunKind, RunPart, TextField};
+    use covey_state::registry::tracking::{IndexValue, MetricValue, RunKind, RunPart, TextField};
     use covey_state::{Key, Timestamp};
 
     use super::{decode, encode};

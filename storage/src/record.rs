@@ -10,8 +10,8 @@ mod packed_row;
 pub(crate) use in_place::{newest_time, read_row, read_tile, visit_rows};
 pub use packed_row::PackedRow;
 
-use covey_state::block::Block;
-use covey_state::tile::{Details, Tile};
+use covey_state::rows::block::Block;
+use covey_state::rows::tile::{Details, Tile};
 use covey_state::{ClusterVersion, Record, Timestamp};
 
 use crate::checksum;
@@ -156,7 +156,7 @@ mod tests {
     use covey_state::partial::{Partial, Writer};
     use covey_state::producer::ProducerId;
     use covey_state::row::RowVersion;
-    use covey_state::tile::{Distinct, Frequent};
+    use covey_state::rows::tile::{Distinct, Frequent};
     use covey_state::value::list::{Element, List};
     use covey_state::value::vector::Vector;
     use covey_state::{DataType, Row, Value};

@@ -11,7 +11,7 @@ use covey_cli_core::progress;
 use covey_client::{Client, code_of};
 use covey_proto::v1;
 use covey_state::Digest;
-use covey_state::validation::FILE_PARTS_MAX;
+use covey_state::machine::validation::FILE_PARTS_MAX;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Duration, Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;

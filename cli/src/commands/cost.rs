@@ -8,7 +8,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, metric_json, number, print_json, print_line, print_notice};
 use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::Node;
-use covey_state::project::DEFAULT_PROJECT;
+use covey_state::access::project::DEFAULT_PROJECT;
 use indicatif::HumanBytes;
 use serde_json::{Value as Json, json};
 

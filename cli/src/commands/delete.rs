@@ -5,7 +5,7 @@ use covey_cli_core::output::print_notice;
 use covey_client::Client;
 use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
-use covey_state::project::SEPARATOR;
+use covey_state::access::project::SEPARATOR;
 
 use super::project;
 use crate::access::Access;

@@ -6,7 +6,7 @@ use covey_client::Client;
 use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_state::Timestamp;
-use covey_state::monitor::{DriftReference, FeatureScore, Monitor, STATISTICS, Statistic};
+use covey_state::monitoring::monitor::{DriftReference, FeatureScore, Monitor, STATISTICS, Statistic};
 use covey_state::time_span::format_time_span;
 use serde_json::Value as Json;
 

@@ -23,7 +23,7 @@ use covey_client::Client;
 use covey_files::ColumnTypes;
 use covey_proto::convert::{data_type, declared_type};
 use covey_proto::v1;
-use covey_state::project::SEPARATOR;
+use covey_state::access::project::SEPARATOR;
 
 use crate::access::Access;
 

@@ -10,7 +10,7 @@ use covey_client::Client;
 use covey_files::{Batch, ColumnSelection, ColumnTypes, ReadOptions, RowLocation};
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
-use covey_state::labels::class_values;
+use covey_state::serving::labels::class_values;
 use covey_state::{DataType, Value};
 
 use super::input::FormatFlags;

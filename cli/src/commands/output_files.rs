@@ -12,7 +12,7 @@ use covey_cli_core::progress;
 use covey_client::Client;
 use covey_proto::convert::output;
 use covey_proto::v1;
-use covey_state::output_files::{MANIFEST_NAME, part_name};
+use covey_state::registry::output_files::{MANIFEST_NAME, part_name};
 
 use super::artifact;
 

@@ -103,7 +103,7 @@ impl Pipeline {
 
 /// Warns about deployments that do not follow the alias that a run has moved.
 async fn confirm_takeover(client: &Client, run: &v1::PipelineRun) {
-    let (project, name) = covey_state::project::split(&run.pipeline);
+    let (project, name) = covey_state::access::project::split(&run.pipeline);
     let scoped = (name != run.pipeline).then(|| client.in_project(project));
     let client = scoped.as_ref().unwrap_or(client);
     let pipelines = match client

@@ -17,9 +17,9 @@ use covey_cli_core::output::{Output, print_notice};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
-use covey_state::outputs::{NO_EXPRESSIONS, VERSION_COLUMN};
 use covey_state::registry::embedding;
 use covey_state::registry::typed::PREDICTION;
+use covey_state::serving::outputs::{NO_EXPRESSIONS, VERSION_COLUMN};
 use covey_state::{Timestamp, Value};
 use serde_json::Value as Json;
 
@@ -230,7 +230,7 @@ impl Predict {
         columns.extend(model_column(&reply));
         if reply.fallback {
             let marks = vec![Value::Bool(true); reply.predictions.len()];
-            columns.push((covey_state::outputs::IS_FALLBACK.to_owned(), marks));
+            columns.push((covey_state::serving::outputs::IS_FALLBACK.to_owned(), marks));
         }
         if !reply.ignored_parameters.is_empty() && results.is_first() {
             print_notice(&format!(

@@ -5,7 +5,7 @@ use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, ti
 use covey_client::Client;
 use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
-use covey_state::project::Quota;
+use covey_state::access::project::Quota;
 
 use crate::access::Access;
 

@@ -6,7 +6,7 @@ use covey_ml::quality::Metric;
 use covey_proto::v1;
 use covey_proto::v1::Severity;
 use covey_state::TimeSpan;
-use covey_state::alerting::AlertSignal;
+use covey_state::monitoring::alerting::AlertSignal;
 use covey_state::time_span::HOUR;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

@@ -3,9 +3,9 @@
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::catalog::Column;
+use covey_state::catalog::window::{Aggregate, Function, LIFETIME_MICROS};
 use covey_state::time_span::HOUR;
 use covey_state::value::{DataType, Value};
-use covey_state::window::{Aggregate, Function, LIFETIME_MICROS};
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 

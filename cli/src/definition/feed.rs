@@ -6,7 +6,7 @@ use covey_files::{FormatOptions, parse_timestamp};
 use covey_proto::v1;
 use covey_sources::Address;
 use covey_state::TimeSpan;
-use covey_state::source::{
+use covey_state::rows::source::{
     Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, StartPosition, TableMode,
 };
 use covey_state::time_span::MINUTE;

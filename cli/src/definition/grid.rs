@@ -2,7 +2,7 @@
 
 use covey_proto::v1::spine::GridSpine;
 use covey_state::TimeSpan;
-use covey_state::dataset::{self, LabelFunction};
+use covey_state::jobs::dataset::{self, LabelFunction};
 use serde::Deserialize;
 
 /// The origins, horizons and label of a forecast.

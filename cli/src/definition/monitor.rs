@@ -1,7 +1,7 @@
 //! The YAML definition of a drift monitor.
 
 use covey_proto::v1;
-use covey_state::monitor::{
+use covey_state::monitoring::monitor::{
     DRIFT_SHARE_DEFAULT, DriftReference, JS_THRESHOLD_DEFAULT, PSI_THRESHOLD_DEFAULT, ROWS_MIN_DEFAULT,
 };
 use covey_state::{TimeSpan, Timestamp};

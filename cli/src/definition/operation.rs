@@ -9,7 +9,7 @@ use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::spine;
 use covey_state::TimeSpan;
 use covey_state::Timestamp;
-use covey_state::schedule::Cron;
+use covey_state::topology::schedule::Cron;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -120,7 +120,7 @@ impl TryFrom<DatasetDefinition> for v1::DatasetSpec {
 
     fn try_from(dataset: DatasetDefinition) -> Result<Self, String> {
         if let Some(SamplingDefinition { fraction, seed }) = dataset.negative_sampling {
-            covey_state::dataset::NegativeSampling::new(fraction, seed)
+            covey_state::jobs::dataset::NegativeSampling::new(fraction, seed)
                 .map_err(|reason| format!("negative_sampling.fraction: {reason}"))?;
         }
         Ok(Self {

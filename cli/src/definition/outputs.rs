@@ -2,7 +2,7 @@
 
 use covey_proto::v1;
 use covey_proto::v1::deployment_output::Rule;
-use covey_state::outputs::Output;
+use covey_state::serving::outputs::Output;
 use serde::Deserialize;
 
 /// An entry of `outputs`.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use covey_proto::v1;
 use covey_state::TimeSpan;
-use covey_state::custom_job::{PROGRAM_BYTES_MAX, Program};
+use covey_state::jobs::custom_job::{PROGRAM_BYTES_MAX, Program};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

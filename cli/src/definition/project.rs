@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
 use covey_proto::v1;
-use covey_state::project::DEFAULT_NAMESPACE;
+use covey_state::access::project::DEFAULT_NAMESPACE;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

@@ -3,7 +3,7 @@
 use covey_proto::convert::expression::parse;
 use covey_proto::v1;
 use covey_proto::v1::retrieval::source::Kind;
-use covey_state::retrieval::{COUNT_DEFAULT, NEIGHBORS_DEFAULT};
+use covey_state::serving::retrieval::{COUNT_DEFAULT, NEIGHBORS_DEFAULT};
 use serde::Deserialize;
 
 use super::source::empty_is_default;

@@ -6,7 +6,7 @@ use covey_ml::quality::Metric;
 use covey_proto::v1;
 use covey_proto::v1::rollout::{Limits, Step};
 use covey_state::TimeSpan;
-use covey_state::rollout::Rollout;
+use covey_state::serving::rollout::Rollout;
 use serde::Deserialize;
 
 use super::source::empty_is_default;

@@ -3,7 +3,7 @@
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use covey_state::TimeSpan;
-use covey_state::scaling::Scaling;
+use covey_state::serving::scaling::Scaling;
 use serde::Deserialize;
 use serde_json::Value as Json;
 

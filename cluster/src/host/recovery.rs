@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_state::split::{Cut, SlotTable};
+use covey_state::topology::split::{Cut, SlotTable};
 use covey_state::{GroupId, NodeId};
 use covey_storage::SnapshotManifest;
 use futures::future::BoxFuture;

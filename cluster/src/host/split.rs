@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use covey_proto::peer::v1 as wire;
 use covey_state::GroupId;
-use covey_state::split::Cut;
+use covey_state::topology::split::Cut;
 use covey_storage::{Error as StorageError, GroupState};
 use futures::future::BoxFuture;
 use openraft::storage::RaftLogStorage as _;

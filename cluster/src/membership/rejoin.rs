@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use covey_state::GroupId;
-use covey_state::split::SlotTable;
+use covey_state::topology::split::SlotTable;
 use tokio::time::Instant;
 
 use super::{Membership, MembershipError, PeerCalls, try_each_candidate};

@@ -5,7 +5,7 @@
 use std::future::Future;
 
 use covey_state::GroupId;
-use covey_state::split::{Cut, Shard, ShardState, SplitCommand};
+use covey_state::topology::split::{Cut, Shard, ShardState, SplitCommand};
 
 use super::MembershipError;
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
 use covey_cluster::survey::ReplicaSurvey;
 use covey_cluster::{Consistency, Host, Membership, Peer, PeerCalls, Probation, Wipe};
-use covey_state::split::{Shard, SplitCommand};
 use covey_state::topology::Placement;
+use covey_state::topology::split::{Shard, SplitCommand};
 use covey_state::{
     ClusterVersion, Command, GroupId, Key, NodeId, Record, Request, RequestId, StateReader as _, Timestamp,
 };

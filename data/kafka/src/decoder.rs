@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use covey_sources::kafka::{BatchDecoder, Decoder, DecoderConfig, Draft, LocalTimes, MissingSchema};
-use covey_state::dead_letter::RawMessage;
+use covey_state::rows::dead_letter::RawMessage;
 
 use super::payload::{PayloadDecoder, unframe};
 use super::registry::{SchemaRegistry, Schemas};

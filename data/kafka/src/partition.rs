@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use covey_files::FileReadError;
 use covey_sources::kafka::{self, BatchLimit, FetchError};
 use covey_state::Timestamp;
-use covey_state::dead_letter::RawMessage;
+use covey_state::rows::dead_letter::RawMessage;
 use rdkafka::Message as _;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::consumer::base_consumer::PartitionQueue;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use covey_sources::kafka::{LocalTimes, Payload, Payloads, text_to_json};
-use covey_state::source::MessageFormat;
+use covey_state::rows::source::MessageFormat;
 use serde_json::Value as Json;
 
 use super::avro::AvroReader;

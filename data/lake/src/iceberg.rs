@@ -24,7 +24,7 @@ use covey_files::connection::Credentials;
 use covey_sources::lake::iceberg_names::metadata_stem;
 use covey_sources::store::{Access, Store};
 use covey_sources::{Snapshot, TableLog, TableVersion};
-use covey_state::source::IcebergCatalog;
+use covey_state::rows::source::IcebergCatalog;
 use tokio::sync::Mutex;
 
 use self::catalog::Catalog;

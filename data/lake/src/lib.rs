@@ -13,7 +13,7 @@ use covey_files::connection::Credentials;
 use covey_sources::TableLog;
 use covey_sources::lake::{self, TableFormats};
 use covey_sources::store::{Access, Store};
-use covey_state::source::IcebergCatalog;
+use covey_state::rows::source::IcebergCatalog;
 
 /// Enables Delta Lake and Iceberg for the tables that this process opens from now on. Idempotent.
 pub fn register() {

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use covey_files::FileReadError;
 use covey_files::address::StorageLocation;
 use covey_files::connection::Credentials;
-use covey_state::source::IcebergCatalog;
+use covey_state::rows::source::IcebergCatalog;
 
 use self::unsupported::UnsupportedLog;
 use crate::store::{Access, Store};

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use covey_files::FileReadError;
 use covey_files::address::StorageLocation;
 use covey_files::connection::Credentials;
-use covey_state::source::IcebergCatalog;
+use covey_state::rows::source::IcebergCatalog;
 
 pub use self::file::{DataFile, Deletes, FetchedFile};
 pub use self::snapshot::{COMMITS_MAX, Commit, CommitKind, Snapshot, TableLog, TableVersion};

@@ -12,9 +12,9 @@ use covey_runtime::config::AlertTransport;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
+use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::alerting::{AlertRule, AlertSignal, CopyKind, OWNER_RULE};
-use covey_state::project::{DEFAULT_PROJECT, project_of};
+use covey_state::monitoring::alerting::{AlertRule, AlertSignal, CopyKind, OWNER_RULE};
 use tonic::{Request, Response, Status};
 
 use crate::{locations, references};

@@ -11,8 +11,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::access::project::project_of;
 use covey_state::catalog::InstalledView;
-use covey_state::project::project_of;
 use covey_state::{ClusterVersion, DataType, Value, ViewId};
 
 /// The columns that a view accepts.

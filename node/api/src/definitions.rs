@@ -12,9 +12,9 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Command;
 use covey_state::access::{ADMIN, AccessCommand, Action, RoleBinding};
-use covey_state::alerting::AlertCommand;
-use covey_state::lifecycle::Deletion;
-use covey_state::pipeline::Pipeline;
+use covey_state::governance::lifecycle::Deletion;
+use covey_state::jobs::pipeline::Pipeline;
+use covey_state::monitoring::alerting::AlertCommand;
 use tonic::{Request, Response, Status};
 
 use crate::dependencies::{self, Dependencies};
@@ -218,8 +218,9 @@ fn commands(
     commands.extend(convert_each(request.pipelines, pipeline));
     commands.extend(convert_each(request.deployments, Command::PutDeployment));
     commands.extend(monitors.map(|monitor| {
-        covey_drift::check_quality_settings(&monitor)
-            .map(|()| Command::PutMonitor(covey_state::monitor::Monitor::from(monitor).for_cluster(version)))
+        covey_drift::check_quality_settings(&monitor).map(|()| {
+            Command::PutMonitor(covey_state::monitoring::monitor::Monitor::from(monitor).for_cluster(version))
+        })
     }));
     commands.extend(convert_each(request.alert_rules, |rule| {
         Command::Alert(AlertCommand::Put(rule))

@@ -12,9 +12,9 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::ObjectKind;
-use covey_state::dataset::Spine;
-use covey_state::graph::{Graph, Kind, Vertex};
-use covey_state::lifecycle::{Deletion, LifecycleCommand};
+use covey_state::governance::graph::{Graph, Kind, Vertex};
+use covey_state::governance::lifecycle::{Deletion, LifecycleCommand};
+use covey_state::jobs::dataset::Spine;
 use covey_state::registry::VersionSpec;
 use covey_state::{Command, GroupId, Record};
 

@@ -9,11 +9,11 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::audit::target_key;
-use covey_state::dry_run::DryRunState;
-use covey_state::namespace::Namespace;
-use covey_state::output::CommandOutput;
+use covey_state::governance::audit::target_key;
+use covey_state::machine::dry_run::DryRunState;
+use covey_state::machine::output::CommandOutput;
 use covey_state::topology::Placement;
+use covey_state::topology::namespace::Namespace;
 use covey_state::{
     Change, ClusterVersion, Command, Fault, GroupId, Key, PlanFn, Position, Record, Rejection, Request,
     StateReader, Timestamp,

@@ -11,12 +11,12 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::ObjectKind;
-use covey_state::audit::Definition;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::catalog::{FeatureView, InstalledView};
-use covey_state::graph::{Kind, Vertex};
-use covey_state::lifecycle::Declarations;
+use covey_state::governance::audit::Definition;
+use covey_state::governance::graph::{Kind, Vertex};
+use covey_state::governance::lifecycle::Declarations;
 use covey_state::registry::{SignatureField, VersionSpec};
-use covey_state::revision::ServiceRef;
 use covey_state::time_span::format_time_span;
 use covey_state::{ClusterVersion, Command, Record, Rejection};
 

@@ -7,8 +7,8 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
-use covey_state::output_files::OutputId;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::registry::output_files::OutputId;
 
 /// Opens an output under the rules for downloading it, which include its PII columns.
 pub(crate) async fn open(

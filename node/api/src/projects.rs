@@ -16,8 +16,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::stored_rows::project_rows;
 use covey_state::Command;
+use covey_state::access::project::{DEFAULT_NAMESPACE, DEFAULT_PROJECT, Project, ProjectCommand, project_of};
 use covey_state::access::{Action, Object, ObjectKind, Rules};
-use covey_state::project::{DEFAULT_NAMESPACE, DEFAULT_PROJECT, Project, ProjectCommand, project_of};
 use tonic::{Request, Response, Status};
 
 /// The implementation of the service.

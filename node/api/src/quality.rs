@@ -10,8 +10,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::is_lookup_key;
-use covey_state::lineage::{Owner, Provenance};
-use covey_state::monitor::Monitor;
+use covey_state::governance::lineage::{Owner, Provenance};
+use covey_state::monitoring::monitor::Monitor;
 
 /// The live quality of a deployment, as the caller may see it.
 pub(crate) async fn performance(

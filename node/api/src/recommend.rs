@@ -9,8 +9,8 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_serving::ReplicaTable;
-use covey_state::lineage::{Owner, Provenance};
-use covey_state::retrieval::Retrieval;
+use covey_state::governance::lineage::{Owner, Provenance};
+use covey_state::serving::retrieval::Retrieval;
 
 /// Returns the best items for a request, without the features that the caller may not read.
 pub(crate) async fn recommend(

@@ -2,8 +2,8 @@
 
 use covey_proto::access::names::kind_of;
 use covey_state::access::ObjectKind;
-use covey_state::graph::{Kind, Vertex};
-use covey_state::project::SEPARATOR;
+use covey_state::access::project::SEPARATOR;
+use covey_state::governance::graph::{Kind, Vertex};
 
 /// The object in `KIND/NAME`; `None` for a part of the cluster, such as a node.
 pub(crate) fn of_subject(subject: &str) -> Option<(ObjectKind, &str)> {

@@ -10,8 +10,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::deployment::{DeploymentRecord, Target};
 use covey_state::registry::ModelVersion;
+use covey_state::serving::deployment::{DeploymentRecord, Target};
 
 /// Reduces the catalog to the objects that the request lists, the views that are shared with its project, and the services, views
 /// and entities behind whatever the caller may read or predict with.

@@ -11,8 +11,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_serving::{PredictQuery, ReplicaTable};
 use covey_state::access::ObjectKind;
-use covey_state::deployment::Deployment;
-use covey_state::rollout::ManualAction;
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::rollout::ManualAction;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status};
 

@@ -24,7 +24,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_state::Record;
 use covey_state::access::{Action, Object, ObjectKind, Role};
-use covey_state::alerting::AlertRule;
+use covey_state::monitoring::alerting::AlertRule;
 use covey_state::registry::VersionId;
 use tokio::time::{Instant, timeout_at};
 use tonic::Request;

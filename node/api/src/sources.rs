@@ -9,9 +9,9 @@ use covey_proto::v1::sources_server::Sources;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::project::project_of;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::project::project_of;
-use covey_state::source::Source;
+use covey_state::rows::source::Source;
 use tonic::{Request, Response, Status};
 
 use crate::locations;

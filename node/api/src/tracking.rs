@@ -12,7 +12,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::Artifact;
-use covey_state::tracking::{
+use covey_state::registry::tracking::{
     Batch, Experiment, ExperimentChange, Lifecycle, Point, RunContent, RunKind, RunSpec, RunUpdate, Search,
     filter,
 };

@@ -15,9 +15,11 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::{AccessCommand, Action, Method, Object, ObjectKind};
-use covey_state::audit::{AGGREGATION_WINDOW_MICROS, Observation, Operation, Origin, Outcome, recordable};
+use covey_state::governance::audit::{
+    AGGREGATION_WINDOW_MICROS, Observation, Operation, Origin, Outcome, recordable,
+};
+use covey_state::machine::validation::OBSERVATIONS_MAX;
 use covey_state::time_span::MINUTE;
-use covey_state::validation::OBSERVATIONS_MAX;
 use covey_state::{ClusterVersion, Command, GroupId, RequestId, Timestamp};
 use futures::future::BoxFuture;
 use tokio::time::sleep;

@@ -5,7 +5,7 @@
 use axum::http::HeaderMap;
 use covey_runtime::caller::Caller;
 use covey_state::access::{Action, Method, Object, ObjectKind};
-use covey_state::audit::{Operation, Outcome, recordable};
+use covey_state::governance::audit::{Operation, Outcome, recordable};
 use covey_tls::Holder;
 
 use super::audit_buffer::{ANONYMOUS, Event};

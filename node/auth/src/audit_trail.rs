@@ -12,9 +12,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::access::project::Scope;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::audit::{AuditBook, AuditRecord, AuditVerifier, SealedRecord};
-use covey_state::project::Scope;
+use covey_state::governance::audit::{AuditBook, AuditRecord, AuditVerifier, SealedRecord};
 use covey_state::{Digest, GroupId, Key, Record, Timestamp};
 pub use newest::newest;
 pub use readable::AuditAccess;
@@ -259,7 +259,7 @@ fn groups(context: &Context) -> Vec<GroupId> {
 mod tests {
     use covey_state::RequestId;
     use covey_state::access::{Action, Method};
-    use covey_state::audit::{Operation, Outcome};
+    use covey_state::governance::audit::{Operation, Outcome};
 
     use super::*;
 

@@ -11,10 +11,10 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::owners::expand_streams;
+use covey_state::access::project::Scope;
 use covey_state::access::{
     Action, ApiToken, Limits, Method, Object, ObjectKind, Principal, Rules, Verdict, WorkOwner,
 };
-use covey_state::project::Scope;
 use covey_state::{Digest, RequestId};
 use covey_tls::Subject;
 

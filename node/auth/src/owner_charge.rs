@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use covey_runtime::error::Failure;
+use covey_state::access::project::{Project, Scope};
 use covey_state::access::{Limits, Object};
-use covey_state::project::{Project, Scope};
 
 use super::{Authorizer, RatePermit, Requester};
 

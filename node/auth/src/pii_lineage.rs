@@ -10,10 +10,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::lineage;
-use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
-use covey_state::job::{BatchPrediction, Job, JobSpec};
-use covey_state::lineage::{Owner, Provenance};
-use covey_state::pipeline::PredictInput;
+use covey_state::governance::lineage::{Owner, Provenance};
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::jobs::job::{BatchPrediction, Job, JobSpec};
+use covey_state::jobs::pipeline::PredictInput;
 use covey_state::registry::{ModelVersion, VersionId, component};
 use futures::future::BoxFuture;
 

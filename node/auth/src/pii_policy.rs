@@ -1,7 +1,7 @@
 //! PII policy: the only place that decides whether a caller may see a column marked `pii`.
 //!
 //! Every response that can contain stored values is checked here; `proto/src/access/pii.rs` lists those RPCs. A column is traced to its
-//! sources by [`covey_state::lineage`], and each source needs its own permission.
+//! sources by [`covey_state::governance::lineage`], and each source needs its own permission.
 //! Invariant: while authentication is on, reading such a column requires permission and is audited.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::lineage::{Catalog, Owner, PiiColumn, Provenance};
+use covey_state::governance::lineage::{Catalog, Owner, PiiColumn, Provenance};
 
 use super::{Authorizer, Requester};
 
@@ -164,7 +164,7 @@ impl PiiPolicy {
             let stream = views.get(view).and_then(|view| view.definition.stream.as_deref());
             let members = stream
                 .into_iter()
-                .flat_map(|stream| covey_state::stream::members(views.values(), stream));
+                .flat_map(|stream| covey_state::catalog::stream::members(views.values(), stream));
             let mut names = members
                 .map(|member| member.definition.name.as_str())
                 .chain([view]);

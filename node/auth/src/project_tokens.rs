@@ -5,10 +5,10 @@
 
 use covey_proto::v1;
 use covey_runtime::error::Failure;
+use covey_state::access::project::{DEFAULT_NAMESPACE, SEPARATOR};
 use covey_state::access::{
     Action, ApiToken, Method, Object, ObjectKind, Principal, Role, TokenSpec, built_in,
 };
-use covey_state::project::{DEFAULT_NAMESPACE, SEPARATOR};
 
 use super::Visibility;
 

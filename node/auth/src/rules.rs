@@ -10,11 +10,11 @@ use covey_runtime::context::Context;
 use covey_runtime::control::{AccessState, ControlState};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::access::project::Scope;
 use covey_state::access::{
     ADMIN, AccessCommand, AccessSettings, Method, Object, Principal, Role, RoleBinding, TokenSpec, built_in,
     is_built_in,
 };
-use covey_state::project::Scope;
 use covey_state::{Command, GroupId, Key, Record, Rejection};
 
 use super::authorizer::hide_foreign_roles;

@@ -6,9 +6,9 @@ use axum::http::HeaderMap;
 use covey_proto::metadata::{ALL_PROJECTS, PROJECT};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
+use covey_state::access::project::{DEFAULT_PROJECT, Scope};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::project::{DEFAULT_PROJECT, Scope};
-use covey_state::validation::check_name;
+use covey_state::machine::validation::check_name;
 
 use super::{Authorizer, Requester};
 

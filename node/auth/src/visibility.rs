@@ -8,10 +8,11 @@ use covey_proto::access::names::kind_of;
 use covey_runtime::caller::Caller;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::RequestId;
+use covey_state::access::project::{SEPARATOR, Scope};
 use covey_state::access::{Action, Object, ObjectKind, Principal, Rules, Verdict};
-use covey_state::graph::Dependent;
-use covey_state::project::{SEPARATOR, Scope};
-use covey_state::{RequestId, stream};
+use covey_state::catalog::stream;
+use covey_state::governance::graph::Dependent;
 
 use super::authorizer::hide_foreign_roles;
 use super::{Authorizer, OwnerCharge, Requester};

@@ -13,12 +13,12 @@ use covey_runtime::lineage;
 use covey_serving::{ModelSelection, PinnedDeployment};
 use covey_state::DataType;
 use covey_state::catalog::{Column, FeatureView};
-use covey_state::graph::Kind;
-use covey_state::job::JobSpec;
-use covey_state::lineage::{Owner, PiiColumn, Provenance};
-use covey_state::pipeline::PredictInput;
+use covey_state::governance::graph::Kind;
+use covey_state::governance::lineage::{Owner, PiiColumn, Provenance};
+use covey_state::governance::residency::Flow;
+use covey_state::jobs::job::JobSpec;
+use covey_state::jobs::pipeline::PredictInput;
 use covey_state::registry::{SignatureField, VersionId, embedding};
-use covey_state::residency::Flow;
 
 use crate::layout::Layout;
 use crate::row_file::RowFile;

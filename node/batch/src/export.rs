@@ -19,9 +19,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Purpose, STRING_COPIES, VALUE_BYTES, string_bytes};
-use covey_state::labels::{EffectiveLabel, LabelRule};
-use covey_state::lineage::Owner;
-use covey_state::prediction_log::ServedColumn;
+use covey_state::governance::lineage::Owner;
+use covey_state::monitoring::prediction_log::ServedColumn;
+use covey_state::serving::labels::{EffectiveLabel, LabelRule};
 use covey_state::{DataType, Timestamp, Value};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -302,7 +302,7 @@ impl RowGroup {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::prediction_log::ServedRows;
+    use covey_state::monitoring::prediction_log::ServedRows;
     use covey_state::registry::VersionId;
 
     use super::*;

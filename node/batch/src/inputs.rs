@@ -11,7 +11,7 @@ use covey_files::{ColumnSelection, ColumnTypes, Converter, check_type, infer_typ
 use covey_runtime::error::Failure;
 use covey_runtime::memory::STRING_COPIES;
 use covey_runtime::rows::{TableRows, quoted};
-use covey_state::job::{BatchPrediction, RowTime};
+use covey_state::jobs::job::{BatchPrediction, RowTime};
 use covey_state::{DataType, Timestamp, Value};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 

@@ -10,8 +10,8 @@ use covey_files::{arrow_array, arrow_type};
 use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_serving::Prediction;
-use covey_state::outputs::OutputColumn;
 use covey_state::registry::embedding;
+use covey_state::serving::outputs::OutputColumn;
 use covey_state::{DataType, Value};
 
 /// The column for the model's primary output.

@@ -18,7 +18,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::{LeaseOwner, Purpose};
 use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, ReplicaTable};
 use covey_state::GroupId;
-use covey_state::job::{BatchPrediction, Job};
+use covey_state::jobs::job::{BatchPrediction, Job};
 use covey_state::registry::VersionId;
 use tokio::time::Instant;
 

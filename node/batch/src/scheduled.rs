@@ -16,10 +16,10 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_serving::PinnedDeployment;
 use covey_state::Rejection;
-use covey_state::dataset::DatasetSpec;
-use covey_state::job::{BatchPrediction, Job, JobState, RowTime};
-use covey_state::lineage::Owner;
-use covey_state::pipeline::{PipelineRun, Predict, Stage};
+use covey_state::governance::lineage::Owner;
+use covey_state::jobs::dataset::DatasetSpec;
+use covey_state::jobs::job::{BatchPrediction, Job, JobState, RowTime};
+use covey_state::jobs::pipeline::{PipelineRun, Predict, Stage};
 use covey_training::pipelines::PredictStep;
 use futures::FutureExt as _;
 

@@ -11,10 +11,10 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_serving::PinnedDeployment;
-use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::job::{BatchPrediction, RowTime};
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::jobs::dataset::{DatasetManifest, Spine};
+use covey_state::jobs::job::{BatchPrediction, RowTime};
 use covey_state::registry::{SignatureField, VersionSpec};
-use covey_state::revision::ServiceRef;
 
 use super::input_types;
 use super::inputs::InputColumns;

@@ -7,7 +7,7 @@ use covey_runtime::artifacts::{BatchCheckpoint, RecordedFailure, assemble};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::job::{BatchPrediction, DatasetBuild, FinishPrediction, Job};
+use covey_state::jobs::job::{BatchPrediction, DatasetBuild, FinishPrediction, Job};
 use covey_state::{ClusterVersion, Command};
 use covey_training::Claim;
 

@@ -14,7 +14,7 @@ use covey_ml::profile::counts::{
 use covey_ml::{ProfileCounts, ReferenceProfile};
 use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
-use covey_state::monitor::{
+use covey_state::monitoring::monitor::{
     DriftWindow, FeatureCounts as LoggedCounts, NAMED_CATEGORIES_MAX, UNSEEN_HASHES_MAX, WindowCounts,
     WindowDetails,
 };

@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
-use covey_state::monitor::{DriftReference, DriftReport, Monitor, segment_column};
+use covey_state::monitoring::monitor::{DriftReference, DriftReport, Monitor, segment_column};
 use covey_state::registry::VersionId;
 
 use super::cached_references;

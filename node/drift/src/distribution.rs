@@ -9,7 +9,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::monitor::{DriftReport, segment_column};
+use covey_state::monitoring::monitor::{DriftReport, segment_column};
 use covey_state::registry::VersionId;
 use covey_state::{Key, Record, Timestamp};
 

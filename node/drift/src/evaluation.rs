@@ -8,7 +8,7 @@ use covey_registry::scorer::Scorer;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::monitor::{DriftReport, Monitor};
+use covey_state::monitoring::monitor::{DriftReport, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::{Key, Record, Timestamp};
 

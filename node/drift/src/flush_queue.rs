@@ -9,8 +9,8 @@ use std::time::Duration;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::monitor::FlushSource;
-use covey_state::prediction_log::{
+use covey_state::monitoring::monitor::FlushSource;
+use covey_state::monitoring::prediction_log::{
     LogBatch, LogCommand, LogTable, PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedRows,
 };
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};

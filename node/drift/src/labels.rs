@@ -11,11 +11,13 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::labels::{EffectiveLabel, JoinedLabel, LabelBatch, LabelRule, LabelSource, SubmittedLabel};
-use covey_state::monitor::PredictionRecord;
-use covey_state::output::CommandOutput;
-use covey_state::prediction_log::{LogSample, ServedPrediction};
-use covey_state::validation::LABELS_MAX;
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::validation::LABELS_MAX;
+use covey_state::monitoring::monitor::PredictionRecord;
+use covey_state::monitoring::prediction_log::{LogSample, ServedPrediction};
+use covey_state::serving::labels::{
+    EffectiveLabel, JoinedLabel, LabelBatch, LabelRule, LabelSource, SubmittedLabel,
+};
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, RequestId, Timestamp};
 use futures::future::{join_all, try_join_all};
 

@@ -35,7 +35,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::supervisor;
-use covey_state::monitor::{DriftReport, Monitor};
+use covey_state::monitoring::monitor::{DriftReport, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::topology::NodeState;
 use covey_state::{Command, GroupId, Key, NodeId, Record};

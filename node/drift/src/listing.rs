@@ -8,7 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
-use covey_state::monitor::DriftReport;
+use covey_state::monitoring::monitor::DriftReport;
 use covey_state::registry::VersionId;
 use covey_state::{Key, Record, Timestamp};
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::prediction_log::{ServedColumn, ServedRows};
+use covey_state::machine::validation::{FLUSH_DAYS_MAX, TEXT_BYTES_MAX};
+use covey_state::monitoring::prediction_log::{ServedColumn, ServedRows};
 use covey_state::registry::VersionId;
 use covey_state::time_span::DAY;
-use covey_state::validation::{FLUSH_DAYS_MAX, TEXT_BYTES_MAX};
 use covey_state::value::Content;
 use covey_state::{Timestamp, Value};
 

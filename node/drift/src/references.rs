@@ -11,7 +11,7 @@ use covey_registry::registry::{self, reference};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::monitor::{DriftWindow, segment_column};
+use covey_state::monitoring::monitor::{DriftWindow, segment_column};
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::{Key, Record, Timestamp};
 

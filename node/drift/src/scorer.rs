@@ -15,7 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::pipeline_trigger;
-use covey_state::monitor::{Alert, DriftBook, DriftReport, Monitor};
+use covey_state::monitoring::monitor::{Alert, DriftBook, DriftReport, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};

@@ -8,7 +8,7 @@ use covey_ml::profile::segments::Segmenter;
 use covey_ml::{FeatureDrift, Frame, ReferenceProfile, Thresholds, Verdict};
 use covey_registry::scorer::Scorer;
 use covey_state::Timestamp;
-use covey_state::monitor::{
+use covey_state::monitoring::monitor::{
     Alert, DriftReason, DriftReport, DriftStatus, FeatureScore, Monitor, ReportDetails, ScoreEvidence,
     segment_column,
 };
@@ -287,7 +287,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use covey_ml::ProfileCounts;
-    use covey_state::monitor::{MonitorDefaults, ROWS_MIN_DEFAULT};
+    use covey_state::monitoring::monitor::{MonitorDefaults, ROWS_MIN_DEFAULT};
 
     use super::*;
     use crate::counts::tests::{profile, rows};

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use covey_state::Timestamp;
-use covey_state::monitor::DriftBook;
+use covey_state::monitoring::monitor::DriftBook;
 use tokio::time::Instant;
 
 /// The minimum delay between a window's end and its close. Nodes flush every two seconds.

@@ -1,4 +1,4 @@
-//! Drives backfills, on the leader of the control group. See [`covey_state::backfill`].
+//! Drives backfills, on the leader of the control group. See [`covey_state::catalog::backfill`].
 //!
 //! Invariant: each group stores its own position, so a new leader resumes without repeating work.
 
@@ -10,10 +10,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
-use covey_state::backfill::BackfillProgress;
+use covey_state::catalog::backfill::BackfillProgress;
 use covey_state::catalog::{InstalledView, Phase};
-use covey_state::lifecycle::LifecycleCommand;
-use covey_state::output::CommandOutput;
+use covey_state::governance::lifecycle::LifecycleCommand;
+use covey_state::machine::output::CommandOutput;
 use covey_state::{ClusterVersion, Command, GroupId, Key, ViewId};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout};

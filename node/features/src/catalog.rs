@@ -9,8 +9,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::{Entity, FeatureService, InstalledView, Phase, Removable};
-use covey_state::lifecycle::{Declarations, LifecycleCommand};
-use covey_state::output::CommandOutput;
+use covey_state::governance::lifecycle::{Declarations, LifecycleCommand};
+use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, GroupId, Key, Record};
 use futures::future::BoxFuture;
 

@@ -11,7 +11,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{LetterCounts, LetterOrigin, Receipt};
+use covey_state::rows::dead_letter::{LetterCounts, LetterOrigin, Receipt};
 use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, Timestamp, Value, ViewId};
 use futures::future::BoxFuture;
 

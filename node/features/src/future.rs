@@ -8,7 +8,7 @@ use covey_files::format_timestamp;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::{FeatureSource, ServicePlan, ViewPlan};
-use covey_state::dataset::{DatasetManifest, Spine};
+use covey_state::jobs::dataset::{DatasetManifest, Spine};
 use covey_state::registry::SignatureField;
 use covey_state::time_span::MINUTE;
 use covey_state::{Timestamp, Value};

@@ -25,10 +25,11 @@ mod vectors;
 
 use std::sync::Arc;
 
+use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
-use covey_state::load::RetiredState;
 use covey_state::row::RowVersion;
-use covey_state::{Fault, GroupId, Row, StateReader, ViewId, history};
+use covey_state::rows::history;
+use covey_state::{Fault, GroupId, Row, StateReader, ViewId};
 use serde::{Deserialize, Serialize};
 
 pub use batch::serve_batch;

@@ -1,4 +1,4 @@
-//! Begins and ends bulk loads. The rows arrive as pushes; see [`covey_state::load`].
+//! Begins and ends bulk loads. The rows arrive as pushes; see [`covey_state::catalog::load`].
 //!
 //! Invariant: once the end of a load is acknowledged, no push is acknowledged under the id that it retired.
 
@@ -12,9 +12,9 @@ use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
-use covey_state::load::LoadCommand;
-use covey_state::output::CommandOutput;
-use covey_state::source::SourceRecord;
+use covey_state::catalog::load::LoadCommand;
+use covey_state::machine::output::CommandOutput;
+use covey_state::rows::source::SourceRecord;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
 
 /// Opens a load, and returns its id once every group accepts its rows.
@@ -88,7 +88,7 @@ async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(
         .into_iter()
         .filter_map(|(_, record)| SourceRecord::try_from(record).ok());
     let catalog = ctx.control.current();
-    if covey_state::stream::members(catalog.views.values(), view)
+    if covey_state::catalog::stream::members(catalog.views.values(), view)
         .next()
         .is_some()
     {

@@ -14,8 +14,8 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 use covey_state::catalog::RequestFeature;
 use covey_state::entity::EntityKey;
-use covey_state::read::{Cutoff, ReadTime};
-use covey_state::split::SlotTable;
+use covey_state::rows::read::{Cutoff, ReadTime};
+use covey_state::topology::split::SlotTable;
 use covey_state::{DataType, GroupId, Timestamp, Value};
 
 use crate::group::{FeatureStatus, ViewRead, ViewValues};

@@ -11,10 +11,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::vector_index::{EFFORT_MAX, VectorIndex};
 use covey_state::entity::EntityKey;
-use covey_state::split::SlotTable;
+use covey_state::topology::split::SlotTable;
 use covey_state::value::vector::{Similarity, Vector};
-use covey_state::vector_index::{EFFORT_MAX, VectorIndex};
 use covey_state::{ClusterVersion, DataType, GroupId, Key, Record, Rejection, Value};
 
 pub use crate::group::Neighbour;

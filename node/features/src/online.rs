@@ -8,10 +8,10 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::read::Cutoff;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::SignatureField;
-use covey_state::revision::ServiceRef;
-use covey_state::split::SlotTable;
+use covey_state::rows::read::Cutoff;
+use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Timestamp};
 
 use crate::consistency::{Freshness, ReadPoints};

@@ -8,7 +8,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_state::ClusterVersion;
 use covey_state::catalog::FeatureService;
-use covey_state::revision::ServiceRef;
+use covey_state::catalog::revision::ServiceRef;
 
 use super::schema;
 

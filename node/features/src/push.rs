@@ -25,9 +25,9 @@ use std::fmt;
 use std::pin::pin;
 
 use covey_files::BadCell;
-use covey_state::catalog::InstalledView;
+use covey_state::catalog::{InstalledView, stream};
 use covey_state::producer::{PROJECT_PREFIX, SOURCE_PREFIX};
-use covey_state::{GroupId, RequestId, ViewId, stream};
+use covey_state::{GroupId, RequestId, ViewId};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{Stream, StreamExt};
 use tokio::time::{Instant, timeout_at};

@@ -10,9 +10,9 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan, ViewPlan};
 use covey_state::Timestamp;
-use covey_state::dataset::Spine;
+use covey_state::catalog::window::LIFETIME_MICROS;
+use covey_state::jobs::dataset::Spine;
 use covey_state::time_span::MINUTE;
-use covey_state::window::LIFETIME_MICROS;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 

@@ -6,9 +6,9 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::catalog::{InstalledView, Phase};
-use covey_state::load::Loads;
-use covey_state::{Key, Record, Rejection, ViewId, stream};
+use covey_state::catalog::load::Loads;
+use covey_state::catalog::{InstalledView, Phase, stream};
+use covey_state::{Key, Record, Rejection, ViewId};
 
 /// What a push or source writes to: a view, or the views of a stream.
 #[derive(Debug, Clone)]

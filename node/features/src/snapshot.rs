@@ -13,9 +13,9 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::read::Cutoff;
+use covey_state::rows::read::Cutoff;
 use covey_state::slot::Span;
-use covey_state::split::SlotTable;
+use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Timestamp, Value};
 use futures::future::BoxFuture;
 

@@ -26,10 +26,10 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_sources::Address;
-use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::RawMessage;
-use covey_state::source::{Mark, Source, SourceCommand, SourceRecord, TableMode};
-use covey_state::{ClusterVersion, Command, Key, Record, Rejection, stream};
+use covey_state::catalog::{InstalledView, stream};
+use covey_state::rows::dead_letter::RawMessage;
+use covey_state::rows::source::{Mark, Source, SourceCommand, SourceRecord, TableMode};
+use covey_state::{ClusterVersion, Command, Key, Record, Rejection};
 
 pub use self::findings::findings;
 pub use self::owner::{check_owner, permissions};

@@ -10,7 +10,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{GroupWalk, same_kind};
-use covey_state::suppression::{
+use covey_state::rows::suppression::{
     FIRST_ENTRY, ListFile, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionList,
 };
 use covey_state::{ClusterVersion, Command, Digest, GroupId, Key, Record, Timestamp};
@@ -119,7 +119,7 @@ fn updates(all: &ListFile, known: Timestamp, revision: Timestamp) -> Vec<Suppres
 
 #[cfg(test)]
 mod tests {
-    use covey_state::suppression::SuppressionLevel;
+    use covey_state::rows::suppression::SuppressionLevel;
 
     use super::*;
 

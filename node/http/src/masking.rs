@@ -10,11 +10,11 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
+use covey_state::catalog::transformation::TRANSFORMATIONS_MAX;
 use covey_state::catalog::{FeatureService, is_lookup_key};
-use covey_state::dataset::DatasetManifest;
-use covey_state::lineage::{Owner, Provenance, is_class_metric};
+use covey_state::governance::lineage::{Owner, Provenance, is_class_metric};
+use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
-use covey_state::transformation::TRANSFORMATIONS_MAX;
 
 /// Masks online features. A hidden feature has neither values nor a status.
 pub fn online(

@@ -13,7 +13,7 @@ use axum::routing::get;
 use covey_membership::report::certificate_expires_at;
 use covey_proto::openapi;
 use covey_runtime::error::chain;
-use covey_state::project::DEFAULT_PROJECT;
+use covey_state::access::project::DEFAULT_PROJECT;
 use covey_tls::{Callers, Identity};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;

@@ -10,7 +10,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::topology::NodeSpec;
 use covey_state::topology::{Cluster, Node, NodeState, Placement};
 use covey_state::{Command, GroupId, NodeId};

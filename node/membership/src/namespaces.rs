@@ -7,9 +7,9 @@ use covey_runtime::catalog_sync;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::namespace::{Namespace, Policy};
-use covey_state::placement::{feasible, score};
-use covey_state::regions::Regions;
+use covey_state::topology::namespace::{Namespace, Policy};
+use covey_state::topology::placement::{feasible, score};
+use covey_state::topology::regions::Regions;
 use covey_state::{Command, GroupId};
 
 use super::admin::{REPORT_TIMEOUT, fresh_catalog};

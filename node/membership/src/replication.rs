@@ -6,8 +6,8 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::placement::{Problem, place};
 use covey_state::topology::NodeState;
+use covey_state::topology::placement::{Problem, place};
 use covey_state::{Command, GroupId, Rejection};
 
 use super::admin::{REPORT_TIMEOUT, fresh_catalog};

@@ -8,11 +8,11 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::graph::Graph;
-use covey_state::namespace::Namespace;
-use covey_state::regions::Regions;
-use covey_state::residency::{Flow, Violation};
+use covey_state::governance::graph::Graph;
+use covey_state::governance::residency::{Flow, Violation};
 use covey_state::topology::NodeState;
+use covey_state::topology::namespace::Namespace;
+use covey_state::topology::regions::Regions;
 use covey_state::{Key, NodeId, Record};
 
 use crate::report::Reports;

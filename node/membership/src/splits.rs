@@ -9,8 +9,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::output::CommandOutput;
-use covey_state::split::{AutoSplit, Shard, SplitCommand};
+use covey_state::machine::output::CommandOutput;
+use covey_state::topology::split::{AutoSplit, Shard, SplitCommand};
 use covey_state::{Command, GroupId, Rejection};
 
 use super::admin::{REPORT_TIMEOUT, fresh_catalog};

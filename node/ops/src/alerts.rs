@@ -20,7 +20,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::alerting::{AlertCommand, AlertRule, AlertRuleState, CopyKind};
+use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertRuleState, CopyKind};
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Timestamp};
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;

@@ -1,6 +1,6 @@
 //! Entity erasure: removes all of an entity's data, first through the log and then from every node's files.
 //!
-//! The groups are searched for matching records, which are erased by commands (`state/src/erasure.rs`). A node that was down
+//! The groups are searched for matching records, which are erased by commands (`state/src/governance/erasure.rs`). A node that was down
 //! learns of the erasure from the log, and purges its files when it returns. A dry run is the same search without the commands.
 //!
 //! Invariants: nothing is reported as erased before it is committed; a request can be repeated at any time, and covers data added
@@ -38,7 +38,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::suppression::SuppressionLevel;
+use covey_state::rows::suppression::SuppressionLevel;
 use covey_state::{ClusterVersion, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::Instant;

@@ -17,7 +17,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
-use covey_state::erasure::files;
+use covey_state::governance::erasure::files;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record, Timestamp};
 use futures::future::BoxFuture;
@@ -179,7 +179,7 @@ fn time(timestamp: Timestamp) -> SystemTime {
 #[cfg(test)]
 mod tests {
     use covey_runtime::artifacts::FinishedPartition;
-    use covey_state::job::{BatchPrediction, Job, JobSpec, JobState};
+    use covey_state::jobs::job::{BatchPrediction, Job, JobSpec, JobState};
 
     use super::*;
 
@@ -252,7 +252,7 @@ mod tests {
             owner: None,
             output: vec![file("result")],
             erased_at: None,
-            files: covey_state::output_files::OutputFiles::default(),
+            files: covey_state::registry::output_files::OutputFiles::default(),
         }
     }
 

@@ -13,7 +13,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::pipeline::Pipeline;
+use covey_state::jobs::pipeline::Pipeline;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout_at};
 
@@ -150,7 +150,7 @@ impl<'a> OwnerName<'a> {
             Some(("token", name)) => Ok(Self::Token(name)),
             Some(("user", name)) => Ok(Self::User(name)),
             _ => {
-                let text = covey_state::validation::abbreviate(text);
+                let text = covey_state::machine::validation::abbreviate(text);
                 Err(Failure::invalid(
                     field,
                     format!("`{text}` must be `token:NAME` or `user:NAME`"),

@@ -19,7 +19,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::{Sample, SignalGauge};
 use covey_state::Timestamp;
-use covey_state::alerting::{AlertRule, AlertSignal};
+use covey_state::monitoring::alerting::{AlertRule, AlertSignal};
 
 pub use export::run_exporter;
 

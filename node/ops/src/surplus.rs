@@ -16,7 +16,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
-use covey_state::erasure::files;
+use covey_state::governance::erasure::files;
 use covey_state::{ClusterVersion, Digest, GroupId, NodeId, Record};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};

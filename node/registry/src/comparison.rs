@@ -1,8 +1,8 @@
 //! Turns the result of comparing two model versions into the record that rollouts and pipelines store.
 
 use covey_ml::comparison::{self, Criterion};
-use covey_state::comparison::{Comparison, Estimates, Outcome};
-use covey_state::tracking::MetricValue;
+use covey_state::registry::tracking::MetricValue;
+use covey_state::serving::comparison::{Comparison, Estimates, Outcome};
 
 /// The record of a comparison. `metric` is the metric's name as declared.
 pub fn record(metric: &str, criterion: &Criterion, result: &comparison::Comparison) -> Comparison {

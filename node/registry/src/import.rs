@@ -15,11 +15,11 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::machine::validation::{check_name, check_object_name};
 use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{
     Artifact, Lineage, ModelVersion, SignatureField, TrainingLineage, VersionSpec, component, embedding,
 };
-use covey_state::validation::{check_name, check_object_name};
 use covey_state::value::FeatureKind;
 use covey_state::{ClusterVersion, Digest};
 use futures::future::BoxFuture;

@@ -12,9 +12,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::access::project::{local_name, project_of};
 use covey_state::access::{Action, Principal, WorkOwner};
-use covey_state::deployment::DeploymentRecord;
-use covey_state::project::{local_name, project_of};
+use covey_state::serving::deployment::DeploymentRecord;
 use futures::future::BoxFuture;
 
 pub(crate) use changes::{check_alias_move, check_registration};

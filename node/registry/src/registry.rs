@@ -20,7 +20,7 @@ use covey_ml::feature::{FeatureKind as MlKind, FeatureSpec};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::registry::{AliasMove, Model, ModelVersion, SignatureField, VersionSpec};
 use covey_state::value::FeatureKind;
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection, RequestId, Timestamp};

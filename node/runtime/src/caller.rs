@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use covey_proto::metadata::{REQUEST_ID, USER};
+use covey_state::access::project::Scope;
 use covey_state::access::{Action, Method, Object, WorkOwner};
-use covey_state::job::Job;
-use covey_state::project::Scope;
+use covey_state::jobs::job::Job;
 use covey_state::{Digest, GroupId, RequestId};
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};

@@ -204,7 +204,7 @@ fn adds_data(command: &Command) -> bool {
             Command::CreateModel { .. }
                 | Command::CreateVersion { .. }
                 | Command::PutDataset(_)
-                | Command::Lifecycle(covey_state::lifecycle::LifecycleCommand::Backfill(..))
+                | Command::Lifecycle(covey_state::governance::lifecycle::LifecycleCommand::Backfill(..))
                 | Command::SubmitJob { .. }
                 | Command::AdvanceJob { .. }
                 | Command::FlushDrift { .. }

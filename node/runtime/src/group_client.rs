@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use covey_cluster::{Consistency, Host, ReadPoint};
-use covey_state::output::{CommandOutput, decode_outcome};
+use covey_state::machine::output::{CommandOutput, decode_outcome};
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, Timestamp, slot};
 use covey_storage::{GroupView, StateDb};

@@ -1,11 +1,11 @@
-//! Reads the records that make up an object's [`Provenance`]. See [`covey_state::lineage`].
+//! Reads the records that make up an object's [`Provenance`]. See [`covey_state::governance::lineage`].
 
 use covey_cluster::Consistency;
-use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
-use covey_state::deployment::{DefaultService, Deployment, Target};
-use covey_state::ensemble::Ensemble;
-use covey_state::lineage::{Catalog, Provenance};
+use covey_state::governance::lineage::{Catalog, Provenance};
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::registry::{ModelVersion, TrainingLineage, VersionId, VersionSpec};
+use covey_state::serving::deployment::{DefaultService, Deployment, Target};
+use covey_state::serving::ensemble::Ensemble;
 use covey_state::{ClusterVersion, Key, Record};
 use futures::future::BoxFuture;
 

@@ -5,8 +5,9 @@
 use std::borrow::Cow;
 
 use covey_state::access::{Action, Object, ObjectKind, Principal, TokenEndReason, WorkOwner};
-use covey_state::pipeline::{Pipeline, Predict};
-use covey_state::{ClusterVersion, Timestamp, stream};
+use covey_state::catalog::stream;
+use covey_state::jobs::pipeline::{Pipeline, Predict};
+use covey_state::{ClusterVersion, Timestamp};
 
 use crate::caller::Caller;
 use crate::context::Context;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, Digest, Timestamp};
 use futures::future::BoxFuture;
 use tokio::time::Instant;

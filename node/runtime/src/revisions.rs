@@ -1,12 +1,12 @@
-//! Resolves and creates service revisions. See [`covey_state::revision`].
+//! Resolves and creates service revisions. See [`covey_state::catalog::revision`].
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use covey_state::catalog::Phase;
-use covey_state::dataset::DatasetManifest;
-use covey_state::lifecycle::LifecycleCommand;
-use covey_state::revision::{ServiceRef, ServiceRevision};
+use covey_state::catalog::revision::{ServiceRef, ServiceRevision};
+use covey_state::governance::lifecycle::LifecycleCommand;
+use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::{ClusterVersion, Command, GroupId};
 use futures::future::BoxFuture;
 

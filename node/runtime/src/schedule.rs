@@ -3,7 +3,7 @@
 //! Invariants: a time skipped by a DST change runs right after the gap, and a repeated time runs once.
 
 use covey_state::Timestamp;
-use covey_state::schedule::{Cron, Schedule};
+use covey_state::topology::schedule::{Cron, Schedule};
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
 

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use covey_state::DataType;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::catalog::transformation::Formula;
 use covey_state::catalog::{FeatureService, InstalledView, RequestFeature, ViewSelection};
 use covey_state::entity::JoinKey;
 use covey_state::registry::{SignatureField, component};
-use covey_state::revision::ServiceRef;
-use covey_state::transformation::Formula;
 use covey_state::value::FeatureKind;
 use serde::{Deserialize, Serialize};
 

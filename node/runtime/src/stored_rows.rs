@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_files::format_timestamp;
-use covey_state::project::{Project, qualify};
-use covey_state::row_count::RowCount;
+use covey_state::access::project::{Project, qualify};
+use covey_state::rows::count::RowCount;
 use covey_state::{GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};

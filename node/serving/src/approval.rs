@@ -1,4 +1,4 @@
-//! Two-person approval of deployment changes. The control group enforces it; see [`covey_state::approval`].
+//! Two-person approval of deployment changes. The control group enforces it; see [`covey_state::serving::approval`].
 
 use covey_proto::v1;
 use covey_registry::{readers, registry};
@@ -7,7 +7,7 @@ use covey_runtime::catalog_sync;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Command;
-use covey_state::approval::{ApprovalCommand, DeploymentChange};
+use covey_state::serving::approval::{ApprovalCommand, DeploymentChange};
 
 use super::pinned::resolve;
 use super::rollback::previous_version;

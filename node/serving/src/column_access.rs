@@ -12,7 +12,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::access::Action;
-use covey_state::job::Job;
+use covey_state::jobs::job::Job;
 
 use super::ensemble::deployment_of;
 

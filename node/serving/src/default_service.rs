@@ -7,9 +7,9 @@ use covey_registry::registry::check_vectors;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::deployment::{DefaultService, DeploymentRecord};
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::ModelVersion;
-use covey_state::revision::ServiceRef;
+use covey_state::serving::deployment::{DefaultService, DeploymentRecord};
 use covey_state::{ClusterVersion, Rejection};
 
 /// A deployment's default service. Nodes before cluster version 3 ignore it.

@@ -11,7 +11,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::NodeId;
-use covey_state::deployment::DeploymentRecord;
+use covey_state::serving::deployment::DeploymentRecord;
 
 use super::queue_slot::replica_of;
 use super::{adapt, ensemble, fetch_reports};
@@ -101,7 +101,7 @@ fn find_ready_versions<'a>(
 mod tests {
     use covey_proto::v1;
     use covey_state::Timestamp;
-    use covey_state::deployment::{Deployment, Target};
+    use covey_state::serving::deployment::{Deployment, Target};
 
     use super::*;
 

@@ -254,7 +254,7 @@ fn placement_changes(catalog: &ControlState, live: &Eligible) -> Vec<(String, u6
 #[cfg(test)]
 mod tests {
     use covey_state::Timestamp;
-    use covey_state::deployment::{Deployment, DeploymentRecord, Target};
+    use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 
     use super::*;
 

@@ -7,10 +7,10 @@ use covey_drift::{LoggedColumns, ScoredBatch, Tally};
 use covey_ml::Frame;
 use covey_runtime::context::Context;
 use covey_state::Timestamp;
-use covey_state::outputs::logged_name;
-use covey_state::prediction_log::{LogSample, ServedColumn, ServedRows};
+use covey_state::monitoring::prediction_log::{LogSample, ServedColumn, ServedRows};
 use covey_state::registry::VersionId;
 use covey_state::registry::typed::PREDICTION;
+use covey_state::serving::outputs::logged_name;
 
 use super::ensemble::deployment_of;
 use super::query::{PredictQuery, Prediction};

@@ -4,7 +4,7 @@ use covey_drift::LoggedColumns;
 use covey_ml::Frame;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::prediction_log::ServedColumn;
+use covey_state::monitoring::prediction_log::ServedColumn;
 use covey_state::registry::component;
 use covey_state::{DataType, Value};
 

@@ -20,10 +20,10 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::deployment::Deployment;
-use covey_state::outputs::{IS_FALLBACK, OutputColumn, Program, Scope};
 use covey_state::registry::typed::{OutputField, PREDICTION};
 use covey_state::registry::{ModelVersion, SignatureField, embedding};
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::outputs::{IS_FALLBACK, OutputColumn, Program, Scope};
 use covey_state::value::FeatureKind;
 use covey_state::{DataType, Timestamp, Value};
 

@@ -12,9 +12,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
-use covey_state::deployment::{DefaultService, Deployment, Target};
-use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
+use covey_state::serving::deployment::{DefaultService, Deployment, Target};
+use covey_state::serving::ensemble::Member;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

@@ -9,10 +9,10 @@ use covey_proto::v1::predict_reply::{AnsweredBy, Origin};
 use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::prediction_log::ServedRows;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::typed::OutputField;
 use covey_state::registry::{ModelVersion, VersionId};
-use covey_state::revision::ServiceRef;
 use covey_state::{NodeId, Timestamp};
 
 use super::explanations::{self, RowExplanations};

@@ -6,7 +6,7 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
 use covey_state::entity::JoinKey;
-use covey_state::receipt::key_digest;
+use covey_state::serving::receipt::key_digest;
 
 use crate::query::PredictQuery;
 

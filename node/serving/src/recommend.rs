@@ -20,8 +20,8 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::retrieval::{COUNT_MAX, REQUEST_ID_COLUMN, Retrieval};
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::serving::retrieval::{COUNT_MAX, REQUEST_ID_COLUMN, Retrieval};
 
 use crate::ensemble;
 use crate::outcome::OutcomeGuard;

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use covey_runtime::context::Context;
-use covey_state::deployment::{DefaultService, DeploymentRecord};
+use covey_state::serving::deployment::{DefaultService, DeploymentRecord};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent, cast};
 use tokio::time::Instant;
 

@@ -14,8 +14,8 @@ use covey_registry::external::{ExternalModel, Health};
 use covey_registry::scorer::Scorer;
 use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
-use covey_state::deployment::{DefaultService, Deployment};
 use covey_state::registry::ModelVersion;
+use covey_state::serving::deployment::{DefaultService, Deployment};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::deployment::Deployment;
+use covey_state::serving::deployment::Deployment;
 use tokio::time::Instant;
 
 use super::{apply, list, remove};

@@ -8,9 +8,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::approval::DeploymentChange;
-use covey_state::deployment::{DeploymentRecord, Target};
-use covey_state::rollout::RolloutChange;
+use covey_state::serving::approval::DeploymentChange;
+use covey_state::serving::deployment::{DeploymentRecord, Target};
+use covey_state::serving::rollout::RolloutChange;
 use covey_state::{Command, Rejection};
 
 use super::approval::refresh_protection;

@@ -1,4 +1,4 @@
-//! Rollouts: two model versions serve one deployment while the candidate is evaluated. `covey_state::rollout` makes the
+//! Rollouts: two model versions serve one deployment while the candidate is evaluated. `covey_state::serving::rollout` makes the
 //! decisions; this module splits traffic and gathers evidence, which the control group's leader proposes to the log.
 //!
 //! The new version has an entry of its own in the replica table, so it has the queue, the cache and the metrics of a deployment.
@@ -29,7 +29,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::metrics::InferenceGuard;
 use covey_runtime::rows::TableRows;
 use covey_state::registry::VersionId;
-use covey_state::rollout::{ManualAction, RolloutChange};
+use covey_state::serving::rollout::{ManualAction, RolloutChange};
 use covey_state::{Command, GroupId, Value};
 use futures::future::join;
 
@@ -239,7 +239,7 @@ pub async fn apply_action(
     if !matches!(order, ManualAction::Pause | ManualAction::Abort) {
         covey_registry::readers::check_target(context, caller, record).await?;
     }
-    let steering = covey_state::approval::DeploymentChange::Steer(order);
+    let steering = covey_state::serving::approval::DeploymentChange::Steer(order);
     crate::approval::refresh_protection(context, caller, name, &steering).await?;
     let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
     let evidence = evidence::gather(context, record, &reports).await?;

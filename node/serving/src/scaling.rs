@@ -1,5 +1,5 @@
 //! Autoscaling on the control group's leader: measures deployment load from node reports, and proposes replica counts to the log.
-//! The policy is in `covey_state::scaling`.
+//! The policy is in `covey_state::serving::scaling`.
 //!
 //! Invariant: only recent reports are kept, so a new leader makes the same decisions after observing for a while.
 
@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use covey_proto::node::v1::DeploymentReplicas;
 use covey_proto::node::v1::deployment_replicas::Load as Reported;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::scaling::{Load, ScalingChange};
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::serving::scaling::{Load, ScalingChange};
 use covey_state::{NodeId, Timestamp};
 
 use super::Reports;
@@ -205,7 +205,7 @@ fn sum_counts(name: &str, reports: &Reports) -> Counts {
 #[cfg(test)]
 mod tests {
     use covey_proto::v1;
-    use covey_state::scaling::{AutoscalingState, Scaling, ScalingMetric};
+    use covey_state::serving::scaling::{AutoscalingState, Scaling, ScalingMetric};
     use covey_state::time_span::SECOND;
 
     use super::*;

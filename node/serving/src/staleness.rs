@@ -9,7 +9,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::deployment::MAX_STALENESS_MICROS_MIN;
+use covey_state::serving::deployment::MAX_STALENESS_MICROS_MIN;
 
 use super::ensemble::deployment_of;
 

@@ -7,7 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::registry::ModelVersion;
-use covey_state::rollout::{Progress, Stage};
+use covey_state::serving::rollout::{Progress, Stage};
 
 use super::adapt;
 use super::query::PredictQuery;

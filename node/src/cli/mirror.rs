@@ -11,7 +11,7 @@ use covey_cli_core::output::{Card, Output, print_notice};
 use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_runtime::config::{Config, Options};
-use covey_state::suppression::ListFile;
+use covey_state::rows::suppression::ListFile;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::run::RegionCheck;

@@ -11,7 +11,7 @@ use covey_cli_core::output::{Listing, Output, print_json, print_notice, timestam
 use covey_cli_core::waiting::{PollOutcome, wait_for};
 use covey_client::{Client, with_long_timeout};
 use covey_proto::v1;
-use covey_state::split::SlotTable;
+use covey_state::topology::split::SlotTable;
 use covey_state::{ClusterVersion, GroupId, TimeSpan};
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use covey_backup::RestorePoint;
 use covey_cli::access::Access;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, print_json, print_notice, timestamp_json, warn};
-use covey_state::project::{DEFAULT_PROJECT, qualify};
+use covey_state::access::project::{DEFAULT_PROJECT, qualify};
 use serde_json::json;
 
 use super::failure::to_cli_error;

@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use covey_cluster::replay::next_index;
-use covey_state::decision::Position;
-use covey_state::restore::group_time;
+use covey_state::governance::restore::group_time;
+use covey_state::machine::decision::Position;
 use covey_state::{ClusterVersion, Command, Request, RequestId};
 use covey_storage::GroupState;
 use uuid::Uuid;

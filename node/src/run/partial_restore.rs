@@ -16,9 +16,9 @@ use covey_backup::RestorePoint;
 use covey_client::Client;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
+use covey_state::access::project::{DEFAULT_PROJECT, ProjectOrigin, Scope, project_of};
 use covey_state::catalog::InstalledView;
-use covey_state::project::{DEFAULT_PROJECT, ProjectOrigin, Scope, project_of};
-use covey_state::suppression::ListFile;
+use covey_state::rows::suppression::ListFile;
 use covey_state::{GroupId, Key, ViewId};
 use covey_storage::GroupState;
 
@@ -200,7 +200,7 @@ impl Origin<'_> {
         }
         let home = self
             .catalog
-            .home_of(&covey_state::project::qualify(name, ""))
+            .home_of(&covey_state::access::project::qualify(name, ""))
             .context("the project has no namespace")?;
         let mut others = self.others_in_catalog();
         for group in home.span.roots() {

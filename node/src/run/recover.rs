@@ -18,10 +18,10 @@ use covey_cluster::PlanMachine;
 use covey_cluster::salvage::{self, SurvivingReplica};
 use covey_runtime::config::Config;
 use covey_runtime::identity::Identity;
-use covey_state::audit::Operation;
-use covey_state::clock::GroupClock;
-use covey_state::restore::group_time;
-use covey_state::split::{Cut, ShardState, SlotTable};
+use covey_state::governance::audit::Operation;
+use covey_state::governance::restore::group_time;
+use covey_state::machine::clock::GroupClock;
+use covey_state::topology::split::{Cut, ShardState, SlotTable};
 use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
 
 use self::survivors::Survivors;
@@ -221,7 +221,7 @@ fn inspect_group(survivors: &Survivors, group: GroupId) -> anyhow::Result<(Times
 
 #[cfg(test)]
 mod tests {
-    use covey_state::split::Shard;
+    use covey_state::topology::split::Shard;
 
     use super::*;
 

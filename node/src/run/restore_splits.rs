@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context as _;
 use covey_runtime::control::ControlState;
 use covey_state::GroupId;
-use covey_state::restore::reconcile_splits;
-use covey_state::split::ShardState;
+use covey_state::governance::restore::reconcile_splits;
+use covey_state::topology::split::ShardState;
 
 use super::node::NodeStores;
 use super::scratch::shard_state;

@@ -15,7 +15,7 @@ use covey_runtime::config::Config;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::identity::Identity;
-use covey_state::suppression::ListFile;
+use covey_state::rows::suppression::ListFile;
 use covey_state::{ClusterVersion, GroupId};
 use tokio::time::Instant;
 

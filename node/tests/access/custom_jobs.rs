@@ -195,7 +195,7 @@ async fn assert_jobs_cannot_escalate_privileges(nodes: &Nodes, admin: Client) {
         .await
         .unwrap()
         .into_inner();
-    assert_eq!(log.text.len(), covey_state::custom_job::LOG_BYTES_MAX);
+    assert_eq!(log.text.len(), covey_state::jobs::custom_job::LOG_BYTES_MAX);
 }
 
 /// Returns the PID and token that attempt `number` appended to `file`.

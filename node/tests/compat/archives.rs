@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use covey_state::suppression::{HashKey, ListFile, Suppression, SuppressionLevel};
+use covey_state::rows::suppression::{HashKey, ListFile, Suppression, SuppressionLevel};
 use covey_testkit::nodes::{Node, until};
 use jiff::{SignedDuration, Timestamp};
 

@@ -7,9 +7,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
+use covey_state::registry::tracking::{Experiment, ExperimentChange, RunPart, TrackingCommand};
 use covey_state::slot::Span;
-use covey_state::tracking::{Experiment, ExperimentChange, RunPart, TrackingCommand};
 use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
 use futures::future::BoxFuture;
 

@@ -5,7 +5,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::registry::Artifact;
-use covey_state::tracking::{FileEntry, RunChange, RunFile, RunPart};
+use covey_state::registry::tracking::{FileEntry, RunChange, RunFile, RunPart};
 use covey_state::{Key, Record};
 
 use super::{change, group};
@@ -48,7 +48,7 @@ pub async fn files(
     let query = move |view: &dyn covey_state::StateReader| {
         let head = view.get(&Key::Run(run_id.clone(), RunPart::Head))?;
         match head {
-            Some(_) => covey_state::tracking::files(view, &run_id, &directory).map(Some),
+            Some(_) => covey_state::registry::tracking::files(view, &run_id, &directory).map(Some),
             None => Ok(None),
         }
     };

@@ -17,7 +17,7 @@ pub mod work;
 
 use covey_cluster::Consistency;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::tracking::{
+use covey_state::registry::tracking::{
     Batch, Links, Run, RunChange, RunContent, RunKind, RunSpec, RunUpdate, TrackingCommand, content,
 };
 use covey_state::{Command, Digest, RequestId, StateReader};

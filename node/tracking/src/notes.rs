@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::notes::{Notes, NotesChange};
+use covey_state::registry::notes::{Notes, NotesChange};
 use covey_state::{Command, Key, Record};
 
 /// A model's notes by version, with 0 for the model itself. Versions without notes are omitted.

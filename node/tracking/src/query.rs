@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::tracking::{
+use covey_state::registry::tracking::{
     Lifecycle, PageMerger, Point, PointKey, RunContent, RunPart, RunSortKey, Search, content, find,
 };
 use covey_state::{GroupId, Key, Timestamp};
@@ -165,7 +165,8 @@ pub fn history<'a>(
         let query = move |view: &dyn covey_state::StateReader| {
             match view.get(&Key::Run(run_id.clone(), RunPart::Head))? {
                 // One extra point shows whether there is a next page.
-                Some(_) => covey_state::tracking::history(view, (&run_id, &name), after, limit + 1).map(Some),
+                Some(_) => covey_state::registry::tracking::history(view, (&run_id, &name), after, limit + 1)
+                    .map(Some),
                 None => Ok(None),
             }
         };

@@ -7,7 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::GroupId;
-use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, experiments_with_runs, find};
+use covey_state::registry::tracking::{Experiment, Lifecycle, RunKind, Search, experiments_with_runs, find};
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 

@@ -12,8 +12,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::access::WorkOwner;
-use covey_state::job::Job;
-use covey_state::output::CommandOutput;
+use covey_state::jobs::job::Job;
+use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, GroupId, Key, Record, Rejection};
 use futures::future::BoxFuture;
 

@@ -9,8 +9,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Command;
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::Job;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::job::Job;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 
 use super::checkpoint::DecodedCheckpoint;

@@ -15,7 +15,7 @@ use covey_runtime::artifacts::CHUNK_CACHE_BYTES;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
-use covey_state::dataset::DatasetManifest;
+use covey_state::jobs::dataset::DatasetManifest;
 
 use super::stored_dataset::StoredDataset;
 use super::worker::NAME;

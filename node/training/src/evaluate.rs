@@ -14,7 +14,7 @@ use covey_registry::scorer::Scorer;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner};
-use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::registry::{ModelVersion, SignatureField, component};
 use tokio::time::Instant;
 

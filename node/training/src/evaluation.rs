@@ -6,7 +6,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
+use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
 use futures::future::BoxFuture;
 

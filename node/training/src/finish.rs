@@ -15,8 +15,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::lineage;
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::Job;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::job::Job;
 use covey_state::registry::{Lineage, ModelVersion, TrainingLineage, VersionSpec};
 use covey_state::{Digest, RequestId};
 

@@ -6,8 +6,8 @@ use covey_ml::free_text::is_free_text;
 use covey_ml::{FeatureKind, FeatureSpec};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::JobSpec;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::job::JobSpec;
 
 use super::stored_dataset::StoredDataset;
 use super::{columns, evaluate};

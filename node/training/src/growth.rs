@@ -7,7 +7,7 @@ use covey_ml::boosting::coordinator::{Coordinator, Round};
 use covey_ml::training::trainer::Trainer;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
+use covey_state::jobs::dataset::DatasetManifest;
 use tokio::sync::mpsc;
 
 use super::claim::Claim;

@@ -42,7 +42,7 @@ use covey_registry::{readers, registry};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::job::{Job, JobSpec};
+use covey_state::jobs::job::{Job, JobSpec};
 use covey_state::registry::VersionSpec;
 use covey_state::{Command, Key, Record, Rejection};
 use futures::future::BoxFuture;
@@ -185,7 +185,7 @@ fn job_of(record: Record) -> Option<Job> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use covey_state::job::JobState;
+    use covey_state::jobs::job::JobState;
     use covey_state::{ClusterVersion, Timestamp};
 
     use super::*;
@@ -251,7 +251,7 @@ mod tests {
             owner: None,
             output: Vec::new(),
             erased_at: None,
-            files: covey_state::output_files::OutputFiles::default(),
+            files: covey_state::registry::output_files::OutputFiles::default(),
         };
         assert!(same_job(existing(), &spec(3, "k_means")).is_ok());
         assert!(

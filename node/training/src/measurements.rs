@@ -12,7 +12,7 @@ use covey_ml::sampling::{Sampling, WeightedRanking};
 use covey_ml::{Artifact, Column, ColumnValues, Frame, Output, classes, metrics};
 use covey_registry::scorer::{ModelScores, Scorer};
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
+use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::SignatureField;
 
 use super::scored_rows::ScoredRows;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use covey_runtime::error::Failure;
-use covey_state::job::JobSpec;
+use covey_state::jobs::job::JobSpec;
 
 /// The names of the parameter that selects the column of sample weights.
 pub const WEIGHT_PARAMETERS: [&str; 2] = ["weight_column", "sample_weight"];

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use covey_ml::training::task::Task;
-use covey_state::dataset::DatasetManifest;
+use covey_state::jobs::dataset::DatasetManifest;
 use serde::{Deserialize, Serialize};
 
 /// The time for a worker's response, besides that for reading its rows.

@@ -22,8 +22,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
 use covey_runtime::{schedule, supervisor};
 use covey_state::catalog::Removable;
-use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
-use covey_state::schedule::Schedule;
+use covey_state::jobs::pipeline::{Pipeline, PipelineRun, Stage};
+use covey_state::topology::schedule::Schedule;
 use covey_state::{Command, Key, Record, Timestamp};
 use futures::future::BoxFuture;
 

@@ -8,7 +8,7 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_runtime::context::Context;
 use covey_state::NodeId;
-use covey_state::job::{Job, JobState};
+use covey_state::jobs::job::{Job, JobState};
 use covey_state::topology::NodeState;
 use futures::future::join_all;
 use tokio::time::timeout;

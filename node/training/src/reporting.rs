@@ -11,8 +11,8 @@ use covey_ml::training::{TrainedModel, TrainingSpec};
 use covey_registry::registry::report::{ModelReport, TrainedOn};
 use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::Job;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::job::Job;
 
 use super::claim::Claim;
 use super::options::Options;

@@ -7,8 +7,8 @@ use covey_ml::{Algorithm, Error};
 use covey_runtime::byte_count::ByteCount;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::JobSpec;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::job::JobSpec;
 use covey_state::{ClusterVersion, Rejection};
 
 use super::options::Options;

@@ -8,7 +8,7 @@ use covey_ml::Frame;
 use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
+use covey_state::jobs::dataset::DatasetManifest;
 
 /// The end of a file that is fetched before it is opened. The rest of a longer footer is fetched as it is read.
 const FOOTER_BYTES: u64 = 1 << 20;

@@ -6,8 +6,8 @@ use covey_ml::training::holdout::TestSplit;
 use covey_ml::{Trainer, TrainingSpec};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::job::JobSpec;
+use covey_state::jobs::dataset::{DatasetManifest, Spine};
+use covey_state::jobs::job::JobSpec;
 
 use super::evaluate;
 use super::options::Options;

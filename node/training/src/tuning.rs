@@ -14,8 +14,8 @@ use covey_ml::{Algorithm, Error, Output};
 use covey_proto::v1;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::{JobSpec, SearchMethod, SearchSpec};
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::job::{JobSpec, SearchMethod, SearchSpec};
 
 use super::claim::Claim;
 use super::options::Options;

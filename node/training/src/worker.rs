@@ -16,7 +16,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
 use covey_state::Digest;
-use covey_state::dataset::DatasetManifest;
+use covey_state::jobs::dataset::DatasetManifest;
 use futures::future::{BoxFuture, try_join_all};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};

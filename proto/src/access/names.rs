@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use covey_state::access::ObjectKind;
-use covey_state::project::{SEPARATOR, Scope};
+use covey_state::access::project::{SEPARATOR, Scope};
 use prost::encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field};
 use prost_types::field_descriptor_proto::Type;
 

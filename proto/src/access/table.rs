@@ -1,7 +1,7 @@
 //! The permission table, with one row per public call.
 //!
 //! A row covers the objects that the call acts on. The objects that a definition uses are its edges in the dependency graph
-//! ([`covey_state::graph::Dependent`]), which the service authorizes.
+//! ([`covey_state::governance::graph::Dependent`]), which the service authorizes.
 
 mod feast;
 mod mlflow;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use covey_state::access::{Method, Principal, Rules, built_in};
-use covey_state::graph::Dependent as _;
-use covey_state::job::JobSpec;
+use covey_state::governance::graph::Dependent as _;
+use covey_state::jobs::job::JobSpec;
 use prost::Message as _;
 
 use super::*;

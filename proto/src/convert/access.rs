@@ -7,7 +7,7 @@ use covey_state::access::{
     AUDIT_RETENTION_MICROS, AccessSettings, ApiToken, Grant, Limits, Principal, Role, RoleBinding, Rules,
     TokenSpec, Verdict, built_in,
 };
-use covey_state::audit::{AuditBook, AuditIntegrity, AuditRecord, DefinitionChange, Outcome};
+use covey_state::governance::audit::{AuditBook, AuditIntegrity, AuditRecord, DefinitionChange, Outcome};
 use covey_state::{Digest, GroupId, Timestamp};
 
 use super::{InvalidField, digest, non_empty, required, try_convert_all};

@@ -1,6 +1,8 @@
 //! Alert rules and their alerts.
 
-use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal, CopyKind, QualityCondition, Urgency};
+use covey_state::monitoring::alerting::{
+    AlertRule, AlertRuleState, AlertSignal, CopyKind, QualityCondition, Urgency,
+};
 
 use super::InvalidField;
 use crate::v1;

@@ -1,9 +1,9 @@
 //! Conversions for backup schedules. The state machine validates the values.
 
 use covey_state::Timestamp;
-use covey_state::backup::{BackupSchedule, ScheduleState};
-use covey_state::schedule::Schedule;
 use covey_state::time_span::HOUR;
+use covey_state::topology::backup::{BackupSchedule, ScheduleState};
+use covey_state::topology::schedule::Schedule;
 
 use crate::v1;
 

@@ -1,6 +1,6 @@
 //! Comparisons of two model versions on labels.
 
-use covey_state::comparison::Comparison;
+use covey_state::serving::comparison::Comparison;
 
 use crate::v1;
 

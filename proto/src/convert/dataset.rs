@@ -1,8 +1,10 @@
 //! Training sets: their specifications and manifests.
 
-use covey_state::dataset::{DatasetManifest, DatasetSpec, GridSpine, LabelFunction, NegativeSampling, Spine};
-use covey_state::labels::LabelRule;
-use covey_state::read::Cutoff;
+use covey_state::jobs::dataset::{
+    DatasetManifest, DatasetSpec, GridSpine, LabelFunction, NegativeSampling, Spine,
+};
+use covey_state::rows::read::Cutoff;
+use covey_state::serving::labels::LabelRule;
 use covey_state::{GroupId, Timestamp};
 
 use super::{InvalidField, digest, non_empty, required};
@@ -178,7 +180,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
             files: super::output::files(manifest.parts, manifest.exports)?,
             part_rows: Some(manifest.part_rows).filter(|rows| *rows > 0),
             pinned_at: None,
-            rewritten: (manifest.rewritten_from > 0).then_some(covey_state::dataset::Rewrite {
+            rewritten: (manifest.rewritten_from > 0).then_some(covey_state::jobs::dataset::Rewrite {
                 from: manifest.rewritten_from,
                 removed_rows: manifest.removed_rows,
             }),
@@ -257,7 +259,7 @@ mod tests {
         };
         DatasetManifest {
             part_rows: Some(2),
-            rewritten: Some(covey_state::dataset::Rewrite {
+            rewritten: Some(covey_state::jobs::dataset::Rewrite {
                 from: 2,
                 removed_rows: 1,
             }),
@@ -275,7 +277,7 @@ mod tests {
             cutoff: Cutoff::Before,
             masked: vec!["temp".to_owned()],
             erased_at: Some(Timestamp::from_micros(12)),
-            files: covey_state::output_files::OutputFiles::default(),
+            files: covey_state::registry::output_files::OutputFiles::default(),
             service_revision: None,
             labels: None,
         }

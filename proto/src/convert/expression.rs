@@ -4,7 +4,7 @@ mod keywords;
 mod time;
 
 use covey_state::Value;
-use covey_state::transformation::{DEPTH_MAX, Expression, Function, Transformation};
+use covey_state::catalog::transformation::{DEPTH_MAX, Expression, Function, Transformation};
 use sqlparser::ast::{self, BinaryOperator as Binary, Expr, UnaryOperator as Unary};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::{Parser, ParserError};

@@ -3,13 +3,13 @@
 mod aggregate;
 
 use covey_state::DataType;
+use covey_state::access::project::DEFAULT_NAMESPACE;
 use covey_state::catalog::{
     Annotations, Column, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, Rule,
     ViewSelection,
 };
 use covey_state::entity::JoinKey;
-use covey_state::output::RefusedRow;
-use covey_state::project::DEFAULT_NAMESPACE;
+use covey_state::machine::output::RefusedRow;
 use covey_state::value::list::Element;
 
 use super::{InvalidField, convert_all, data_type, required, try_convert_all};

@@ -1,7 +1,7 @@
 //! Label policies and live quality settings.
 
-use covey_state::labels::{DefaultLabel, LabelPolicy};
-use covey_state::quality::QualitySettings;
+use covey_state::monitoring::quality::QualitySettings;
+use covey_state::serving::labels::{DefaultLabel, LabelPolicy};
 
 use super::non_empty;
 use crate::v1;

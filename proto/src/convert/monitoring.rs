@@ -1,7 +1,7 @@
 //! Drift monitors, their reports and alerts.
 
 use covey_state::Timestamp;
-use covey_state::monitor::{
+use covey_state::monitoring::monitor::{
     Alert, DriftReason, DriftReference, DriftReport, DriftStatus, FeatureScore, Monitor, MonitorDefaults,
     ScoreEvidence,
 };

@@ -1,6 +1,6 @@
 //! The parts of training sets and batch prediction results.
 
-use covey_state::output_files::{OutputFiles, Part, part_name};
+use covey_state::registry::output_files::{OutputFiles, Part, part_name};
 use serde_json::{Value as Json, json};
 
 use super::{InvalidField, digest};

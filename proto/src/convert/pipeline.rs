@@ -1,9 +1,9 @@
 //! Retraining pipelines and their runs.
 
 use covey_state::Timestamp;
-use covey_state::custom_job::Program;
-use covey_state::pipeline::{Pipeline, PipelineRun, Predict, PredictInput, Stage};
-use covey_state::schedule::Schedule;
+use covey_state::jobs::custom_job::Program;
+use covey_state::jobs::pipeline::{Pipeline, PipelineRun, Predict, PredictInput, Stage};
+use covey_state::topology::schedule::Schedule;
 
 use super::InvalidField;
 use crate::v1;

@@ -1,6 +1,6 @@
 //! Custom job programs.
 
-use covey_state::custom_job::{Network, Program, Resources};
+use covey_state::jobs::custom_job::{Network, Program, Resources};
 
 use super::{InvalidField, non_empty};
 use crate::v1;

@@ -2,7 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::access::Limits;
-use covey_state::project::{DEFAULT_NAMESPACE, Project, ProjectCommand, ProjectOrigin, Quota, Share};
+use covey_state::access::project::{DEFAULT_NAMESPACE, Project, ProjectCommand, ProjectOrigin, Quota, Share};
 
 use super::non_empty;
 use crate::v1;

@@ -7,11 +7,11 @@ mod retrieval;
 mod rollout;
 mod scaling;
 
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::Ensemble;
-use covey_state::retrieval::Retrieval;
-use covey_state::rollout::Rollout;
-use covey_state::scaling::{AutoscalingState, Scaling};
+use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
+use covey_state::serving::ensemble::Ensemble;
+use covey_state::serving::retrieval::Retrieval;
+use covey_state::serving::rollout::Rollout;
+use covey_state::serving::scaling::{AutoscalingState, Scaling};
 
 use super::{InvalidField, required};
 use crate::v1;

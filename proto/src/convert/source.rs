@@ -1,7 +1,7 @@
 //! Sources and their options.
 
 use covey_state::Timestamp;
-use covey_state::source::{
+use covey_state::rows::source::{
     Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, StartPosition, TableMode,
 };
 

@@ -1,7 +1,9 @@
 //! Experiments and runs.
 
 use covey_state::Timestamp;
-use covey_state::tracking::{DatasetInput, Experiment, FileEntry, MetricValue, Point, RunContent, RunStatus};
+use covey_state::registry::tracking::{
+    DatasetInput, Experiment, FileEntry, MetricValue, Point, RunContent, RunStatus,
+};
 
 use super::{InvalidField, convert_all};
 use crate::v1;

@@ -1,8 +1,8 @@
 //! Training and batch prediction jobs.
 
 use covey_state::Timestamp;
-use covey_state::custom_job::Program;
-use covey_state::job::{BatchPrediction, Job, JobSpec, JobState, RowTime, SearchMethod, SearchSpec};
+use covey_state::jobs::custom_job::Program;
+use covey_state::jobs::job::{BatchPrediction, Job, JobSpec, JobState, RowTime, SearchMethod, SearchSpec};
 use covey_state::registry::Artifact;
 
 use super::{InvalidField, non_empty};

@@ -1,7 +1,7 @@
 //! Vector indexes and similarity metrics.
 
+use covey_state::catalog::vector_index::VectorIndex;
 use covey_state::value::vector::Similarity;
-use covey_state::vector_index::VectorIndex;
 
 use super::InvalidField;
 use crate::v1;

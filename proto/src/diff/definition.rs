@@ -1,6 +1,6 @@
 //! The fields of each kind of definition, as the API names them.
 
-use covey_state::audit::Definition;
+use covey_state::governance::audit::Definition;
 
 use super::{Fields, fields};
 use crate::v1;

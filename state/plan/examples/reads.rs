@@ -21,13 +21,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use covey_plan::plan;
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{Column, FeatureView, InstalledView, Phase};
 use covey_state::entity::{EntityKey, JoinKey};
-use covey_state::read::{ReadTime, WindowPlan, Windows};
 use covey_state::row::{Columns, IncomingRow};
+use covey_state::rows::read::{ReadTime, WindowPlan, Windows};
 use covey_state::slot::Span;
 use covey_state::time_span::{DAY, HOUR, MINUTE};
-use covey_state::window::{Aggregate, Function};
 use covey_state::{
     ClusterVersion, Command, DataType, Fault, GroupId, Key, Position, Record, Request, RequestId,
     StateReader, Timestamp, Value, ViewId,

@@ -3,25 +3,30 @@
 //! Invariants: bindings and tokens reference existing roles; token secrets are unique; while authentication is enabled, at least
 //! one principal has the admin role cluster-wide.
 
+pub(crate) mod owner;
+pub(crate) mod project;
+pub(crate) mod usage;
+
 use std::ops::ControlFlow;
 
 use covey_state::access::{
     ADMIN, AccessCommand, AccessSettings, ApiToken, Grant, NODE, Role, RoleBinding, Subject, TokenSpec,
     is_built_in, is_reserved,
 };
-use covey_state::expiry::{Expiry, INVALID_TOKEN_RETENTION_MICROS};
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
-use covey_state::output::CommandOutput;
+use covey_state::machine::expiry::{Expiry, INVALID_TOKEN_RETENTION_MICROS};
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::state_reader::Fault;
+use covey_state::machine::validation::{
+    check_label, check_limit, check_name, check_text, ensure, wrong_state,
+};
+use covey_state::machine::version::ClusterVersion;
 use covey_state::record::{Record, WrongKind};
-use covey_state::rejection::Rejection;
-use covey_state::state_reader::Fault;
 use covey_state::time_span::{DAY, HOUR, format_time_span};
-use covey_state::validation::{check_label, check_limit, check_name, check_text, ensure, wrong_state};
-use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::project;
 
 /// Maximum number of declared roles, and of bindings.
 pub const ROLES_MAX: usize = 1_000;
@@ -179,7 +184,7 @@ fn remove_project_binding(draft: &mut Draft<'_>, project: &str, name: &str) -> P
 
 /// Validates the name of a token or binding. Those that a project's admin creates are qualified, so that they collide with no others.
 fn check_qualified_name(name: &str, project: Option<&str>) -> Result<(), Rejection> {
-    let qualified = name.split_once(covey_state::project::SEPARATOR);
+    let qualified = name.split_once(covey_state::access::project::SEPARATOR);
     let own = qualified.filter(|(qualifier, _)| project == Some(*qualifier));
     check_name("name", own.map_or(name, |(_, local)| local))
 }

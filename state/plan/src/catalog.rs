@@ -6,7 +6,9 @@
 pub(crate) mod backfill;
 mod evolution;
 mod feature_view;
+pub(crate) mod lineage;
 mod lookups;
+pub(crate) mod revisions;
 mod stream;
 mod transformations;
 mod vector_index;
@@ -14,23 +16,23 @@ mod vector_index;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use covey_state::access::project::local_name;
 use covey_state::catalog::{
     Annotations, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, ViewSelection,
 };
 use covey_state::entity::JoinKey;
 use covey_state::id::ViewId;
 use covey_state::key::Key;
-use covey_state::output::CommandOutput;
-use covey_state::project::local_name;
-use covey_state::record::Record;
-use covey_state::rejection::Rejection;
-use covey_state::validation::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::validation::{
     check_column_name, check_label, check_limit, check_name, check_object_name, check_text, conflict, ensure,
     invalid,
 };
+use covey_state::machine::version::ClusterVersion;
+use covey_state::record::Record;
 use covey_state::value::DataType;
 use covey_state::value::vector::DIMENSION_MAX;
-use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
 
@@ -161,7 +163,7 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
             (id, 1, (draft.version >= ClusterVersion::V4).then_some(id))
         }
     };
-    let (succession, origins) = crate::project::ancestry_of(draft, &definition.name)?;
+    let (succession, origins) = crate::access::project::ancestry_of(draft, &definition.name)?;
     let view = InstalledView {
         id,
         schema_version,
@@ -194,7 +196,7 @@ fn check_grants(draft: &Draft<'_>, view: &FeatureView) -> Result<(), PlanError> 
             ensure(seen.insert(project), &field, || {
                 format!("`{project}` is there twice")
             })?;
-            crate::project::require(draft, project)?;
+            crate::access::project::require(draft, project)?;
         }
     }
     Ok(())
@@ -277,7 +279,7 @@ pub(crate) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
     lookups::check_service(draft, service)?;
     let service = &transformations::round_constants(draft, service)?;
     transformations::declare(draft, service)?;
-    crate::lineage::keep_marks(draft, service)?;
+    crate::catalog::lineage::keep_marks(draft, service)?;
     let key = Key::Service(service.name.clone());
     if draft.get::<FeatureService>(&key)?.as_ref() != Some(service) {
         draft.put(key, service.clone());

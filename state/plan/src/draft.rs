@@ -6,21 +6,21 @@ use std::mem::discriminant;
 use std::ops::ControlFlow;
 
 use covey_state::access::WorkOwner;
-use covey_state::audit::Origin;
-use covey_state::change::Change;
-use covey_state::clock::{Deleted, GroupClock};
-use covey_state::decision::Position;
-use covey_state::expiry::Expiry;
+use covey_state::governance::audit::Origin;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
-use covey_state::namespace::Namespace;
-use covey_state::output::CommandOutput;
+use covey_state::machine::change::Change;
+use covey_state::machine::clock::{Deleted, GroupClock};
+use covey_state::machine::decision::Position;
+use covey_state::machine::expiry::Expiry;
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::machine::validation::{check_name, wrong_state};
+use covey_state::machine::version::ClusterVersion;
 use covey_state::record::{Record, WrongKind};
-use covey_state::rejection::Rejection;
-use covey_state::state_reader::{Fault, StateReader};
+use covey_state::topology::namespace::Namespace;
 use covey_state::topology::{Cluster, Placement};
-use covey_state::validation::{check_name, wrong_state};
-use covey_state::version::ClusterVersion;
 
 /// Why a command did not succeed.
 pub(crate) enum PlanError {

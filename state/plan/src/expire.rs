@@ -2,20 +2,20 @@
 
 use std::ops::ControlFlow;
 
-use covey_state::clock::GroupClock;
-use covey_state::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use covey_state::id::Timestamp;
+use covey_state::jobs::pipeline::PipelineRun;
 use covey_state::key::Key;
-use covey_state::pipeline::PipelineRun;
+use covey_state::machine::clock::GroupClock;
+use covey_state::machine::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
+use covey_state::machine::request::RequestId;
+use covey_state::machine::state_reader::Fault;
 use covey_state::record::Record;
-use covey_state::request::RequestId;
-use covey_state::state_reader::Fault;
 
-use crate::audit::AuditWriter;
 use crate::draft::Draft;
+use crate::governance::audit::AuditWriter;
+use crate::registry::tracking::{purge_experiment, purge_run as forget_tracked};
 use crate::requests::{Producers, forget_early};
 use crate::rows::{expire_letters, expire_receipts};
-use crate::tracking::{purge_experiment, purge_run as forget_tracked};
 
 /// Maximum number of scheduled deletions per entry.
 const DELETIONS_PER_REQUEST: usize = 4;
@@ -73,7 +73,7 @@ pub(crate) fn run_due_deletions(
             Expiry::Experiment(id, since) => purge_experiment(draft, id, since)?,
             Expiry::Run(id, since) => forget_tracked(draft, id, since)?,
             Expiry::StoredRows(account) => draft.delete(Key::StoredRows(account, at)),
-            Expiry::ScorePairs(deployment) => crate::comparison::delete_pairs(draft, &deployment),
+            Expiry::ScorePairs(deployment) => crate::serving::comparison::delete_pairs(draft, &deployment),
         }
     }
     Ok(clock)

@@ -20,7 +20,7 @@ mod work;
 
 use std::fmt;
 
-use covey_state::state_reader::MemoryState;
+use covey_state::machine::state_reader::MemoryState;
 
 /// A predicate over a map, with its name.
 #[derive(Debug, Clone, Copy)]

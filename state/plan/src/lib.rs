@@ -7,74 +7,47 @@
 //! only the response cache; every predicate in [`invariants`] holds after every request.
 
 mod access;
-mod alerting;
-mod audit;
-mod backfill;
-mod backup;
 mod catalog;
-mod clearing;
-mod comparison;
-mod dataset;
-mod deletion;
-mod deployment;
 mod draft;
-mod drift;
-mod erase;
-mod erase_until;
 mod expire;
-mod export;
-mod fence;
+mod governance;
 pub mod invariants;
-mod job;
-mod key_ranges;
-mod lifecycle;
-mod lineage;
-mod load;
-mod namespace;
-mod notes;
-mod owner;
-mod pipeline;
-mod placement;
-mod project;
-mod protection;
-mod recovery;
-mod regions;
+mod jobs;
+mod monitoring;
 mod registry;
 mod requests;
-mod residency;
-mod revisions;
 mod rows;
-mod sealing;
-mod source;
-mod split;
-mod stored_rows;
-mod suppression;
-mod tile_builder;
+mod serving;
 mod topology;
-mod tracking;
-mod upgrade;
-mod usage;
 
 use covey_state::catalog::Removable;
-use covey_state::clock::GroupClock;
 use covey_state::command::Command;
-use covey_state::decision::{Decision, Position};
-use covey_state::output::CommandOutput;
-use covey_state::rejection::Rejection;
-use covey_state::request::Request;
-use covey_state::state_reader::{Fault, StateReader};
+use covey_state::machine::clock::GroupClock;
+use covey_state::machine::decision::{Decision, Position};
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::request::Request;
+use covey_state::machine::state_reader::{Fault, StateReader};
 
+use self::access::{owner, project};
 use self::draft::{Draft, PlanError, PlanResult};
+use self::governance::{audit, erase, lifecycle, residency, upgrade};
+use self::jobs::{dataset, job, pipeline};
+use self::monitoring::{alerting, drift};
+use self::registry::{notes, protection, tracking};
 use self::rows::PushInput;
+use self::rows::{load, source, stored_rows, suppression_list};
+use self::serving::{comparison, deployment};
+use self::topology::{backup, fence, namespace, placement, recovery, split};
 
 pub use self::access::{
     GRANTS_MAX, PATTERNS_MAX, ROLES_MAX, SUBJECTS_MAX, TOKEN_LIFETIME_MICROS_MAX, TOKENS_MAX,
 };
 pub use self::catalog::{AGGREGATES_MAX, COLUMNS_MAX, JOIN_KEYS_MAX, ONE_OF_MAX};
-pub use self::drift::{
+pub use self::jobs::job::STEPS_MAX;
+pub use self::monitoring::drift::{
     EARLY_LABELS_MAX, RETAINED_OUTCOMES_MAX, RETAINED_PREDICTIONS_MAX, RETAINED_WINDOWS_MAX, WINDOWS_MAX,
 };
-pub use self::job::STEPS_MAX;
 pub use self::topology::REPLICATION_FACTOR_MAX;
 
 /// Decides one committed request. Deterministic in its arguments.
@@ -161,7 +134,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Lifecycle(command) => lifecycle::decide(draft, command),
         Command::Observe(_) => Ok(CommandOutput::Done),
         Command::Erase(erasure) => erase::erase(draft, erasure),
-        Command::Suppress(command) => suppression::decide(draft, command),
+        Command::Suppress(command) => suppression_list::decide(draft, command),
         Command::Track(command) => tracking::decide(draft, command),
         Command::Note(change) => notes::update(draft, change),
         Command::PutEntity(entity) => catalog::put_entity(draft, entity),

@@ -3,20 +3,23 @@
 //! Invariants: a version never changes and its number is never reused; an alias points to a version that exists;
 //! every move of an alias is in its history.
 
+pub(crate) mod notes;
+pub(crate) mod protection;
+pub(crate) mod tracking;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::graph::Kind;
+use covey_state::governance::graph::Kind;
 use covey_state::key::Key;
-use covey_state::output::CommandOutput;
-use covey_state::registry::{AliasMove, Artifact, Model, ModelVersion, VersionSpec};
-use covey_state::rejection::Rejection;
-use covey_state::validation::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::validation::{
     check_finite, check_limit, check_name, check_object_name, check_text, check_token, conflict, ensure,
     invalid,
 };
+use covey_state::registry::{AliasMove, Artifact, Model, ModelVersion, VersionSpec};
 
 use crate::draft::{Draft, PlanResult};
-use crate::protection;
 
 /// Maximum number of artifacts, signature fields and metrics per version.
 const PARTS_MAX: usize = 10_000;

@@ -8,21 +8,21 @@
 mod legacy;
 mod producers;
 
-use covey_state::clock::GroupClock;
 use covey_state::command::Command;
-use covey_state::expiry::{Expiry, RESPONSE_BUCKET_MICROS, response_bucket};
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
-use covey_state::output::CommandOutput;
+use covey_state::machine::clock::GroupClock;
+use covey_state::machine::expiry::{Expiry, RESPONSE_BUCKET_MICROS, response_bucket};
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::request::{RETENTION_MICROS, Request, RequestId};
+use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::machine::version::{ClusterVersion, TooNew};
 use covey_state::record::{Answered, Record, WrongKind};
-use covey_state::rejection::Rejection;
-use covey_state::request::{RETENTION_MICROS, Request, RequestId};
-use covey_state::state_reader::{Fault, StateReader};
-use covey_state::version::{ClusterVersion, TooNew};
 
-use crate::audit::AuditWriter;
 use crate::draft::{Draft, read};
 use crate::expire;
+use crate::governance::audit::AuditWriter;
 
 pub(crate) use self::legacy::forget as forget_early;
 pub(crate) use self::producers::Producers;

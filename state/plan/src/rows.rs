@@ -6,14 +6,23 @@
 //! Invariants: the current row is the newest of history by [`covey_state::row::RowVersion`], with the values that it keeps; a tile
 //! counts each row of its range once.
 
+pub(crate) mod backfill;
+pub(crate) mod clearing;
 mod dedup;
 mod dense_tiles;
 mod events;
 mod identity;
+pub(crate) mod key_ranges;
 mod letters;
+pub(crate) mod load;
 mod partial;
 mod replay;
+pub(crate) mod sealing;
+pub(crate) mod source;
+pub(crate) mod stored_rows;
 mod suppression;
+pub(crate) mod suppression_list;
+pub(crate) mod tile_builder;
 mod tiles;
 
 use std::cmp::Reverse;
@@ -21,26 +30,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use covey_state::catalog::InstalledView;
-use covey_state::columnar_push::ColumnarPush;
-use covey_state::dead_letter::{Provenance, TracedPush};
 use covey_state::entity::EntityKey;
-use covey_state::event::Replacement;
-use covey_state::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::output::{CommandOutput, RefusedRow};
-use covey_state::rejection::Rejection;
-use covey_state::request::RequestId;
+use covey_state::machine::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
+use covey_state::machine::output::{CommandOutput, RefusedRow};
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::request::RequestId;
+use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure, invalid};
+use covey_state::machine::version::ClusterVersion;
 use covey_state::row::{IncomingRow, Row, RowVersion};
-use covey_state::row_checks::RowChecker;
-use covey_state::validation::{ROWS_MAX, check_limit, ensure, invalid};
-use covey_state::version::ClusterVersion;
+use covey_state::rows::checks::RowChecker;
+use covey_state::rows::columnar_push::ColumnarPush;
+use covey_state::rows::dead_letter::{Provenance, TracedPush};
+use covey_state::rows::event::Replacement;
 
 use self::events::EventChanges;
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::load;
-use crate::sealing::Sealer;
-use crate::{split, stored_rows};
+
+use crate::rows::sealing::Sealer;
+use crate::topology::split;
 
 pub(crate) use self::letters::{expire_letters, expire_receipts, remove_letters, update_letters};
 

@@ -3,22 +3,29 @@
 //! Invariants: there is one cluster; node ids and certificate names are assigned only once; a removed node stays removed and is
 //! in no placement; a node needed for a group's voter count or a namespace's policy cannot be decommissioned.
 
+pub(crate) mod backup;
+pub(crate) mod fence;
+pub(crate) mod namespace;
+pub(crate) mod placement;
+pub(crate) mod recovery;
+pub(crate) mod regions;
+pub(crate) mod split;
+
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use covey_state::id::{GroupId, NodeId};
 use covey_state::key::Key;
-use covey_state::output::CommandOutput;
-use covey_state::placement::{feasible, largest_odd};
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::validation::{check_text, check_token, ensure, wrong_state};
+use covey_state::machine::version::ClusterVersion;
 use covey_state::record::Record;
-use covey_state::rejection::Rejection;
 use covey_state::slot::SLOTS;
+use covey_state::topology::placement::{feasible, largest_odd};
 use covey_state::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
-use covey_state::validation::{check_text, check_token, ensure, wrong_state};
-use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError, PlanResult};
-use crate::{namespace, placement, regions};
 
 /// The largest number of voters per group.
 pub const REPLICATION_FACTOR_MAX: u32 = 7;

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{Action, Grant, Limits, Object, ObjectKind, Role};
-use crate::version::ClusterVersion;
+use crate::machine::version::ClusterVersion;
 
 /// The role with all permissions.
 pub const ADMIN: &str = "admin";

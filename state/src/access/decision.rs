@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::built_in::is_allowed_for_jobs;
 use super::ownership::{Ownership, Permission, reaches};
 use super::{Action, Limits, Object, ObjectKind, Role, RoleBinding, Subject, built_in};
+use crate::access::project::{DEFAULT_PROJECT, Project, Share};
 use crate::key::Key;
-use crate::project::{DEFAULT_PROJECT, Project, Share};
+use crate::machine::state_reader::{Fault, StateReader};
 use crate::record::Record;
-use crate::state_reader::{Fault, StateReader};
 
 /// How a request was authenticated.
 #[derive(
@@ -420,7 +420,8 @@ impl Rules {
     /// Whether a project's definitions may read a view: it owns the view, or the view is shared with it.
     pub fn is_view_available(&self, view: &str, project: &str) -> bool {
         let share = self.ownership.shares.get(view);
-        crate::project::project_of(view) == project || share.is_some_and(|it| it.projects.contains(project))
+        crate::access::project::project_of(view) == project
+            || share.is_some_and(|it| it.projects.contains(project))
     }
 
     /// The first role that allows it. Roles in other projects are only searched if one of them could.

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::{Action, Object, ObjectKind, Role, is_reserved, is_wildcard, matches};
+use crate::access::project::{DEFAULT_NAMESPACE, DEFAULT_PROJECT, Project, SEPARATOR, Share, split};
 use crate::key::Key;
-use crate::project::{DEFAULT_NAMESPACE, DEFAULT_PROJECT, Project, SEPARATOR, Share, split};
+use crate::machine::state_reader::{Fault, StateReader};
 use crate::record::Record;
-use crate::state_reader::{Fault, StateReader};
 
 /// A cluster's projects and shares.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Tests of which PII columns a view's features expose.
 
 use super::*;
+use crate::catalog::window::Function;
+use crate::catalog::window::condition::from_text;
 use crate::time_span::HOUR;
-use crate::window::Function;
-use crate::window::condition::from_text;
 
 #[test]
 fn windows_expose_their_columns_but_counts_expose_no_values() {

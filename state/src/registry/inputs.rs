@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::VersionSpec;
+use crate::catalog::revision::{FeatureDefinition, ServiceRef, ServiceRevision};
 use crate::id::Digest;
-use crate::revision::{FeatureDefinition, ServiceRef, ServiceRevision};
 
 impl VersionSpec {
     /// The definitions of its inputs; `None` if requests provide them directly.

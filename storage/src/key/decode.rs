@@ -2,12 +2,12 @@
 
 use std::cmp::Reverse;
 
+use covey_state::catalog::window::Hop;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::expiry::Expiry;
+use covey_state::machine::expiry::Expiry;
 use covey_state::registry::VersionId;
+use covey_state::registry::tracking::{IndexValue, MetricValue, PointKey, RunKind, RunPart, TextField};
 use covey_state::row::RowVersion;
-use covey_state::tracking::{IndexValue, MetricValue, PointKey, RunKind, RunPart, TextField};
-use covey_state::window::Hop;
 use covey_state::{Digest, GroupId, Key, NodeId, RequestId, Timestamp, ViewId};
 
 use super::memcomparable::{KeyDecodeError, Reader};

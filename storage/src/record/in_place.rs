@@ -2,9 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use covey_state::block::BlockReader;
 use covey_state::row::{Columns, RowVersion};
-use covey_state::tile::{PackedTile, StoredTile};
+use covey_state::rows::block::BlockReader;
+use covey_state::rows::tile::{PackedTile, StoredTile};
 use covey_state::{Record, Row, Timestamp};
 
 use super::{FORMAT_BLOCK, FORMAT_ROW, FORMAT_TILE, PackedRow, RecordDecodeError, decode};

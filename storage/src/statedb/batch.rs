@@ -11,10 +11,10 @@ use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use covey_state::clock::GroupClock;
 use covey_state::key::Table;
-use covey_state::read::WindowSums;
-use covey_state::split::ShardState;
+use covey_state::machine::clock::GroupClock;
+use covey_state::rows::read::WindowSums;
+use covey_state::topology::split::ShardState;
 use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader, Timestamp};
 use rocksdb::WriteBatch;
 
@@ -227,7 +227,7 @@ impl GroupBatch {
 
     /// Reports the written rows to the feeds. A feed that begins after this call reads them from the database.
     /// After a `cut`, the rows that have moved are reported for the child.
-    fn feed_rows(&self, cut: Option<covey_state::split::Cut>) {
+    fn feed_rows(&self, cut: Option<covey_state::topology::split::Cut>) {
         let feeds = self.shared.row_feeds.active();
         if feeds.is_empty() {
             return;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use covey_state::read::WindowSums;
+use covey_state::rows::read::WindowSums;
 use covey_state::{GroupId, Key, Timestamp};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;

@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use covey_state::entity::EntityKey;
 use covey_state::key::Table;
+use covey_state::machine::state_reader::VisitNewest;
 use covey_state::row::Columns;
-use covey_state::state_reader::VisitNewest;
 use covey_state::{Fault, Key, Record, Row, StateReader, ViewId};
 
 use super::layout;

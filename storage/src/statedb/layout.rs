@@ -34,7 +34,7 @@ pub(super) enum Marker {
     Compacted = 2,
     /// The group was erased here, and files may still hold its data.
     Erased = 3,
-    /// The group's [`covey_state::clock::Deleted::bytes`] when its files were last rewritten.
+    /// The group's [`covey_state::machine::clock::Deleted::bytes`] when its files were last rewritten.
     Reclaimed = 4,
     /// The progress of the copy into the child of a split.
     Copying = 16,

@@ -1,7 +1,7 @@
 //! Tracks the disk space of a group's deleted views, which only a compaction returns.
 
 use covey_state::Key;
-use covey_state::clock::{Deleted, GroupClock};
+use covey_state::machine::clock::{Deleted, GroupClock};
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::layout::{self, Marker};

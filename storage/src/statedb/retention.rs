@@ -11,8 +11,8 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use covey_state::catalog::InstalledView;
-use covey_state::clock::GroupClock;
 use covey_state::key::Table;
+use covey_state::machine::clock::GroupClock;
 use covey_state::time_span::DAY;
 use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
 use rocksdb::Options;

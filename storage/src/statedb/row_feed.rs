@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 use covey_state::entity::EntityKey;
-use covey_state::split::Cut;
+use covey_state::topology::split::Cut;
 use covey_state::{GroupId, Key, ViewId};
 
 use crate::error::Error;
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn a_child_takes_over_the_changes_of_its_entities() {
-        let (_, shard) = covey_state::split::Shard::ALL.halves().unwrap();
+        let (_, shard) = covey_state::topology::split::Shard::ALL.halves().unwrap();
         let (parent, child, index) = (GroupId::new(1), GroupId::new(2), 9);
         let cut = Cut {
             parent,

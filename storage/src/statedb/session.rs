@@ -7,13 +7,13 @@ use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::ops::{ControlFlow, Range};
 
+use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
 use covey_state::key::Table;
-use covey_state::read::WindowSums;
+use covey_state::machine::state_reader::VisitNewest;
 use covey_state::row::{Columns, RowVersion};
-use covey_state::state_reader::VisitNewest;
-use covey_state::tile::StoredTile;
-use covey_state::window::Hop;
+use covey_state::rows::read::WindowSums;
+use covey_state::rows::tile::StoredTile;
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, ViewId};
 use rocksdb::{DBRawIterator, ReadOptions};
 

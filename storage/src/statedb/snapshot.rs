@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::GroupId;
-use covey_state::split::Shard;
+use covey_state::topology::split::Shard;
 
 use super::hot_cache::HotCacheView;
 use super::owned_snapshot::OwnedSnapshot;

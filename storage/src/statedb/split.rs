@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, RwLockReadGuard};
 
 use covey_state::key::Table;
-use covey_state::split::{Shard, ShardState};
+use covey_state::topology::split::{Shard, ShardState};
 use covey_state::{GroupId, Key};
 use rocksdb::{ReadOptions, WriteBatch};
 use serde::de::DeserializeOwned;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
 use covey_state::key::Table;
-use covey_state::read::WindowSums;
 use covey_state::row::Columns;
-use covey_state::split::Shard;
+use covey_state::rows::read::WindowSums;
+use covey_state::topology::split::Shard;
 use covey_state::{Fault, GroupId, Key, Record, Row, StateReader, ViewId};
 use rocksdb::{DB, DBPinnableSlice, ReadOptions};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
-use covey_state::split::{Cut, Shard, ShardState};
+use covey_state::topology::split::{Cut, Shard, ShardState};
 use covey_state::{Change, GroupId, Key, Row, Value, ViewId};
 use covey_storage::{LogEntry, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
 use tempfile::TempDir;

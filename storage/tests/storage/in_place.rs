@@ -2,10 +2,10 @@
 
 use std::ops::ControlFlow;
 
+use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
 use covey_state::row::Columns;
-use covey_state::tile::{ColumnTile, Distinct, StoredTile, Tile};
-use covey_state::window::Hop;
+use covey_state::rows::tile::{ColumnTile, Distinct, StoredTile, Tile};
 use covey_state::{Change, Fault, GroupId, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use covey_storage::{StateDb, StateDbConfig};
 

@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
+use covey_state::catalog::window::Hop;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::expiry::Expiry;
+use covey_state::machine::expiry::Expiry;
 use covey_state::registry::VersionId;
 use covey_state::row::RowVersion;
-use covey_state::window::Hop;
 use covey_state::{Digest, GroupId, Key, NodeId, RequestId, Timestamp, ViewId};
 use covey_storage::key::{decode, encode};
 use proptest::prelude::*;

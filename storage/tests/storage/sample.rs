@@ -113,7 +113,7 @@ pub(crate) fn contents(view: &GroupView) -> Result<BTreeMap<Key, Record>, Fault>
         Key::Tile(
             empty_key(),
             ViewId::new(0),
-            covey_state::window::Hop::FiveMinutes,
+            covey_state::catalog::window::Hop::FiveMinutes,
             Timestamp::MIN,
         ),
     ];

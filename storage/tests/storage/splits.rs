@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
-use covey_state::split::{Cut, Shard, ShardState, divide};
+use covey_state::topology::split::{Cut, Shard, ShardState, divide};
 use covey_state::{Change, GroupId, Key, MemoryState, Record, StateReader, ViewId};
 use covey_storage::{GroupBatch, Position, Split, StateDb, StateDbConfig};
 use proptest::prelude::*;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use covey_cluster::{LogPosition, PlanMachine, StateMachine};
-use covey_state::output::{CommandOutput, decode_outcome};
+use covey_state::machine::output::{CommandOutput, decode_outcome};
 use covey_state::{Command, NodeId, Request};
 use covey_storage::{Error, GroupBatch};
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use covey_state::entity::EntityKey;
 use covey_state::id::ViewId;
 use covey_state::slot::{Span, slot_of_entity};
-use covey_state::split::{Cut, Shard};
+use covey_state::topology::split::{Cut, Shard};
 use covey_state::{GroupId, NodeId};
 
 pub(crate) use self::clients::SplitClients;

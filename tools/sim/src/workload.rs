@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use covey_cluster::{Consistency, Error, ReadPoint};
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, NodeId, Request, Timestamp};
 use covey_storage::StateDb;
 use tokio::time::Instant;

@@ -1,10 +1,10 @@
 //! A view for tests.
 
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{Column, FeatureView, InstalledView, Phase};
 use covey_state::entity::JoinKey;
 use covey_state::slot::Span;
 use covey_state::time_span::HOUR;
-use covey_state::window::{Aggregate, Function};
 use covey_state::{DataType, Timestamp, ViewId};
 
 /// The weather at an airport: `wind`, `gust` (nullable), and the mean of `wind` over three hours.

@@ -4,7 +4,7 @@ use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::{access, v1};
-use covey_state::project::{SEPARATOR, Scope};
+use covey_state::access::project::{SEPARATOR, Scope};
 use prost::Message as _;
 
 use crate::commands::project;

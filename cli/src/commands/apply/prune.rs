@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::v1;
-use covey_state::project::{DEFAULT_PROJECT, SEPARATOR};
+use covey_state::access::project::{DEFAULT_PROJECT, SEPARATOR};
 
 use super::compare::list_objects;
 use crate::commands::project;

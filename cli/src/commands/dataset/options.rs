@@ -7,7 +7,7 @@ use covey_client::Client;
 use covey_files::{ColumnSelection, FormatOptions};
 use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, GridSpine, Kind, ServedSpine, ViewSpine};
-use covey_state::dataset::LabelFunction;
+use covey_state::jobs::dataset::LabelFunction;
 use covey_state::{DataType, TimeSpan, Timestamp};
 
 use crate::cell;

@@ -6,7 +6,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, print_notice};
 use covey_client::Client;
 use covey_proto::v1;
-use covey_state::approval::DeploymentChange;
+use covey_state::serving::approval::DeploymentChange;
 
 use crate::definition::{self, Object};
 

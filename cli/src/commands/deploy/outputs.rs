@@ -2,7 +2,7 @@
 
 use covey_cli_core::output::Card;
 use covey_proto::v1;
-use covey_state::outputs::{self, Output};
+use covey_state::serving::outputs::{self, Output};
 
 /// Adds the names and the version of the outputs, if there are any.
 pub(super) fn add_to_card(card: Card, declared: &[v1::DeploymentOutput]) -> Card {

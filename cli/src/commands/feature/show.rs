@@ -3,9 +3,9 @@
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_line, timestamp_json};
 use covey_proto::v1;
+use covey_state::catalog::window::{Aggregate, Function, condition};
 use covey_state::catalog::{Column, FeatureView, ViewSelection};
 use covey_state::time_span::format_time_span;
-use covey_state::window::{Aggregate, Function, condition};
 use serde_json::Value as Json;
 
 /// The views as rows.

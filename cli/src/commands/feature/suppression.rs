@@ -7,7 +7,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_client::{Client, with_long_timeout};
 use covey_proto::v1;
-use covey_state::suppression::ListFile;
+use covey_state::rows::suppression::ListFile;
 
 use super::entities::read_entities;
 use crate::commands::input::FormatFlags;

@@ -7,9 +7,9 @@ use covey_cli_core::output::Listing;
 use covey_client::Client;
 use covey_proto::convert::try_convert_all;
 use covey_proto::v1;
+use covey_state::catalog::transformation::Transformation;
 use covey_state::catalog::{FeatureView, ViewSelection};
 use covey_state::registry::component;
-use covey_state::transformation::Transformation;
 
 /// The consumers of a feature.
 #[derive(Debug, Default, PartialEq)]

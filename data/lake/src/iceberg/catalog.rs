@@ -12,7 +12,7 @@ use covey_files::address::Address;
 use covey_files::connection::Credentials;
 use covey_sources::http;
 use covey_sources::store::Access;
-use covey_state::source::IcebergCatalog;
+use covey_state::rows::source::IcebergCatalog;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATCH};
 use reqwest::{Client, Response, StatusCode};

@@ -7,7 +7,7 @@ use covey_files::FileReadError;
 use covey_files::address::TopicName;
 use covey_files::connection::Credentials;
 use covey_state::Timestamp;
-use covey_state::dead_letter::RawMessage;
+use covey_state::rows::dead_letter::RawMessage;
 
 /// What a consumer reads, and how.
 #[derive(Debug, Clone)]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use covey_files::{ColumnSelection, FileReadError, FormatOptions};
-use covey_state::dead_letter::RawMessage;
-use covey_state::source::{Envelope, MessageFormat};
+use covey_state::rows::dead_letter::RawMessage;
+use covey_state::rows::source::{Envelope, MessageFormat};
 
 use super::{Draft, InferredUnits};
 

@@ -12,8 +12,8 @@ mod lookup;
 mod resolve;
 
 use covey_files::{BadRow, Batch, ColumnSelection, RowDecoder, RowLocation};
-use covey_state::dead_letter::RawMessage;
-use covey_state::source::{Counts, Envelope};
+use covey_state::rows::dead_letter::RawMessage;
+use covey_state::rows::source::{Counts, Envelope};
 use covey_state::{DataType, Timestamp};
 use serde_json::{Map, Value as Json};
 

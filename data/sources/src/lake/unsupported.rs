@@ -76,7 +76,7 @@ mod tests {
     use std::path::Path;
 
     use covey_files::connection::Credentials;
-    use covey_state::source::IcebergCatalog;
+    use covey_state::rows::source::IcebergCatalog;
 
     use super::*;
     use crate::{Access, StorageLocation, Table};

@@ -7,8 +7,8 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::lineage::Owner;
+use covey_state::governance::lineage::Owner;
+use covey_state::jobs::dataset::{DatasetSpec, Spine};
 use tokio::sync::mpsc::Sender;
 use tonic::Status;
 

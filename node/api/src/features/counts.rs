@@ -5,7 +5,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::FeatureView;
-use covey_state::window::{Aggregate, Function};
+use covey_state::catalog::window::{Aggregate, Function};
 
 /// Rejects a new unmasked aggregate that depends on values which are hidden from the caller, in its view or in that view's stream.
 pub(super) fn check(

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use covey_auth::{PiiPolicy, Visibility};
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::access::project::project_of;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::{Column, FeatureView};
-use covey_state::project::project_of;
 
 /// Rejects views that change the grants of a column that the caller may not read.
 pub(super) fn check(

@@ -10,7 +10,7 @@ use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{LetterOrigin, RawContent};
+use covey_state::rows::dead_letter::{LetterOrigin, RawContent};
 
 /// Replaces a reason that may quote any part of the input.
 const HIDDEN_REASON: &str = "the row cannot be read; the reason is hidden because it may have personal data";

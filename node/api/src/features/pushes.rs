@@ -9,8 +9,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
+use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::producer::{PROJECT_PREFIX, SOURCE_PREFIX, is_upload};
-use covey_state::project::{DEFAULT_PROJECT, project_of};
 use tonic::{Code, Extensions, Status};
 
 /// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use covey_proto::flight::TicketRows;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::project::Scope;
+use covey_state::access::project::Scope;
 use covey_state::{ClusterVersion, GroupId, Rejection};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};

@@ -20,7 +20,7 @@ use covey_runtime::artifacts::{CHUNK_CACHE_BYTES, LocalArtifact};
 use covey_runtime::error::{BoxError, Failure};
 use covey_runtime::memory::{Lease, Purpose};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::dataset::Spine;
+use covey_state::jobs::dataset::Spine;
 use covey_state::registry::Artifact;
 use covey_state::{Key, Rejection};
 use futures::stream;

@@ -14,8 +14,8 @@ use covey_runtime::revisions;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::lineage::Owner;
-use covey_state::revision::ServiceRef;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::governance::lineage::Owner;
 use covey_state::{GroupId, Value};
 
 use super::command::{Metadata, Plan};

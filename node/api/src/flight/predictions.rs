@@ -12,7 +12,7 @@ use covey_proto::flight::{TicketRows, TicketSnapshot};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::labels::LabelRule;
+use covey_state::serving::labels::LabelRule;
 use covey_state::{DataType, Timestamp};
 use futures::StreamExt as _;
 

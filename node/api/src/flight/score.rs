@@ -16,10 +16,11 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_serving::{ModelSelection, PinnedDeployment, PredictQuery, Prediction, ReplicaTable};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::lineage::{Owner, Provenance};
+use covey_state::governance::lineage::{Owner, Provenance};
 use covey_state::registry::{VersionId, component, embedding};
+use covey_state::serving::outputs;
 use covey_state::value::FeatureKind;
-use covey_state::{DataType, Digest, Timestamp, Value, outputs};
+use covey_state::{DataType, Digest, Timestamp, Value};
 use tokio::time::Instant;
 
 use super::command::{Command, Metadata, Plan};

@@ -10,8 +10,8 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::lineage::Owner;
-use covey_state::monitor::segment_column;
+use covey_state::governance::lineage::Owner;
+use covey_state::monitoring::monitor::segment_column;
 
 /// The name under which predictions are scored.
 const PREDICTION: &str = "prediction";

@@ -11,10 +11,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
-use covey_state::graph::used_by;
-use covey_state::project::{DEFAULT_PROJECT, Project, SEPARATOR, qualify};
-use covey_state::source::{Source, SourceRecord};
-use covey_state::validation::check_name;
+use covey_state::access::project::{DEFAULT_PROJECT, Project, SEPARATOR, qualify};
+use covey_state::governance::graph::used_by;
+use covey_state::machine::validation::check_name;
+use covey_state::rows::source::{Source, SourceRecord};
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::try_join_all;
 

@@ -6,9 +6,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync::commit;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::graph::used_by;
-use covey_state::project::{ProjectCommand, qualify};
-use covey_state::tracking::{ExperimentChange, RunKind, Search, TrackingCommand};
+use covey_state::access::project::{ProjectCommand, qualify};
+use covey_state::governance::graph::used_by;
+use covey_state::registry::tracking::{ExperimentChange, RunKind, Search, TrackingCommand};
 use covey_state::{Command, Rejection};
 
 use super::contents;

@@ -8,9 +8,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::catalog_sync::commit;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::access::project::{ProjectCommand, Share, project_of};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::graph::{Graph, Kind};
-use covey_state::project::{ProjectCommand, Share, project_of};
+use covey_state::governance::graph::{Graph, Kind};
 use covey_state::{ClusterVersion, Command, Rejection};
 use tokio::time::timeout;
 

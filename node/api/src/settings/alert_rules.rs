@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_ops::alerts;
 use covey_runtime::control::ControlState;
 use covey_state::NodeId;
+use covey_state::access::project::{DEFAULT_PROJECT, Scope, project_of};
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::alerting::AlertRule;
-use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
+use covey_state::monitoring::alerting::AlertRule;
 
 use super::spelling::suggest;
 use super::{Audit, Checked, Ineffective, ineffective};

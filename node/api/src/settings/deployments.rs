@@ -6,10 +6,10 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::ObjectKind;
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
-use covey_state::rollout::{Limits, Rollout, Step};
+use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
+use covey_state::serving::ensemble::Member;
+use covey_state::serving::rollout::{Limits, Rollout, Step};
 
 use super::spelling::suggest;
 use super::{Audit, Checked, Ineffective, ineffective, optional};

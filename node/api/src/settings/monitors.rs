@@ -3,10 +3,10 @@
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
-use covey_state::deployment::{Deployment, DeploymentRecord};
-use covey_state::ensemble::Member;
-use covey_state::monitor::Monitor;
+use covey_state::monitoring::monitor::Monitor;
 use covey_state::registry::{ModelVersion, SignatureField};
+use covey_state::serving::deployment::{Deployment, DeploymentRecord};
+use covey_state::serving::ensemble::Member;
 use covey_state::value::FeatureKind;
 
 use super::deployments::{Columns, target_version, version_id};

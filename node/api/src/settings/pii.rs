@@ -2,9 +2,9 @@
 
 use covey_runtime::control::ControlState;
 use covey_state::access::ObjectKind;
+use covey_state::access::project::local_name;
+use covey_state::catalog::stream::members;
 use covey_state::catalog::{FeatureService, FeatureView};
-use covey_state::project::local_name;
-use covey_state::stream::members;
 
 use super::{Audit, Ineffective, ineffective};
 

@@ -6,7 +6,7 @@ use covey_registry::readers;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
-use covey_state::deployment::Deployment;
+use covey_state::serving::deployment::Deployment;
 
 use super::{Audit, Checked, DEPLOYMENT, VIEW, ineffective};
 use crate::dry_run::DryRun;

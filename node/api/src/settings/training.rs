@@ -6,10 +6,10 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::ObjectKind;
-use covey_state::job::JobSpec;
-use covey_state::pipeline::Pipeline;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::jobs::job::JobSpec;
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::registry::{Artifact, VersionId};
-use covey_state::revision::ServiceRef;
 use covey_training::pipelines::{build_job_spec, ignored_parameters, predictable_failures};
 
 use super::spelling::suggest;

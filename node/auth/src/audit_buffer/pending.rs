@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
 
 use covey_state::access::{Action, Method, Object};
-use covey_state::audit::{Operation, Outcome};
+use covey_state::governance::audit::{Operation, Outcome};
 use covey_state::{RequestId, Timestamp};
 
 /// The name of a caller that is not identified.

@@ -1,9 +1,9 @@
 //! The audit records that a caller may read: all, or those of the projects in which it holds `read audit`.
 
 use covey_runtime::error::Failure;
+use covey_state::access::project::{DEFAULT_PROJECT, Scope, project_of};
 use covey_state::access::{Action, Object, ObjectKind, Rules};
-use covey_state::audit::{AuditRecord, Definition};
-use covey_state::project::{DEFAULT_PROJECT, Scope, project_of};
+use covey_state::governance::audit::{AuditRecord, Definition};
 
 use crate::Visibility;
 

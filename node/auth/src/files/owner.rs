@@ -4,10 +4,10 @@ use covey_cluster::Consistency;
 use covey_runtime::error::Failure;
 use covey_runtime::lineage::stored_manifest;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::Job;
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::job::Job;
+use covey_state::registry::tracking::RunPart;
 use covey_state::registry::{Artifact, ModelVersion};
-use covey_state::tracking::RunPart;
 use covey_state::{Key, Record};
 
 use super::{FileAccess, NO_OWNER};

@@ -8,7 +8,7 @@ use covey_cluster::Consistency;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::Object;
-use covey_state::erasure::files::scan_start_keys;
+use covey_state::governance::erasure::files::scan_start_keys;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, GroupId, Key, Record};
 

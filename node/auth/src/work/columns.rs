@@ -9,14 +9,14 @@ use covey_runtime::error::Failure;
 use covey_runtime::lineage;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::{Action, Object, ObjectKind, Principal};
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::catalog::{FeatureService, FeatureView};
-use covey_state::dataset::{DatasetManifest, DatasetSpec};
-use covey_state::deployment::Target;
-use covey_state::job::JobSpec;
-use covey_state::lineage::{Owner, PiiColumn, Provenance};
-use covey_state::pipeline::Pipeline;
+use covey_state::governance::lineage::{Owner, PiiColumn, Provenance};
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec};
+use covey_state::jobs::job::JobSpec;
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::registry::VersionSpec;
-use covey_state::revision::ServiceRef;
+use covey_state::serving::deployment::Target;
 
 use super::records;
 

@@ -4,11 +4,11 @@
 //! next. Such a choice therefore needs every PII column that the pipeline could read.
 
 use covey_runtime::control::ControlState;
-use covey_state::dataset::DatasetSpec;
-use covey_state::graph::Dependent as _;
-use covey_state::lineage::Owner;
-use covey_state::pipeline::Pipeline;
-use covey_state::project::project_of;
+use covey_state::access::project::project_of;
+use covey_state::governance::graph::Dependent as _;
+use covey_state::governance::lineage::Owner;
+use covey_state::jobs::dataset::DatasetSpec;
+use covey_state::jobs::pipeline::Pipeline;
 
 use super::columns::{Clearance, Columns};
 

@@ -4,10 +4,10 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{DatasetManifest, DatasetSpec};
-use covey_state::deployment::Target;
-use covey_state::pipeline::Pipeline;
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec};
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::registry::VersionSpec;
+use covey_state::serving::deployment::Target;
 use covey_state::{Key, Record};
 
 /// The versions of a pipeline's template dataset, oldest first.

@@ -10,11 +10,11 @@ use covey_runtime::lineage;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::RequestId;
 use covey_state::access::{Method, Principal, WorkOwner};
-use covey_state::dataset::{DatasetManifest, DatasetSpec};
-use covey_state::lineage::{Owner, Provenance};
-use covey_state::pipeline::Pipeline;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::governance::lineage::{Owner, Provenance};
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec};
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::registry::ModelVersion;
-use covey_state::revision::ServiceRef;
 use futures::future::BoxFuture;
 
 use super::columns::{self, Clearance};

@@ -13,7 +13,7 @@ use covey_runtime::memory::LeaseOwner;
 use covey_runtime::pipeline_trigger::deterministic_caller;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::InstalledView;
-use covey_state::job::Job;
+use covey_state::jobs::job::Job;
 use covey_state::registry::embedding;
 use covey_state::{DataType, Timestamp, Value};
 

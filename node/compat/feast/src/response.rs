@@ -16,7 +16,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_runtime::service_plan::ViewPlan;
 use covey_state::Value;
-use covey_state::lineage::Owner;
+use covey_state::governance::lineage::Owner;
 use serde::{Serialize, Serializer};
 
 use super::INLINE_MAX;

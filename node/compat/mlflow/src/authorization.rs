@@ -5,7 +5,7 @@
 
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::tracking::{Experiment, RunContent};
+use covey_state::registry::tracking::{Experiment, RunContent};
 
 use super::artifact_path::ArtifactPath;
 use super::error::MlflowError;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use covey_registry::import::Import;
 use covey_runtime::error::Failure;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::Artifact;
-use covey_state::revision::ServiceRef;
-use covey_state::tracking::RunContent;
+use covey_state::registry::tracking::RunContent;
 
 use super::artifact_path::normalize_path;
 use super::error::MlflowError;

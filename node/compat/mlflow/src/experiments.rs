@@ -3,8 +3,8 @@
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::access::{Action, ObjectKind};
-use covey_state::tracking::filter::{self, EXPERIMENTS, Entity};
-use covey_state::tracking::{Experiment, ExperimentChange, Lifecycle};
+use covey_state::registry::tracking::filter::{self, EXPERIMENTS, Entity};
+use covey_state::registry::tracking::{Experiment, ExperimentChange, Lifecycle};
 use serde_json::{Value as Json, json};
 
 use super::error::MlflowError;

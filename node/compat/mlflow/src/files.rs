@@ -14,7 +14,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_state::Key;
 use covey_state::registry::Artifact;
-use covey_state::tracking::FileEntry;
+use covey_state::registry::tracking::FileEntry;
 use futures::StreamExt as _;
 use serde_json::{Value as Json, json};
 
@@ -296,7 +296,7 @@ fn parse_directory(fields: &Fields, name: &str) -> Result<String, MlflowError> {
 
 async fn list_directory(
     request: &MlflowRequest,
-    run: &covey_state::tracking::Run,
+    run: &covey_state::registry::tracking::Run,
     directory: &str,
 ) -> MlflowResult {
     let entries = covey_tracking::files(&request.context, &request.caller, &run.id, directory).await?;

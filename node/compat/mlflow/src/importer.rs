@@ -5,7 +5,7 @@
 //!
 //! Invariant: these URIs are never stored. The files belong to the runs, and other clients see them at `mlflow-artifacts:`.
 
-use covey_state::tracking::RunContent;
+use covey_state::registry::tracking::RunContent;
 use serde_json::{Value as Json, json};
 
 use super::artifact_path::{ArtifactPath, normalize_path};
@@ -65,7 +65,7 @@ fn resolve_model_directory<'p>(files: impl Iterator<Item = &'p str>, path: &'p s
 pub(super) async fn list(request: MlflowRequest) -> MlflowResult {
     let directory = normalize_path(request.fields.string("path")?)?;
     let entries = files::entries(&request, request.artifact_path()?).await?;
-    let to_json = |entry: &covey_state::tracking::FileEntry| {
+    let to_json = |entry: &covey_state::registry::tracking::FileEntry| {
         let path = format!("/{directory}/{}", files::file_name(&entry.path));
         json!({"path": path, "is_dir": entry.bytes.is_none(), "file_size": entry.bytes.unwrap_or(0)})
     };

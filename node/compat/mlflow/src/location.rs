@@ -2,7 +2,7 @@
 //!
 //! Invariant: nodes never access an external location. Clients do so directly, with their own credentials.
 
-use covey_state::tracking::{Experiment, Run, RunKind, RunSpec};
+use covey_state::registry::tracking::{Experiment, Run, RunKind, RunSpec};
 
 use super::artifact_path::{SCHEME, normalize_path};
 use super::error::MlflowError;

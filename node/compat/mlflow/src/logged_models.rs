@@ -1,7 +1,7 @@
 //! MLflow 3 logged models, which runs log before they are registered.
 
 use covey_runtime::error::Failure;
-use covey_state::tracking::{
+use covey_state::registry::tracking::{
     Attribute, Batch, Column, Condition, Order, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search,
     ValuePredicate, filter,
 };

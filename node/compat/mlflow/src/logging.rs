@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use covey_state::access::Action;
-use covey_state::tracking::{Batch, DatasetInput, DatasetRef, Links, MetricValue, Point, RunUpdate};
+use covey_state::registry::tracking::{
+    Batch, DatasetInput, DatasetRef, Links, MetricValue, Point, RunUpdate,
+};
 use covey_tracking::PAGE_POINTS_MAX;
 use serde_json::{Value as Json, json};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use covey_registry::registry::{self, AliasChange};
 use covey_state::access::{Action, ObjectKind};
-use covey_state::tracking::ValuePredicate;
-use covey_state::tracking::filter::{self, Entity, MODELS, Name};
+use covey_state::registry::tracking::ValuePredicate;
+use covey_state::registry::tracking::filter::{self, Entity, MODELS, Name};
 use serde_json::json;
 
 use super::error::MlflowError;

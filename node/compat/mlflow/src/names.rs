@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use covey_state::Digest;
-use covey_state::validation::check_name;
+use covey_state::machine::validation::check_name;
 
 /// The maximum length of the readable prefix.
 const READABLE_MAX: usize = 50;

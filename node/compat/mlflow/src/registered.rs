@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_registry::registry;
-use covey_state::notes::Notes;
-use covey_state::project::local_name;
+use covey_state::access::project::local_name;
+use covey_state::registry::notes::Notes;
+use covey_state::registry::tracking::filter::Entity;
 use covey_state::registry::{Model, ModelVersion};
-use covey_state::tracking::filter::Entity;
 use serde_json::{Value as Json, json};
 
 use super::artifact_path;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use covey_state::Timestamp;
-use covey_state::tracking::{DatasetInput, Point, Run, RunContent, RunKind};
+use covey_state::registry::tracking::{DatasetInput, Point, Run, RunContent, RunKind};
 use serde::Serialize;
 
 use super::location::artifact_uri;

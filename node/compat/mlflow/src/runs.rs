@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::access::{Action, ObjectKind};
-use covey_state::tracking::{
+use covey_state::registry::tracking::{
     Attribute, Batch, Column, Condition, Experiment, RunContent, RunKind, RunSpec, RunStatus, RunUpdate,
     Search, ValuePredicate, filter,
 };

@@ -4,8 +4,8 @@
 
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
-use covey_state::project::{Scope, qualify};
-use covey_state::tracking::{Experiment, Run};
+use covey_state::access::project::{Scope, qualify};
+use covey_state::registry::tracking::{Experiment, Run};
 
 use super::artifact_path::ArtifactPath;
 use super::error::MlflowError;

@@ -12,10 +12,10 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::deployment::Target;
-use covey_state::labels::{ClassIndex, SubmittedLabel, class_label};
-use covey_state::monitor::PredictionRecord;
+use covey_state::monitoring::monitor::PredictionRecord;
 use covey_state::registry::VersionId;
+use covey_state::serving::deployment::Target;
+use covey_state::serving::labels::{ClassIndex, SubmittedLabel, class_label};
 
 use crate::model_task::{ModelTask, model_task};
 

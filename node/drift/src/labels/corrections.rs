@@ -11,10 +11,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
-use covey_state::labels::LabelBatch;
-use covey_state::monitor::PredictionRecord;
-use covey_state::prediction_log::CORRECTIONS_MAX;
-use covey_state::window::WINDOW_MICROS_MAX;
+use covey_state::catalog::window::WINDOW_MICROS_MAX;
+use covey_state::monitoring::monitor::PredictionRecord;
+use covey_state::monitoring::prediction_log::CORRECTIONS_MAX;
+use covey_state::serving::labels::LabelBatch;
 use covey_state::{GroupId, Key, Rejection, Timestamp};
 
 /// The earliest and latest possible window start of an outcome, by prediction id.

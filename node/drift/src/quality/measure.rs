@@ -6,8 +6,8 @@ use covey_ml::quality::{Metric, Sample};
 use covey_ml::{Output, metrics};
 use covey_proto::v1;
 use covey_state::Timestamp;
-use covey_state::labels::ClassIndex;
 use covey_state::registry::VersionId;
+use covey_state::serving::labels::ClassIndex;
 
 use super::rows::{LabeledRow, MISSING, OTHER, SegmentColumn, SpanRows, WindowRows};
 use super::settings::{Plan, unavailable};

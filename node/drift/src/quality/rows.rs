@@ -17,10 +17,10 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::memory::{Lease, Purpose};
-use covey_state::labels::LabelSource;
-use covey_state::monitor::{Outcome, PredictionRecord};
-use covey_state::prediction_log::ServedRows;
+use covey_state::monitoring::monitor::{Outcome, PredictionRecord};
+use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
+use covey_state::serving::labels::LabelSource;
 use covey_state::{GroupId, Key, Record, Timestamp, Value};
 
 use super::settings::Plan;

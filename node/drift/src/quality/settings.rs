@@ -8,12 +8,12 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
-use covey_state::deployment::Deployment;
-use covey_state::labels::{ClassIndex, DefaultLabel, LabelRule, class_label};
-use covey_state::quality::{QUALITY_METRICS_MAX, QualitySettings};
-use covey_state::retrieval::REQUEST_ID_COLUMN;
+use covey_state::catalog::window::{WINDOW_MICROS_MAX, WINDOW_MICROS_MIN};
+use covey_state::monitoring::quality::{QUALITY_METRICS_MAX, QualitySettings};
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::labels::{ClassIndex, DefaultLabel, LabelRule, class_label};
+use covey_state::serving::retrieval::REQUEST_ID_COLUMN;
 use covey_state::time_span::format_time_span;
-use covey_state::window::{WINDOW_MICROS_MAX, WINDOW_MICROS_MIN};
 
 use crate::model_task::ModelTask;
 use crate::{monitor_of, window_micros_of};
@@ -264,8 +264,8 @@ fn parse(names: &[String]) -> Result<Vec<Metric>, InvalidField> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use covey_state::deployment::Target;
-    use covey_state::labels::LabelPolicy;
+    use covey_state::serving::deployment::Target;
+    use covey_state::serving::labels::LabelPolicy;
     use covey_state::time_span::DAY;
 
     use super::*;

@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
-use covey_state::prediction_log::LogChanges;
+use covey_state::monitoring::prediction_log::LogChanges;
 use covey_state::time_span::DAY;
 use covey_state::{ClusterVersion, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;

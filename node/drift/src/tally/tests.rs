@@ -1,6 +1,6 @@
 //! Tests of counting served rows and of the prediction buffer's limits.
 
-use covey_state::validation::TEXT_BYTES_MAX;
+use covey_state::machine::validation::TEXT_BYTES_MAX;
 
 use super::*;
 use crate::counts::tests::{profile, rows};

@@ -12,7 +12,7 @@ use covey_files::encode::DatasetWriter;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{DatasetPart, DatasetSpec};
+use covey_state::jobs::dataset::{DatasetPart, DatasetSpec};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::destination::Destination;

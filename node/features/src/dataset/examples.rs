@@ -7,7 +7,7 @@ use arrow_array::{ArrayRef, RecordBatch};
 use covey_files::arrow_array;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
-use covey_state::dataset::{DatasetPart, Spine, SpinePosition};
+use covey_state::jobs::dataset::{DatasetPart, Spine, SpinePosition};
 use covey_state::{DataType, Timestamp, Value};
 
 use super::file_spine::FileSpine;

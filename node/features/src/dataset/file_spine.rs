@@ -15,8 +15,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, Purpose};
 use covey_runtime::rows::{TableRows, to_timestamps};
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::dataset::{DatasetPart, NegativeSampling, Spine, SpinePosition};
 use covey_state::example_hash::ExampleHash;
+use covey_state::jobs::dataset::{DatasetPart, NegativeSampling, Spine, SpinePosition};
 use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::{Census, ExampleSchema, MARKS, ends, not_binary};

@@ -13,12 +13,12 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::catalog::InstalledView;
-use covey_state::dataset::{
+use covey_state::entity::EntityKey;
+use covey_state::jobs::dataset::{
     DatasetPart, DatasetSpec, GridSpine, HORIZON_COLUMN, LabelFunction, ORIGINS_MAX, Spine, SpinePosition,
     TARGET_TIME_COLUMN,
 };
-use covey_state::entity::EntityKey;
-use covey_state::split::SlotTable;
+use covey_state::topology::split::SlotTable;
 use covey_state::{ClusterVersion, DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
 

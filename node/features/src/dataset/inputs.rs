@@ -9,11 +9,11 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_runtime::{lineage, revisions};
 use covey_state::catalog::FeatureService;
-use covey_state::dataset::{DatasetSpec, PinnedInputs, Spine};
-use covey_state::labels::LabelRule;
-use covey_state::lineage::{Owner, Provenance};
-use covey_state::read::Cutoff;
-use covey_state::revision::ServiceRef;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::governance::lineage::{Owner, Provenance};
+use covey_state::jobs::dataset::{DatasetSpec, PinnedInputs, Spine};
+use covey_state::rows::read::Cutoff;
+use covey_state::serving::labels::LabelRule;
 use covey_state::{ClusterVersion, GroupId, Rejection};
 
 use super::{MaskPredicate, grid_spine, with_step_deadline};

@@ -19,7 +19,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 use covey_state::entity::KeyPart;
-use covey_state::split::SlotTable;
+use covey_state::topology::split::SlotTable;
 use covey_state::{DataType, GroupId, Timestamp};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};

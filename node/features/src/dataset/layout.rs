@@ -8,7 +8,7 @@ use covey_files::{arrow_array, arrow_type};
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::catalog::RequestFeature;
-use covey_state::dataset::{NegativeSampling, WEIGHT_COLUMN};
+use covey_state::jobs::dataset::{NegativeSampling, WEIGHT_COLUMN};
 use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::ExampleSchema;

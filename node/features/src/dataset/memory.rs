@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, Purpose};
-use covey_state::dataset::DatasetPart;
+use covey_state::jobs::dataset::DatasetPart;
 
 use super::inputs::Build;
 use super::layout::PARTITION_ROWS;

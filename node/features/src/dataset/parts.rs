@@ -6,7 +6,7 @@
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{DatasetPart, DatasetSpec, PARTS_MAX};
+use covey_state::jobs::dataset::{DatasetPart, DatasetSpec, PARTS_MAX};
 
 use super::assembly;
 use super::examples::{Census, ExampleSource};
@@ -141,7 +141,7 @@ fn split(census: &Census, row_bytes: u64, part_rows: Option<u64>) -> Vec<Dataset
 
 #[cfg(test)]
 mod tests {
-    use covey_state::dataset::SpinePosition;
+    use covey_state::jobs::dataset::SpinePosition;
 
     use super::*;
 

@@ -8,10 +8,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::dataset::{DatasetManifest, DatasetSpec, PinnedInputs, Spine};
-use covey_state::output_files::OutputFiles;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, PinnedInputs, Spine};
 use covey_state::registry::VersionSpec;
-use covey_state::revision::ServiceRef;
+use covey_state::registry::output_files::OutputFiles;
 use covey_state::{Digest, GroupId, Rejection};
 
 use super::assembly::{BuildSummary, Run, build_part, examples_vanished};

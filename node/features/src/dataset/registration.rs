@@ -4,12 +4,12 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{DatasetManifest, DatasetSpec, PinnedInputs};
-use covey_state::erasure::Erasure;
-use covey_state::lifecycle::{Deletion, LifecycleCommand};
-use covey_state::output::CommandOutput;
-use covey_state::output_files::OutputFiles;
+use covey_state::governance::erasure::Erasure;
+use covey_state::governance::lifecycle::{Deletion, LifecycleCommand};
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, PinnedInputs};
+use covey_state::machine::output::CommandOutput;
 use covey_state::registry::Artifact;
+use covey_state::registry::output_files::OutputFiles;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 

@@ -17,9 +17,9 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure};
 use covey_runtime::memory::{Lease, Purpose};
 use covey_state::GroupId;
-use covey_state::dataset::{DatasetManifest, Rewrite, Spine};
-use covey_state::output_files::OutputFiles;
+use covey_state::jobs::dataset::{DatasetManifest, Rewrite, Spine};
 use covey_state::registry::Artifact;
+use covey_state::registry::output_files::OutputFiles;
 use futures::future::BoxFuture;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,

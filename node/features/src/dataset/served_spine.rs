@@ -14,13 +14,13 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::dataset::{DatasetPart, NegativeSampling, Spine, SpinePosition};
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::example_hash::ExampleHash;
-use covey_state::labels::{ClassIndex, EffectiveLabel, LabelRule};
-use covey_state::prediction_log::ServedRows;
+use covey_state::jobs::dataset::{DatasetPart, NegativeSampling, Spine, SpinePosition};
+use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
-use covey_state::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
-use covey_state::revision::ServiceRef;
+use covey_state::serving::labels::{ClassIndex, EffectiveLabel, LabelRule};
+use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
 use covey_state::{DataType, Key, Record, Value};
 
 use super::examples::{Census, ExampleColumn, ExampleSchema, ends, not_binary};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::entity::EntityKey;
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::{ClusterVersion, GroupId, Key, Timestamp, ViewId};
 use tokio::time::timeout;
 

@@ -15,8 +15,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::catalog::InstalledView;
-use covey_state::dataset::{DatasetPart, Spine, SpinePosition, ViewPosition};
 use covey_state::entity::EntityKey;
+use covey_state::jobs::dataset::{DatasetPart, Spine, SpinePosition, ViewPosition};
 use covey_state::{DataType, GroupId, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 

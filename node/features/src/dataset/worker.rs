@@ -9,9 +9,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Command;
-use covey_state::job::{DatasetBuild, Job, RegisterBuild};
-use covey_state::output_files::OutputFiles;
+use covey_state::jobs::job::{DatasetBuild, Job, RegisterBuild};
 use covey_state::registry::Artifact;
+use covey_state::registry::output_files::OutputFiles;
 use futures::future::BoxFuture;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 

@@ -8,8 +8,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{LetterOrigin, LetterPosition, LetterUpdate};
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
+use covey_state::rows::dead_letter::{LetterOrigin, LetterPosition, LetterUpdate};
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
 

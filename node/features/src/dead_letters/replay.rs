@@ -11,12 +11,12 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Value;
-use covey_state::dead_letter::{LetterDetail, RawContent, RawMessage, ReplayedRow};
+use covey_state::machine::validation::TEXT_BYTES_MAX;
 use covey_state::partial::ColumnSet;
 use covey_state::record::DeadLetter;
 use covey_state::row::DELETED;
-use covey_state::source::{Source, TableMode};
-use covey_state::validation::TEXT_BYTES_MAX;
+use covey_state::rows::dead_letter::{LetterDetail, RawContent, RawMessage, ReplayedRow};
+use covey_state::rows::source::{Source, TableMode};
 use uuid::Uuid;
 
 use super::paging::{Page, Selection};

@@ -4,7 +4,7 @@ use covey_cluster::Consistency;
 use covey_runtime::group_client::last_cut;
 use covey_state::GroupId;
 use covey_state::catalog::InstalledView;
-use covey_state::split::SlotTable;
+use covey_state::topology::split::SlotTable;
 
 /// The bounds of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

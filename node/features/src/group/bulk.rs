@@ -13,7 +13,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::FeatureSource;
 use covey_runtime::{group_client, memory};
 use covey_state::entity::EntityKey;
-use covey_state::read::ReadTime;
+use covey_state::rows::read::ReadTime;
 use covey_state::{DataType, Fault, Record, StateReader, ViewId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 

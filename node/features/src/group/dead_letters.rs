@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use covey_state::dead_letter::{LetterDetail, LetterPosition};
 use covey_state::partial::ColumnSet;
 use covey_state::record::DeadLetter;
+use covey_state::rows::dead_letter::{LetterDetail, LetterPosition};
 use covey_state::{Fault, Key, Record, StateReader, ViewId};
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use covey_state::history::HistoryEntry;
 use covey_state::row::{Columns, RowVersion};
+use covey_state::rows::history::HistoryEntry;
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, ViewId};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Detects a query that was routed by an outdated slot table. Without this, an entity that has moved would read as missing.
 
-use covey_state::split::ShardState;
+use covey_state::topology::split::ShardState;
 use covey_state::{Fault, StateReader};
 
 use super::bulk::BulkQuery;
@@ -44,7 +44,7 @@ pub(super) fn has_moved(
 mod tests {
     use covey_state::entity::EntityKey;
     use covey_state::row::RowVersion;
-    use covey_state::split::{Cut, Shard};
+    use covey_state::topology::split::{Cut, Shard};
     use covey_state::{GroupId, Key, MemoryState, Record, ViewId};
 
     use super::*;

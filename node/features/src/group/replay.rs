@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_plan::plan;
 use covey_state::catalog::InstalledView;
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
 use covey_state::{
     ClusterVersion, Command, GroupId, MemoryState, Position, Request, RequestId, Timestamp, Value,

@@ -9,8 +9,8 @@ use std::ops::{ControlFlow, Range};
 use covey_runtime::memory;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::read::{self, AsOf, KeptValues, Scan};
 use covey_state::row::{Columns, RowVersion};
+use covey_state::rows::read::{self, AsOf, KeptValues, Scan};
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 

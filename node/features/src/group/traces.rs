@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
-use covey_state::output::CommandOutput;
-use covey_state::prediction_log::{ServedColumn, ServedRows};
+use covey_state::governance::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
+use covey_state::machine::output::CommandOutput;
+use covey_state::monitoring::prediction_log::{ServedColumn, ServedRows};
 use covey_state::record::DeadLetter;
-use covey_state::retrieval::POSITION_COLUMN;
 use covey_state::row::{Columns, RowVersion};
+use covey_state::serving::retrieval::POSITION_COLUMN;
 use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +73,7 @@ pub enum Search {
     },
     /// The receipts of calls that read features or recorded events of these entities. Needs cluster version 3.
     Receipts {
-        /// The entities; see [`covey_state::receipt::key_digest`].
+        /// The entities; see [`covey_state::serving::receipt::key_digest`].
         digests: BTreeSet<u64>,
         /// The response bucket and the request id at which the page begins.
         from: (Timestamp, RequestId),

@@ -8,10 +8,10 @@ mod request;
 use std::iter::repeat_with;
 
 use covey_runtime::service_plan::FeatureSource;
+use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
-use covey_state::read::{self, AsOf, Cover, KeptValues, ReadTime, Sweep, WindowPlan, Windows};
 use covey_state::row::Columns;
-use covey_state::window::Hop;
+use covey_state::rows::read::{self, AsOf, Cover, KeptValues, ReadTime, Sweep, WindowPlan, Windows};
 use covey_state::{Fault, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 

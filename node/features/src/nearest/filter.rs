@@ -7,8 +7,8 @@ use covey_proto::convert::expression;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::transformation::{Expression, Formula, Transformation};
 use covey_state::entity::EntityKey;
-use covey_state::transformation::{Expression, Formula, Transformation};
 use covey_state::{DataType, Row, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 

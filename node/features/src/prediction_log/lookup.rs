@@ -6,8 +6,8 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::monitor::PredictionRecord;
-use covey_state::prediction_log::LogLayout;
+use covey_state::monitoring::monitor::PredictionRecord;
+use covey_state::monitoring::prediction_log::LogLayout;
 use covey_state::{GroupId, Key};
 use futures::future::try_join_all;
 

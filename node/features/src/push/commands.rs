@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::catalog::InstalledView;
-use covey_state::columnar_push::{ColumnarPush, PackedRows};
-use covey_state::dead_letter::{Provenance, TracedPush};
 use covey_state::row::IncomingRow;
+use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
+use covey_state::rows::dead_letter::{Provenance, TracedPush};
 use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
 

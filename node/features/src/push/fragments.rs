@@ -1,6 +1,6 @@
 //! Writes one part of a push to the groups that own its rows: its own group, or that group's descendants after splits.
 //!
-//! Invariant: every fragment has the part's request id, and each row is counted once. See [`covey_state::split::Fragments`].
+//! Invariant: every fragment has the part's request id, and each row is counted once. See [`covey_state::topology::split::Fragments`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{AppliedCommand, last_cut};
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{KeylessRow, Provenance, SourcePositions};
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
-use covey_state::split::{Fragment, Fragments, SlotTable, slot_of_key};
+use covey_state::rows::dead_letter::{KeylessRow, Provenance, SourcePositions};
+use covey_state::topology::split::{Fragment, Fragments, SlotTable, slot_of_key};
 use covey_state::{Command, GroupId, Rejection, RequestId};
 use futures::future::join_all;
 

@@ -7,9 +7,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::expiry::RESPONSE_BUCKET_MICROS;
-use covey_state::project::Project;
-use covey_state::request::RETENTION_MICROS;
+use covey_state::access::project::Project;
+use covey_state::machine::expiry::RESPONSE_BUCKET_MICROS;
+use covey_state::machine::request::RETENTION_MICROS;
 use covey_state::{Key, RequestId, Timestamp};
 
 use super::routing::Part;

@@ -10,7 +10,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::{Column, InstalledView};
 use covey_state::row::{DELETED, IncomingRow};
-use covey_state::row_checks::VALUE_BYTES_MAX;
+use covey_state::rows::checks::VALUE_BYTES_MAX;
 use covey_state::{DataType, Timestamp, Value};
 
 /// The column with the time at which a fact was true.

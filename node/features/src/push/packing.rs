@@ -2,7 +2,7 @@
 //!
 //! Invariant: the commands hold the same rows, in the same parts, as those that are built from mapped rows.
 
-use covey_state::columnar_push::{PackedRows, RowSource};
+use covey_state::rows::columnar_push::{PackedRows, RowSource};
 use covey_state::{Timestamp, Value};
 
 use super::mapping::InputColumns;

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 
 use covey_runtime::rows::TableRows;
-use covey_state::columnar_push::PackedRows;
-use covey_state::dead_letter::Provenance;
 use covey_state::entity::EntityKey;
 use covey_state::row::IncomingRow;
+use covey_state::rows::columnar_push::PackedRows;
+use covey_state::rows::dead_letter::Provenance;
 use covey_state::slot::Span;
 use covey_state::value::Content;
 use covey_state::{DataType, GroupId, Value};

@@ -8,8 +8,8 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_state::catalog::InstalledView;
-use covey_state::split::Fragment;
-use covey_state::suppression::{SuppressionLevel, SuppressionList, suppressed_rows};
+use covey_state::rows::suppression::{SuppressionLevel, SuppressionList, suppressed_rows};
+use covey_state::topology::split::Fragment;
 use covey_state::{Fault, GroupId, StateReader};
 
 use super::fragments;

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{
+use covey_state::machine::validation::TEXT_BYTES_MAX;
+use covey_state::rows::checks::row_validator;
+use covey_state::rows::dead_letter::{
     KeylessRow, Provenance, RAW_BYTES_MAX, Raw, RawContent, ReplayedRow, SourcePositions, SourceUnit,
 };
-use covey_state::row_checks::row_validator;
-use covey_state::validation::TEXT_BYTES_MAX;
 use covey_state::{GroupId, Timestamp, ViewId};
 
 use super::mapping::MappedRows;

@@ -2,7 +2,7 @@
 
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
-use covey_state::row_checks::row_error;
+use covey_state::rows::checks::row_error;
 
 use super::Prepared;
 

@@ -6,7 +6,7 @@ use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::FeatureView;
 use covey_state::entity::JoinKey;
-use covey_state::output::RowWarning;
+use covey_state::machine::output::RowWarning;
 
 /// The message for skipped rows in a view with an event key.
 pub(super) const SUPERSEDED: &str = "already stored, but a later correction remains in effect; to make these values current again, \

@@ -20,7 +20,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
 use covey_sources::{Access, Address, Commit, CommitKind, DataFile, StorageLocation, Table, lake};
-use covey_state::source::{IcebergCatalog, Source, TableMode};
+use covey_state::rows::source::{IcebergCatalog, Source, TableMode};
 
 use super::session::IngestSession;
 use super::{IngestError, READER};

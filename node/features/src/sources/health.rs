@@ -3,7 +3,7 @@
 use covey_files::format_timestamp;
 use covey_proto::v1::SourceState;
 use covey_state::Timestamp;
-use covey_state::source::{Lag, SourceRecord};
+use covey_state::rows::source::{Lag, SourceRecord};
 use covey_state::time_span::MINUTE;
 
 use super::session::HEARTBEAT_INTERVAL;
@@ -112,7 +112,7 @@ pub(super) fn parts(record: &SourceRecord, count: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::source::{LagUnit, LaneStatus, Source, SourceOptions, SourceStatus};
+    use covey_state::rows::source::{LagUnit, LaneStatus, Source, SourceOptions, SourceStatus};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_sources::Address;
-use covey_state::project::{DEFAULT_PROJECT, project_of};
-use covey_state::source::Source;
+use covey_state::access::project::{DEFAULT_PROJECT, project_of};
+use covey_state::rows::source::Source;
 
 /// Rejects an address in the project's locations that a symlink leads out of. The link can change after the source is declared.
 pub(super) fn check_symlinks(context: &Context, source: &Source, from: &Address) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_sources::Address;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::source::{Source, SourceRecord};
+use covey_state::rows::source::{Source, SourceRecord};
 
 /// The permissions that running a source requires.
 pub fn permissions(context: &Context, source: &Source) -> Vec<(Action, Object)> {

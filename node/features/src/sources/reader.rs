@@ -11,7 +11,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_sources::Address;
 use covey_state::access::WorkOwner;
-use covey_state::source::{Source, SourceRecord};
+use covey_state::rows::source::{Source, SourceRecord};
 use covey_state::{ClusterVersion, GroupId, Key};
 use futures::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};

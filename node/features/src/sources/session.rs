@@ -17,8 +17,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::encode;
 use covey_sources::kafka::InferredUnits;
 use covey_state::catalog::{InstalledView, Phase};
-use covey_state::output::CommandOutput;
-use covey_state::source::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::rows::source::{
     Advance, Counts, IngestPosition, Lag, LagUnit, Mark, MarkChange, MarkIssue, SourceCommand, SourceRecord,
     SourceReport,
 };
@@ -47,7 +47,7 @@ pub(super) struct IngestSession {
     pub(super) view: Arc<InstalledView>,
     /// See [`Destination::members`].
     pub(super) members: Vec<Arc<InstalledView>>,
-    /// The ID of the cluster's [history](covey_state::recovery).
+    /// The ID of the cluster's [history](covey_state::topology::recovery).
     pub(super) cluster: u128,
     /// The partitions that this node reads.
     pub(super) share: Share,
@@ -181,7 +181,7 @@ impl IngestSession {
         let (catalog, name) = (self.context.control.current(), &self.record.source.view);
         let mut remaining = self.members.len();
         let mut has_joined = false;
-        for view in covey_state::stream::members(catalog.views.values(), name) {
+        for view in covey_state::catalog::stream::members(catalog.views.values(), name) {
             let is_known = self.members.iter().any(|known| known.id == view.id);
             remaining -= usize::from(is_known);
             has_joined |= !is_known && view.phase == Phase::Active;

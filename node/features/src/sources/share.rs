@@ -3,7 +3,7 @@
 //! Partition `p` belongs to lane `p mod lanes`. Lane 0 is read by the leader of the source's group, and each further lane by the
 //! leader of the next group. So partitions move with leaders, and need no assignment of their own.
 
-use covey_state::source::{LANES_MAX, Source};
+use covey_state::rows::source::{LANES_MAX, Source};
 use covey_state::{ClusterVersion, GroupId};
 
 /// The lanes of a source that one node reads.

@@ -12,8 +12,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_runtime::owners::paused_reason;
 use covey_state::access::WorkOwner;
-use covey_state::dead_letter::LetterCounts;
-use covey_state::source::{Counts, IngestPosition, Lag, Mark, MarkIssue, SourceRecord};
+use covey_state::rows::dead_letter::LetterCounts;
+use covey_state::rows::source::{Counts, IngestPosition, Lag, Mark, MarkIssue, SourceRecord};
 use covey_state::{Key, Timestamp};
 
 use super::health::Health;

@@ -25,8 +25,8 @@ use covey_runtime::error::Failure;
 use covey_sources::TopicName;
 use covey_sources::kafka::{ChangeClock, InferredUnits, Oversized, PartitionState};
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::RawMessage;
-use covey_state::source::{
+use covey_state::rows::dead_letter::RawMessage;
+use covey_state::rows::source::{
     Counts, IngestPosition, LagUnit, Mark, MarkChange, MarkIssue, Source, StartPosition,
 };
 use futures::future::try_join_all;

@@ -7,7 +7,7 @@ use covey_files::{FileReadError, format_timestamp};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::source::{Source, SourceCommand, SourceOptions, SourceRecord};
+use covey_state::rows::source::{Source, SourceCommand, SourceOptions, SourceRecord};
 use covey_state::{ClusterVersion, Command, GroupId, Key, Rejection};
 
 use super::{IngestError, READER};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use covey_runtime::error::Failure;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::split::Cut;
+use covey_state::topology::split::Cut;
 use covey_state::value::Content;
 use covey_state::value::vector::Vector;
 use covey_state::{GroupId, Row, Timestamp, Value};

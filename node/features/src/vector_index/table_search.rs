@@ -267,7 +267,7 @@ impl<'t, 'q> TableSearch<'t, 'q> {
 #[cfg(test)]
 mod tests {
     use covey_state::slot::Span;
-    use covey_state::split::{Cut, Shard};
+    use covey_state::topology::split::{Cut, Shard};
     use covey_state::value::vector::{Similarity, Vector};
     use covey_state::{Row, Timestamp, ViewId};
 

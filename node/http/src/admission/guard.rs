@@ -15,8 +15,8 @@ use covey_proto::access::{self, AccessRequirement};
 use covey_proto::metadata::PROJECT;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
+use covey_state::access::project::Scope;
 use covey_state::access::{Action, Object};
-use covey_state::project::Scope;
 use covey_tls::TlsConnectInfo;
 use tonic::transport::server::TcpConnectInfo;
 

@@ -15,7 +15,7 @@ use covey_backup::{Backup, Occurrence};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published};
+use covey_state::topology::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published};
 use covey_state::{GroupId, Timestamp};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;

@@ -14,7 +14,7 @@ use covey_runtime::owners::paused_reason;
 use covey_runtime::schedule;
 use covey_sources::Address;
 use covey_state::access::{Action, Object};
-use covey_state::backup::{BackupCommand, BackupSchedule, ScheduleState};
+use covey_state::topology::backup::{BackupCommand, BackupSchedule, ScheduleState};
 use covey_state::{Command, GroupId, Timestamp};
 
 use crate::admin::fresh_catalog;
@@ -131,9 +131,9 @@ pub(super) fn resolve(context: &Context, spec: &BackupSchedule) -> Result<(PathB
 
 #[cfg(test)]
 mod tests {
-    use covey_state::backup::Published;
-    use covey_state::schedule::Schedule;
     use covey_state::time_span::{DAY, HOUR};
+    use covey_state::topology::backup::Published;
+    use covey_state::topology::schedule::Schedule;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use covey_runtime::artifacts::BatchCheckpoint;
 use covey_runtime::error::Failure;
-use covey_state::erasure::files;
+use covey_state::governance::erasure::files;
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Key, Record};
 

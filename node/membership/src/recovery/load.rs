@@ -11,7 +11,7 @@ use covey_proto::v1::load_group_part::Part;
 use covey_runtime::artifacts::WriteKind;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_state::validation::wrong_state;
+use covey_state::machine::validation::wrong_state;
 use covey_state::{GroupId, NodeId};
 use futures::SinkExt as _;
 use futures::channel::mpsc;

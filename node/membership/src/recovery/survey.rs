@@ -10,7 +10,7 @@ use covey_proto::node::v1::survey_replicas_reply::{Replica, Voters};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_state::restore::group_time;
+use covey_state::governance::restore::group_time;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, GroupId, Key, NodeId, Timestamp};
 use futures::future::{BoxFuture, join_all};

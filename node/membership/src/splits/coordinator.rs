@@ -8,7 +8,7 @@ use covey_proto::v1::list_groups_reply::Replica;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::split::{ShardState, SplitCommand};
+use covey_state::topology::split::{ShardState, SplitCommand};
 use covey_state::{GroupId, Key};
 use futures::future::join_all;
 use tokio::time::{Instant, interval};

@@ -8,8 +8,8 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::chain;
 use covey_state::GroupId;
 use covey_state::slot::SLOTS;
-use covey_state::split::{Shard, SplitCommand, SplitPolicy};
 use covey_state::topology::Weight;
+use covey_state::topology::split::{Shard, SplitCommand, SplitPolicy};
 use tokio::time::{Instant, timeout};
 
 use super::{PENDING_MAX, check_disk_space, propose};
@@ -189,7 +189,7 @@ fn choose(
 
 #[cfg(test)]
 mod tests {
-    use covey_state::split::AutoSplit;
+    use covey_state::topology::split::AutoSplit;
 
     use super::*;
 

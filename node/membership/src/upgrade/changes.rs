@@ -11,8 +11,8 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::rows::quoted;
 use covey_state::ClusterVersion;
-use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::read::Cutoff;
+use covey_state::jobs::dataset::{DatasetSpec, Spine};
+use covey_state::rows::read::Cutoff;
 use tokio::time::Instant;
 
 /// How the values of a view change.

@@ -9,7 +9,7 @@ use covey_runtime::config::{AlertFormat, AlertTransport};
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::{collect, same_kind};
-use covey_state::alerting::AlertRuleState;
+use covey_state::monitoring::alerting::AlertRuleState;
 use covey_state::{Digest, GroupId, Key, Timestamp};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::NodeId;
-use covey_state::alerting::{AlertRule, AlertSignal};
+use covey_state::monitoring::alerting::{AlertRule, AlertSignal};
 
 use crate::signals::{Scope, quality};
 
@@ -136,7 +136,7 @@ pub(super) fn check_metric(rule: &AlertRule) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::alerting::QualityCondition;
+    use covey_state::monitoring::alerting::QualityCondition;
 
     use super::*;
     use crate::alerts::evaluator::tests::rule_with_alerts;

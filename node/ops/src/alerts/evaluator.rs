@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_state::alerting::{ACTIVE_ALERTS_MAX, AlertCommand, AlertRuleState};
+use covey_state::monitoring::alerting::{ACTIVE_ALERTS_MAX, AlertCommand, AlertRuleState};
 use tokio::time::Instant;
 
 /// A violation of an alert rule.
@@ -83,7 +83,7 @@ impl RuleEvaluator {
 #[cfg(test)]
 pub(super) mod tests {
     use covey_state::Timestamp;
-    use covey_state::alerting::{AlertInstance, AlertRule, AlertSignal, Urgency};
+    use covey_state::monitoring::alerting::{AlertInstance, AlertRule, AlertSignal, Urgency};
     use covey_state::time_span::{MINUTE, SECOND};
 
     use super::*;

@@ -10,7 +10,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::ClusterVersion;
-use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal};
+use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use tokio::time::Instant;
 
 use super::evaluator::RuleViolation;

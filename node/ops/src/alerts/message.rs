@@ -8,7 +8,7 @@ use covey_files::format_timestamp;
 use covey_runtime::config::{AlertFormat, Receiver, ReceiverAuth};
 use covey_runtime::context::Context;
 use covey_state::Timestamp;
-use covey_state::alerting::{AlertInstance, AlertRuleState, Urgency};
+use covey_state::monitoring::alerting::{AlertInstance, AlertRuleState, Urgency};
 use covey_state::time_span::MINUTE;
 use ring::hmac;
 use serde_json::{Value as Json, json};

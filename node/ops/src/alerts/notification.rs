@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use covey_runtime::config::AlertFormat;
 use covey_state::Timestamp;
-use covey_state::alerting::AlertRuleState;
+use covey_state::monitoring::alerting::AlertRuleState;
 use covey_state::time_span::DAY;
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use covey_membership::report::Reports;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal};
+use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
 use futures::future::BoxFuture;

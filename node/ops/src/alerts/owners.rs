@@ -8,10 +8,10 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_state::alerting::{
+use covey_state::access::project::SEPARATOR;
+use covey_state::monitoring::alerting::{
     AlertCommand, AlertRule, AlertRuleState, AlertSignal, OWNER_RULE, RECEIVERS_MAX, Urgency,
 };
-use covey_state::project::SEPARATOR;
 use covey_state::time_span::HOUR;
 use covey_state::{ClusterVersion, Timestamp};
 use tokio::time::Instant;

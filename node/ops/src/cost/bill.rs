@@ -10,11 +10,11 @@ use covey_proto::node::v1::NodeCosts;
 use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::{Idle, Node};
 use covey_runtime::control::ControlState;
+use covey_state::access::project::project_of;
+use covey_state::access::usage::Usage;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::InstalledView;
-use covey_state::graph::Kind;
-use covey_state::project::project_of;
-use covey_state::usage::Usage;
+use covey_state::governance::graph::Kind;
 use covey_state::{Key, NodeId, Timestamp};
 
 /// The kinds of objects that own files.

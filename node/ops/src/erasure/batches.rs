@@ -8,11 +8,11 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::rows::quoted;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::is_lookup_key;
-use covey_state::erasure::Erasure;
-use covey_state::job::{BatchPrediction, Job};
-use covey_state::pipeline::PredictInput;
+use covey_state::catalog::revision::{ServiceRef, ServiceRevision};
+use covey_state::governance::erasure::Erasure;
+use covey_state::jobs::job::{BatchPrediction, Job};
+use covey_state::jobs::pipeline::PredictInput;
 use covey_state::registry::{VersionId, VersionSpec};
-use covey_state::revision::{ServiceRef, ServiceRevision};
 use covey_state::{Key, Record};
 
 use super::columns::{KeyFile, RowFilter};

@@ -2,9 +2,9 @@
 
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
+use covey_state::access::project::project_of;
 use covey_state::catalog::is_lookup_key;
-use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::project::project_of;
+use covey_state::jobs::dataset::{DatasetManifest, Spine};
 
 use super::columns::{KeyFile, RowFilter};
 use super::lineage::{Aliases, KeyColumns, selection_of};

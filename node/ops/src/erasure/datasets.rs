@@ -6,8 +6,8 @@ use covey_features::dataset;
 use covey_proto::v1;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::ObjectKind;
-use covey_state::dataset::DatasetManifest;
-use covey_state::erasure::Erasure;
+use covey_state::governance::erasure::Erasure;
+use covey_state::jobs::dataset::DatasetManifest;
 
 use super::contents::{self, Contents};
 use super::report::title;

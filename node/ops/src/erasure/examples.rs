@@ -6,7 +6,7 @@ use covey_features::push::EVENT_TIME;
 use covey_features::snapshot;
 use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
-use covey_state::dataset::{DatasetManifest, Spine};
+use covey_state::jobs::dataset::{DatasetManifest, Spine};
 use covey_state::{GroupId, Timestamp, Value};
 
 use super::Run;

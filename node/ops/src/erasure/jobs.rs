@@ -2,9 +2,9 @@
 
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
-use covey_state::dataset::Spine;
-use covey_state::job::{DatasetBuild, Job};
-use covey_state::project::project_of;
+use covey_state::access::project::project_of;
+use covey_state::jobs::dataset::Spine;
+use covey_state::jobs::job::{DatasetBuild, Job};
 use covey_state::{Key, Record};
 
 use super::columns::{KeyFile, RowFilter};

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_runtime::control::ControlState;
 use covey_state::DataType;
+use covey_state::access::project::project_of;
+use covey_state::catalog::revision::{ServiceRef, ServiceRevision};
 use covey_state::catalog::{InstalledView, ViewSelection};
-use covey_state::project::project_of;
 use covey_state::registry::{VersionId, VersionSpec};
-use covey_state::revision::{ServiceRef, ServiceRevision};
 
 use super::Target;
 

@@ -9,8 +9,8 @@ use covey_features::group::key_text;
 use covey_features::scan::{Scan, ScanScope};
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
+use covey_state::catalog::revision::ServiceRevision;
 use covey_state::catalog::{ViewSelection, is_lookup_key};
-use covey_state::revision::ServiceRevision;
 use futures::TryStreamExt as _;
 
 use super::Run;

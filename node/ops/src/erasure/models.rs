@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
-use covey_state::project::project_of;
+use covey_state::access::project::project_of;
 use covey_state::registry::{VersionId, VersionSpec};
 use covey_state::{Key, Record};
 

@@ -11,7 +11,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::clock::GroupClock;
+use covey_state::machine::clock::GroupClock;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, Key, NodeId, StateReader};
 use covey_storage::StateDb;

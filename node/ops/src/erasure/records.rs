@@ -10,8 +10,8 @@ use covey_runtime::group_client::GroupWalk;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure};
-use covey_state::split::SlotTable;
+use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
+use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
@@ -280,7 +280,7 @@ pub(super) fn unexpected_response() -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::split::{Cut, Shard};
+    use covey_state::topology::split::{Cut, Shard};
 
     use super::*;
 

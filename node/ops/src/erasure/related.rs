@@ -7,10 +7,10 @@ use covey_membership::backup::schedules;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_state::access::ObjectKind;
+use covey_state::access::project::project_of;
 use covey_state::catalog::{InstalledView, is_lookup_key};
-use covey_state::pipeline::{Pipeline, PredictInput};
-use covey_state::project::project_of;
-use covey_state::source::SourceRecord;
+use covey_state::jobs::pipeline::{Pipeline, PredictInput};
+use covey_state::rows::source::SourceRecord;
 use covey_state::{Key, Record};
 
 use super::lineage::selection_of;

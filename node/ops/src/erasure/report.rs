@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_proto::v1;
 use covey_runtime::error::Failure;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::erasure::Erasure;
-use covey_state::output::CommandOutput;
+use covey_state::governance::erasure::Erasure;
+use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, GroupId, RequestId};
 use uuid::Uuid;
 

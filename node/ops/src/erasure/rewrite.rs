@@ -7,8 +7,8 @@ use covey_features::dataset::{self, Removal};
 use covey_proto::v1;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::ObjectKind;
-use covey_state::dataset::{DatasetManifest, Rewrite, Spine};
-use covey_state::erasure::{Erasure, REWRITES_MAX};
+use covey_state::governance::erasure::{Erasure, REWRITES_MAX};
+use covey_state::jobs::dataset::{DatasetManifest, Rewrite, Spine};
 
 use super::contents::{Contents, Rows};
 use super::{Report, Run, columns, datasets};

@@ -20,11 +20,11 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::access::ObjectKind;
+use covey_state::access::project::{DEFAULT_PROJECT, Project, Scope, project_of};
 use covey_state::catalog::{Entity, InstalledView};
 use covey_state::entity::{EntityKey, JoinKey, KeyPart};
-use covey_state::output::CommandOutput;
-use covey_state::project::{DEFAULT_PROJECT, Project, Scope, project_of};
-use covey_state::suppression::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::rows::suppression::{
     HashKey, ListFile, SUPPRESSION_BATCH_MAX, SuppressionCommand, SuppressionLevel, SuppressionList,
     SuppressionScope,
 };

@@ -7,10 +7,10 @@ use covey_features::group::key_to_string;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
+use covey_state::access::project::{local_name, project_of};
 use covey_state::catalog::{Entity, InstalledView};
 use covey_state::entity::{EntityKey, JoinKey, KeyPart};
-use covey_state::project::{local_name, project_of};
-use covey_state::receipt::key_digest;
+use covey_state::serving::receipt::key_digest;
 use covey_state::{DataType, Rejection, Value};
 
 use super::suppression::Cutoffs;

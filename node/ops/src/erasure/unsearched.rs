@@ -6,8 +6,8 @@ use covey_cluster::Consistency;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::ObjectKind;
-use covey_state::project::project_of;
-use covey_state::tracking::{Experiment, RunPart};
+use covey_state::access::project::project_of;
+use covey_state::registry::tracking::{Experiment, RunPart};
 use covey_state::{GroupId, Key, Record};
 
 use super::{Report, Run};

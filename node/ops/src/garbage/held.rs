@@ -10,7 +10,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::erasure::files;
+use covey_state::governance::erasure::files;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Digest, NodeId, Record};
 use futures::future::{BoxFuture, join_all};

@@ -11,12 +11,12 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Action, Object, ObjectKind, WorkKind, WorkOwner};
-use covey_state::backup::ScheduleState;
-use covey_state::custom_job::Program;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::job::Job;
-use covey_state::pipeline::Pipeline;
-use covey_state::source::SourceRecord;
+use covey_state::jobs::custom_job::Program;
+use covey_state::jobs::job::Job;
+use covey_state::jobs::pipeline::Pipeline;
+use covey_state::rows::source::SourceRecord;
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::topology::backup::ScheduleState;
 use covey_state::{Fault, GroupId, Key};
 use futures::future::{BoxFuture, join_all};
 
@@ -217,7 +217,7 @@ impl Work {
             Self::BackupSchedule(_) => visibility.sees_cluster(),
             Self::Source(it) => {
                 // A share includes a view, but not its sources.
-                visibility.is_member(covey_state::project::project_of(self.name()))
+                visibility.is_member(covey_state::access::project::project_of(self.name()))
                     && visibility.describes_destination(&it.source.view)
             }
             Self::Pipeline(_) | Self::Job(_) | Self::Deployment(_) => {

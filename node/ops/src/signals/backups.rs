@@ -5,7 +5,7 @@ use covey_membership::backup::schedules;
 use covey_runtime::control::ControlState;
 use covey_runtime::metrics::SignalGauge;
 use covey_state::Timestamp;
-use covey_state::backup::ScheduleState;
+use covey_state::topology::backup::ScheduleState;
 
 use super::{Observation, Readings, flag};
 

@@ -5,7 +5,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::SignalGauge;
 use covey_state::Timestamp;
-use covey_state::monitor::{DriftReport, FeatureScore, segment_column};
+use covey_state::monitoring::monitor::{DriftReport, FeatureScore, segment_column};
 use covey_state::registry::VersionId;
 
 use super::{Observation, Readings, Scope, caller, flag, served};
@@ -126,7 +126,7 @@ fn features(report: &DriftReport) -> String {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::monitor::{DriftStatus, ReportDetails};
+    use covey_state::monitoring::monitor::{DriftStatus, ReportDetails};
 
     use super::*;
 

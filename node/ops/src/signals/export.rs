@@ -10,7 +10,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::chain;
 use covey_runtime::metrics::{Sample, SignalGauge};
 use covey_state::GroupId;
-use covey_state::alerting::AlertSignal;
+use covey_state::monitoring::alerting::AlertSignal;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

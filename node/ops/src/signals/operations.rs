@@ -10,10 +10,12 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{same_kind, same_named};
 use covey_runtime::metrics::SignalGauge;
-use covey_state::job::{JobSpec, JobState};
-use covey_state::rollout::RolloutTransition;
+use covey_state::jobs::job::{JobSpec, JobState};
+use covey_state::jobs::pipeline;
+use covey_state::serving::rollout;
+use covey_state::serving::rollout::RolloutTransition;
 use covey_state::time_span::DAY;
-use covey_state::{Key, Record, Timestamp, pipeline, rollout};
+use covey_state::{Key, Record, Timestamp};
 
 use super::{Observation, Readings, Scope, age, caller, flag};
 

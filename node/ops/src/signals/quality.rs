@@ -9,10 +9,10 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::SignalGauge;
 use covey_state::Timestamp;
-use covey_state::alerting::{AlertRule, AlertRuleState, QualityCondition};
-use covey_state::deployment::Target;
-use covey_state::quality::QualitySettings;
+use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, QualityCondition};
+use covey_state::monitoring::quality::QualitySettings;
 use covey_state::registry::VersionId;
+use covey_state::serving::deployment::Target;
 
 use super::{Observation, Readings, Scope, caller, served};
 

@@ -4,9 +4,9 @@
 use covey_registry::registry;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::deployment::{DeploymentRecord, Target};
-use covey_state::ensemble::Member;
 use covey_state::registry::ModelVersion;
+use covey_state::serving::deployment::{DeploymentRecord, Target};
+use covey_state::serving::ensemble::Member;
 
 use super::caller;
 

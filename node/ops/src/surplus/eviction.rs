@@ -10,7 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::GroupId;
-use covey_state::namespace::Namespace;
+use covey_state::topology::namespace::Namespace;
 use tokio::time::Instant;
 
 use super::{Pass, trim};

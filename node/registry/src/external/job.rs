@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use covey_runtime::error::Failure;
 use covey_state::access::Secret;
-use covey_state::custom_job::{Network, Program};
+use covey_state::jobs::custom_job::{Network, Program};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
@@ -232,7 +232,7 @@ impl JobConnection {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::custom_job::Resources;
+    use covey_state::jobs::custom_job::Resources;
 
     use super::*;
 

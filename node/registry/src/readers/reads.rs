@@ -8,15 +8,15 @@ use covey_features::nearest;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::access::project::project_of;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
-use covey_state::deployment::Deployment;
-use covey_state::ensemble::{Ensemble, EnsembleStrategy, Member};
-use covey_state::lineage::{Owner, PiiColumn};
-use covey_state::project::project_of;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::governance::lineage::{Owner, PiiColumn};
 use covey_state::registry::{ModelVersion, SignatureField, VersionId};
-use covey_state::retrieval::Retrieval;
-use covey_state::revision::ServiceRef;
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy, Member};
+use covey_state::serving::retrieval::Retrieval;
 
 use crate::registry::masked_inputs;
 

@@ -4,7 +4,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_state::deployment::DeploymentRecord;
+use covey_state::serving::deployment::DeploymentRecord;
 
 /// The denial of the caller or the deployment's owner, if one of them would get the features of a service that it may not read.
 pub(super) fn denial(

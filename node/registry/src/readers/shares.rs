@@ -4,8 +4,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::project::project_of;
+use covey_state::access::project::project_of;
+use covey_state::serving::deployment::DeploymentRecord;
 use futures::future::BoxFuture;
 
 use super::changes::resolve_member;

@@ -4,8 +4,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
-use covey_state::deployment::{DeploymentRecord, Target};
 use covey_state::registry::{ModelVersion, VersionSpec};
+use covey_state::serving::deployment::{DeploymentRecord, Target};
 
 use super::{AliasChange, alias, load, model, version};
 

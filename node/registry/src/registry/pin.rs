@@ -5,8 +5,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::revisions;
 use covey_state::ClusterVersion;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::VersionSpec;
-use covey_state::revision::ServiceRef;
 
 /// Completes the pin of a version: its given revision, or one that matches its digest, or else the current definitions.
 pub(crate) async fn pin(context: &Context, caller: &Caller, spec: &mut VersionSpec) -> Result<(), Failure> {

@@ -7,8 +7,8 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::approval::ApprovalCommand;
 use covey_state::registry::{ProtectionCommand, ProtectionStep};
+use covey_state::serving::approval::ApprovalCommand;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection};
 
 use super::AliasChange;

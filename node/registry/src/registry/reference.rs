@@ -18,8 +18,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::lineage;
 use covey_runtime::memory::{LeaseOwner, Purpose};
 use covey_state::ClusterVersion;
-use covey_state::dataset::DatasetManifest;
-use covey_state::lineage::Owner;
+use covey_state::governance::lineage::Owner;
+use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::{ModelVersion, component};
 use tokio::time::Instant;
 
@@ -123,7 +123,7 @@ pub async fn segments(
     column: &str,
 ) -> Result<BTreeMap<String, ProfileCounts>, Failure> {
     let mut stored = profile.segments.clone();
-    stored.retain(|segment, _| covey_state::monitor::segment_column(segment) == column);
+    stored.retain(|segment, _| covey_state::monitoring::monitor::segment_column(segment) == column);
     let Some(counts) = SegmentCounts::new(profile, column).filter(|_| stored.is_empty()) else {
         return Ok(stored);
     };

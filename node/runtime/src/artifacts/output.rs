@@ -1,4 +1,4 @@
-//! Assembles the Parquet files of a job into one output; see [`covey_state::output_files`] for the layout.
+//! Assembles the Parquet files of a job into one output; see [`covey_state::registry::output_files`] for the layout.
 //!
 //! Invariants: the same inputs give the same bytes, and memory use does not depend on the number of rows.
 
@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 use covey_files::chunks::ParquetConcatenator;
 use covey_files::encode::EncodeError;
 use covey_files::footer::MergedFooter;
-use covey_state::output_files::Part;
 use covey_state::registry::Artifact;
+use covey_state::registry::output_files::Part;
 use covey_state::{Digest, GroupId};
 use covey_storage::artifacts::CHUNK_BYTES;
 use futures::future::BoxFuture;

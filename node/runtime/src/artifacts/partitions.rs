@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_proto::metadata;
-use covey_state::job::Job;
+use covey_state::jobs::job::Job;
 use covey_state::registry::Artifact;
 use minicbor::{Decode, Encode};
 use tonic::{Code, Status};
@@ -138,7 +138,7 @@ impl BatchCheckpoint {
 #[cfg(test)]
 mod tests {
     use covey_state::Digest;
-    use covey_state::validation::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX};
+    use covey_state::machine::validation::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX};
 
     use super::*;
 

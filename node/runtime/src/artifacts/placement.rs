@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use covey_state::regions::Regions;
+use covey_state::topology::regions::Regions;
 use covey_state::{ClusterVersion, Digest, GroupId, NodeId};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 

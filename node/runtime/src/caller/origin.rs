@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use covey_state::access::{Action, Method, Object, ObjectKind, Principal, WorkOwner};
-use covey_state::audit::{Effect, Operation, Origin, recordable};
-use covey_state::job::Job;
+use covey_state::governance::audit::{Effect, Operation, Origin, recordable};
+use covey_state::jobs::job::Job;
 use covey_state::{ClusterVersion, Command};
 
 use super::{Caller, Sender};

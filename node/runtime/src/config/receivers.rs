@@ -16,7 +16,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use covey_state::alerting::check_label_name;
+use covey_state::monitoring::alerting::check_label_name;
 use covey_tls::Webhook;
 use serde::Deserialize;
 

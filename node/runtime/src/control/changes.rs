@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use covey_state::clock::GroupClock;
+use covey_state::machine::clock::GroupClock;
 use covey_state::{Fault, Key, Record, StateReader, ViewId};
 
 use super::state::read_slots;

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::namespace::Namespace;
-use covey_state::project::{DEFAULT_NAMESPACE, Project, SEPARATOR};
-use covey_state::regions::{ANYWHERE, Regions};
+use covey_state::access::project::{DEFAULT_NAMESPACE, Project, SEPARATOR};
+use covey_state::topology::namespace::Namespace;
+use covey_state::topology::regions::{ANYWHERE, Regions};
 use covey_state::{GroupId, NodeId};
 
 use super::ControlState;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a revocation changes no dependent, so sharing the view again restores them all.
 
-use covey_state::project::project_of;
+use covey_state::access::project::project_of;
 
 use super::ControlState;
 use crate::error::Failure;

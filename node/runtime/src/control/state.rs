@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use covey_state::Command;
+use covey_state::catalog::revision::ServiceRevision;
 use covey_state::catalog::{Entity, FeatureService, InstalledView};
-use covey_state::clock::GroupClock;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::dropped::Dropped;
-use covey_state::lifecycle::LifecycleCommand;
-use covey_state::monitor::Monitor;
-use covey_state::namespace::Namespace;
-use covey_state::pipeline::Pipeline;
-use covey_state::revision::ServiceRevision;
-use covey_state::split::SlotTable;
+use covey_state::governance::lifecycle::LifecycleCommand;
+use covey_state::jobs::pipeline::Pipeline;
+use covey_state::machine::clock::GroupClock;
+use covey_state::monitoring::monitor::Monitor;
+use covey_state::rows::dropped::Dropped;
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::topology::namespace::Namespace;
+use covey_state::topology::split::SlotTable;
 use covey_state::topology::{Cluster, Node, Placement};
 use covey_state::{ClusterVersion, Fault, GroupId, Key, NodeId, Record, StateReader};
 

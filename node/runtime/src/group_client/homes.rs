@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
-use covey_state::project::{SEPARATOR, qualify};
-use covey_state::regions::Regions;
-use covey_state::residency::{Flow, Rule, Violation};
+use covey_state::access::project::{SEPARATOR, qualify};
+use covey_state::governance::residency::{Flow, Rule, Violation};
+use covey_state::rows::source::SourceCommand;
 use covey_state::slot::{Span, slot_of};
-use covey_state::source::SourceCommand;
+use covey_state::topology::regions::Regions;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Rejection};
 use covey_storage::GroupView;
 use futures::future::BoxFuture;

@@ -1,7 +1,7 @@
 //! Enforces each project's `running_jobs` quota. Jobs are spread over groups, so concurrent submissions can exceed it.
 
 use covey_cluster::Consistency;
-use covey_state::project::{Project, project_of, qualify};
+use covey_state::access::project::{Project, project_of, qualify};
 use covey_state::{GroupId, Key, Rejection};
 use futures::future::BoxFuture;
 

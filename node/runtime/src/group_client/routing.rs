@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_state::slot::Span;
-use covey_state::split::{Cut, ShardState, SlotTable, SplitCommand};
+use covey_state::topology::split::{Cut, ShardState, SlotTable, SplitCommand};
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection};
 use futures::future::{BoxFuture, try_join_all};
 use tokio::time::Instant;

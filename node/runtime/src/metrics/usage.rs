@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use covey_proto::v1;
-use covey_state::usage::{Counters, UsageFlush};
+use covey_state::access::usage::{Counters, UsageFlush};
 use covey_state::value::Content;
 use covey_state::{GroupId, RequestId, Value};
 

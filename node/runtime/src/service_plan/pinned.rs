@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use covey_state::Rejection;
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::SignatureField;
-use covey_state::revision::ServiceRef;
 use covey_state::time_span::format_time_span;
 
 use super::{FeatureSource, Schemas, ServicePlan, ViewPlan};

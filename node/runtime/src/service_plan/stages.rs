@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use covey_state::catalog::is_lookup_key;
-use covey_state::dataset::Spine;
 use covey_state::entity::JoinKey;
+use covey_state::jobs::dataset::Spine;
 use covey_state::registry::SignatureField;
 
 use super::{ServicePlan, ViewPlan};

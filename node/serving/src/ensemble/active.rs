@@ -8,10 +8,10 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::Meter;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::{Ensemble, EnsembleStrategy, Member};
 use covey_state::registry::typed::OutputField;
 use covey_state::registry::{ModelVersion, embedding};
+use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
+use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy, Member};
 
 use super::entries::entry;
 use super::signature;

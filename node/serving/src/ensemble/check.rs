@@ -7,10 +7,10 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::ClusterVersion;
-use covey_state::deployment::{DefaultService, Deployment, DeploymentRecord};
-use covey_state::deployment_checks::check_deployment;
-use covey_state::ensemble::{Ensemble, Fallback, Member};
 use covey_state::registry::ModelVersion;
+use covey_state::serving::checks::check_deployment;
+use covey_state::serving::deployment::{DefaultService, Deployment, DeploymentRecord};
+use covey_state::serving::ensemble::{Ensemble, Fallback, Member};
 
 use super::active::{OutputSchema, check_output_schemas, combined_version};
 use crate::default_service;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_registry::scorer::{ModelScores, argmax};
 use covey_state::Value;
-use covey_state::ensemble::{Case, Member};
+use covey_state::serving::ensemble::{Case, Member};
 
 /// Assigns rows to models by a feature's value. A model is numbered by its first case, from 1; the deployment's `primary` model is 0.
 pub(super) fn assign_rows(values: &[Value], cases: &[Case], primary: &Member) -> BTreeMap<usize, Vec<usize>> {
@@ -66,7 +66,7 @@ pub(super) fn mean(parts: &[(f64, &ModelScores)], (width, classes): (usize, bool
 
 #[cfg(test)]
 mod tests {
-    use covey_state::deployment::Target;
+    use covey_state::serving::deployment::Target;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use covey_drift::{LoggedColumns, ScoredBatch};
 use covey_runtime::context::Context;
 use covey_runtime::rows::TableRows;
-use covey_state::lineage::{Owner, Provenance};
+use covey_state::governance::lineage::{Owner, Provenance};
 use covey_state::registry::embedding;
 use covey_state::{Timestamp, Value};
 

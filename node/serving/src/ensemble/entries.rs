@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::Member;
+use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
+use covey_state::serving::ensemble::Member;
 
 use super::active::ModelRouting;
 use crate::replica_table::{ReplicaTable, ServedDeployment};

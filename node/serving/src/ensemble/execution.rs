@@ -19,8 +19,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::metrics::InferenceGuard;
 use covey_runtime::rows::TableRows;
-use covey_state::ensemble::{Ensemble, EnsembleStrategy};
 use covey_state::registry::{ModelVersion, VersionId};
+use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 

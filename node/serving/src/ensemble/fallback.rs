@@ -9,7 +9,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::ensemble::Fallback;
+use covey_state::serving::ensemble::Fallback;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 

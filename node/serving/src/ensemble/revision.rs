@@ -2,9 +2,9 @@
 
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::deployment::Deployment;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::{ModelVersion, SignatureField};
-use covey_state::revision::ServiceRef;
+use covey_state::serving::deployment::Deployment;
 
 /// A revision that defines the inputs of each model as that model pinned them.
 pub(super) fn shared_revision<'a>(

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use covey_registry::registry::check_vectors;
 use covey_runtime::error::Failure;
-use covey_state::deployment::Deployment;
-use covey_state::ensemble::{Case, EnsembleStrategy};
 use covey_state::registry::{ModelVersion, SignatureField, VersionSpec, component};
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::ensemble::{Case, EnsembleStrategy};
 use covey_state::value::FeatureKind;
 
 /// The features of the service that all models read, and its name.
@@ -217,9 +217,9 @@ impl SignatureBuilder<'_> {
 mod tests {
     use covey_state::Timestamp;
     use covey_state::Value;
-    use covey_state::deployment::Target;
-    use covey_state::ensemble::{Ensemble, Member, Step};
     use covey_state::registry::Lineage;
+    use covey_state::serving::deployment::Target;
+    use covey_state::serving::ensemble::{Ensemble, Member, Step};
 
     use super::*;
 

@@ -6,12 +6,12 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::dataset::DatasetManifest;
-use covey_state::deployment::Target;
-use covey_state::ensemble::{Ensemble, Member};
-use covey_state::pipeline::Stage;
-use covey_state::project::{local_name, project_of};
+use covey_state::access::project::{local_name, project_of};
+use covey_state::jobs::dataset::DatasetManifest;
+use covey_state::jobs::pipeline::Stage;
 use covey_state::registry::{ModelVersion, component, embedding};
+use covey_state::serving::deployment::Target;
+use covey_state::serving::ensemble::{Ensemble, Member};
 use covey_state::{Key, Record, Timestamp};
 
 use super::check::inspect_member;

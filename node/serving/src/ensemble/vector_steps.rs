@@ -3,9 +3,9 @@
 //! The vectors of two model versions are unrelated even if their dimensions match, and mixing them causes no error later.
 
 use covey_runtime::error::Failure;
-use covey_state::deployment::Target;
-use covey_state::ensemble::{Ensemble, EnsembleStrategy, Step};
 use covey_state::registry::{ModelVersion, component, embedding};
+use covey_state::serving::deployment::Target;
+use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy, Step};
 
 use super::active::OutputSchema;
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::registry::ModelVersion;
+use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 
 use super::check::is_fallback;
 use super::{ModelResults, OutputPlan};

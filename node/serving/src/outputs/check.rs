@@ -8,11 +8,11 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::revisions;
-use covey_state::deployment::{Deployment, DeploymentRecord};
-use covey_state::deployment_checks::check_deployment;
-use covey_state::ensemble::{Ensemble, Member};
-use covey_state::outputs::VERSION_COLUMN;
 use covey_state::registry::ModelVersion;
+use covey_state::serving::checks::check_deployment;
+use covey_state::serving::deployment::{Deployment, DeploymentRecord};
+use covey_state::serving::ensemble::{Ensemble, Member};
+use covey_state::serving::outputs::VERSION_COLUMN;
 use covey_state::{ClusterVersion, DataType};
 
 use super::{ModelResults, OutputPlan};

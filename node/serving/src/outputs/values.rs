@@ -2,9 +2,9 @@
 
 use covey_proto::convert::table;
 use covey_proto::v1;
-use covey_state::outputs::{NO_EXPRESSIONS, OutputColumn, VERSION_COLUMN, logged_name};
-use covey_state::prediction_log::ServedColumn;
+use covey_state::monitoring::prediction_log::ServedColumn;
 use covey_state::registry::typed::OutputField;
+use covey_state::serving::outputs::{NO_EXPRESSIONS, OutputColumn, VERSION_COLUMN, logged_name};
 use covey_state::{DataType, Value};
 
 /// One column per output. A row without a prediction has only nulls.

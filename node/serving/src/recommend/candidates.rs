@@ -10,7 +10,7 @@ use covey_features::schema;
 use covey_proto::v1;
 use covey_runtime::error::Failure;
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::retrieval::{CANDIDATES_MAX, CandidateSource, NEIGHBORS_MAX, NearestSource};
+use covey_state::serving::retrieval::{CANDIDATES_MAX, CandidateSource, NEIGHBORS_MAX, NearestSource};
 use covey_state::{DataType, Value};
 
 use super::features::Features;

@@ -9,11 +9,11 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Rejection;
 use covey_state::catalog::InstalledView;
-use covey_state::deployment::{Deployment, DeploymentRecord};
-use covey_state::deployment_checks::check_deployment;
+use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::{ModelVersion, SignatureField};
-use covey_state::retrieval::{NearestSource, Retrieval};
-use covey_state::revision::ServiceRef;
+use covey_state::serving::checks::check_deployment;
+use covey_state::serving::deployment::{Deployment, DeploymentRecord};
+use covey_state::serving::retrieval::{NearestSource, Retrieval};
 use covey_state::value::FeatureKind;
 
 use super::plan::RetrievalPlan;

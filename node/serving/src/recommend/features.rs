@@ -13,7 +13,7 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
 use covey_state::registry::{SignatureField, VersionSpec};
-use covey_state::retrieval::FILTER_NAME;
+use covey_state::serving::retrieval::FILTER_NAME;
 
 use super::ranking::RankRequest;
 use crate::preparation::PREDICTING;

@@ -8,8 +8,8 @@ use covey_proto::v1;
 use covey_registry::inputs;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::prediction_log::ServedColumn;
-use covey_state::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
+use covey_state::monitoring::prediction_log::ServedColumn;
+use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
 use covey_state::{DataType, Timestamp, Value};
 
 use super::ranking::{RankRequest, Ranked};

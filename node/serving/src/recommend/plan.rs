@@ -7,10 +7,10 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 use covey_state::DataType;
+use covey_state::catalog::transformation::{Formula, Transformation};
 use covey_state::catalog::{InstalledView, RequestFeature};
 use covey_state::entity::JoinKey;
-use covey_state::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN, Retrieval, rounded_filter};
-use covey_state::transformation::{Formula, Transformation};
+use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN, Retrieval, rounded_filter};
 
 /// The reads of a recommendation.
 pub(super) struct RetrievalPlan {

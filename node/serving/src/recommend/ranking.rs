@@ -16,9 +16,9 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
-use covey_state::deployment::DeploymentRecord;
 use covey_state::registry::ModelVersion;
-use covey_state::retrieval::Retrieval;
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::serving::retrieval::Retrieval;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! Tests that a version is freed once it is no longer served.
 
 use covey_runtime::metrics::Metrics;
-use covey_state::deployment::Target;
+use covey_state::serving::deployment::Target;
 
 use super::*;
 use crate::call::tests::{REGRESSION, load_model};

@@ -13,9 +13,9 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::chain;
 use covey_state::Timestamp;
-use covey_state::comparison::Comparison;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::rollout::{ActiveRollout, Progress};
+use covey_state::serving::comparison::Comparison;
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::serving::rollout::{ActiveRollout, Progress};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

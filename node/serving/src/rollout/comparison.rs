@@ -16,8 +16,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::ClusterVersion;
-use covey_state::comparison::ScorePair;
-use covey_state::rollout::PPM_SCALE;
+use covey_state::serving::comparison::ScorePair;
+use covey_state::serving::rollout::PPM_SCALE;
 use tokio::time::Instant;
 
 use super::pairs::Pairs;
@@ -130,7 +130,7 @@ impl ShadowComparison {
             let is_supported = context.control.current().version() >= ClusterVersion::V3;
             if self.stores_pairs && is_supported && local.logs_predictions() {
                 // Only logged predictions get a label.
-                if let Some(sample) = covey_state::prediction_log::LogSample::of(&local.spec()) {
+                if let Some(sample) = covey_state::monitoring::prediction_log::LogSample::of(&local.spec()) {
                     pairs.retain(|(id, _)| sample.may_contain(id));
                 }
                 self.split.store(pairs);

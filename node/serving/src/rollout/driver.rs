@@ -8,8 +8,8 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::deployment::{DeploymentRecord, Target};
-use covey_state::rollout::{
+use covey_state::serving::deployment::{DeploymentRecord, Target};
+use covey_state::serving::rollout::{
     ActiveRollout, Evidence, ManualAction, Progress, RolloutChange, Verdict, evaluate, legacy,
 };
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, Timestamp};
@@ -188,8 +188,8 @@ fn decide(
 #[cfg(test)]
 mod tests {
     use covey_proto::v1;
-    use covey_state::comparison::{Comparison, Outcome};
-    use covey_state::rollout::{Quality, Rollout};
+    use covey_state::serving::comparison::{Comparison, Outcome};
+    use covey_state::serving::rollout::{Quality, Rollout};
 
     use super::*;
 

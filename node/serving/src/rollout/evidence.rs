@@ -6,10 +6,10 @@ use covey_proto::v1;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::ClusterVersion;
-use covey_state::comparison::Comparison;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::rollout::{Evidence, PPM_SCALE, Quality, Verdict, evaluate};
-use covey_state::tracking::MetricValue;
+use covey_state::registry::tracking::MetricValue;
+use covey_state::serving::comparison::Comparison;
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::serving::rollout::{Evidence, PPM_SCALE, Quality, Verdict, evaluate};
 
 use crate::Reports;
 

@@ -8,9 +8,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
-use covey_state::comparison::{PAIRS_MAX, ScorePair};
-use covey_state::labels::ClassIndex;
-use covey_state::prediction_log::ServedPrediction;
+use covey_state::monitoring::prediction_log::ServedPrediction;
+use covey_state::serving::comparison::{PAIRS_MAX, ScorePair};
+use covey_state::serving::labels::ClassIndex;
 use covey_state::{GroupId, Key, Record, Timestamp};
 
 use super::quality::RolloutSubject;

@@ -9,9 +9,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
-use covey_state::deployment::Deployment;
-use covey_state::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
-use covey_state::rollout::PPM_SCALE;
+use covey_state::monitoring::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::rollout::PPM_SCALE;
 
 use crate::pinned::resolve;
 
@@ -147,7 +147,7 @@ async fn target_task(context: &Context, caller: &Caller, spec: &Deployment) -> O
 #[cfg(test)]
 mod tests {
     use covey_proto::v1;
-    use covey_state::rollout::Rollout;
+    use covey_state::serving::rollout::Rollout;
 
     use super::*;
     use crate::replica_table::tests::live;

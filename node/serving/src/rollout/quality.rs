@@ -8,10 +8,10 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
-use covey_state::comparison::{Comparison, Outcome, PAIRS_MAX};
-use covey_state::deployment::Deployment;
 use covey_state::registry::VersionId;
-use covey_state::rollout::{ActiveRollout, Limits, PPM_SCALE};
+use covey_state::serving::comparison::{Comparison, Outcome, PAIRS_MAX};
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::rollout::{ActiveRollout, Limits, PPM_SCALE};
 
 use super::labeled::{self, LabelEncoding, Labeled, Scored};
 use super::limits::{ModelKind, NOT_LOGGED, parse_metric};

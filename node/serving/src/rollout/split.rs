@@ -11,9 +11,9 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::ensemble::Member;
-use covey_state::rollout::{ActiveRollout, routes_to_candidate};
+use covey_state::serving::deployment::DeploymentRecord;
+use covey_state::serving::ensemble::Member;
+use covey_state::serving::rollout::{ActiveRollout, routes_to_candidate};
 use tokio::time::Instant;
 
 use super::Side;

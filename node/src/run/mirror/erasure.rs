@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use covey_runtime::group_client::same_kind;
-use covey_state::clock::GroupClock;
-use covey_state::erasure::files;
+use covey_state::governance::erasure::files;
+use covey_state::machine::clock::GroupClock;
 use covey_state::{Digest, Key, StateReader as _};
 
 use crate::run::node::NodeStores;

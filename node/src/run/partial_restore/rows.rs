@@ -13,10 +13,11 @@ use covey_runtime::group_client::{collect, same_kind};
 use covey_runtime::rows::TableRows;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::event::Event;
 use covey_state::partial::Partial;
 use covey_state::row::{Columns, Row, RowVersion};
-use covey_state::{Key, StateReader, Timestamp, Value, history};
+use covey_state::rows::event::Event;
+use covey_state::rows::history;
+use covey_state::{Key, StateReader, Timestamp, Value};
 use covey_storage::GroupView;
 use uuid::Uuid;
 
@@ -219,7 +220,7 @@ impl Pusher<'_> {
                     continue;
                 }
                 let event =
-                    covey_state::read::event_of(&row, &positions).context("a row has no event key")?;
+                    covey_state::rows::read::event_of(&row, &positions).context("a row has no event key")?;
                 let stored = group
                     .get(&Key::Event(entity.clone(), id, event))?
                     .map(Event::try_from)

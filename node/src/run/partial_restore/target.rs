@@ -5,8 +5,8 @@ use covey_cli_core::output::warn;
 use covey_client::Client;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
+use covey_state::access::project::{DEFAULT_NAMESPACE, ProjectOrigin};
 use covey_state::catalog::InstalledView;
-use covey_state::project::{DEFAULT_NAMESPACE, ProjectOrigin};
 use covey_state::time_span::{DAY, SECOND};
 use tonic::{Code, Status};
 

@@ -6,11 +6,11 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::job::{Job, JobState};
-use covey_state::lineage::is_class_metric;
-use covey_state::pipeline::{PipelineRun, Stage};
-use covey_state::project::{Scope, local_name, project_of};
-use covey_state::tracking::{
+use covey_state::access::project::{Scope, local_name, project_of};
+use covey_state::governance::lineage::is_class_metric;
+use covey_state::jobs::job::{Job, JobState};
+use covey_state::jobs::pipeline::{PipelineRun, Stage};
+use covey_state::registry::tracking::{
     BATCH_MAX, Batch, DatasetInput, Links, MetricValue, Point, Run, RunChange, RunKind, RunPart, RunSpec,
     RunStatus, RunUpdate, TrackingCommand,
 };
@@ -334,7 +334,7 @@ fn dataset(name: &str, version: u64) -> Option<DatasetInput> {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::job::JobSpec;
+    use covey_state::jobs::job::JobSpec;
 
     use super::*;
 
@@ -369,7 +369,7 @@ mod tests {
             owner: None,
             output: Vec::new(),
             erased_at: None,
-            files: covey_state::output_files::OutputFiles::default(),
+            files: covey_state::registry::output_files::OutputFiles::default(),
         }
     }
 

@@ -11,7 +11,7 @@ use covey_registry::registry::external::EXTERNAL_DIR;
 use covey_runtime::error::{Failure, chain};
 use covey_state::Command;
 use covey_state::access::Secret;
-use covey_state::custom_job::{LEASE_MICROS, Network, Program};
+use covey_state::jobs::custom_job::{LEASE_MICROS, Network, Program};
 use covey_state::time_span::format_time_span;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use covey_state::access::Secret;
-use covey_state::custom_job::LOG_BYTES_MAX;
+use covey_state::jobs::custom_job::LOG_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{MissedTickBehavior, interval};
 

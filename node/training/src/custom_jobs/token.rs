@@ -9,8 +9,8 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::access::{AccessCommand, Secret, TokenSpec};
-use covey_state::custom_job::Program;
-use covey_state::job::Job;
+use covey_state::jobs::custom_job::Program;
+use covey_state::jobs::job::Job;
 use covey_state::time_span::MINUTE;
 use covey_state::{Command, Digest, GroupId, Key, Record};
 

@@ -6,10 +6,10 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::ClusterVersion;
-use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::job::JobSpec;
-use covey_state::pipeline::Pipeline;
-use covey_state::revision::ServiceRef;
+use covey_state::catalog::revision::ServiceRef;
+use covey_state::jobs::dataset::{DatasetManifest, Spine};
+use covey_state::jobs::job::JobSpec;
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::time_span::format_time_span;
 
 use super::run::build_job_spec;

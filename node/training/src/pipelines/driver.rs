@@ -10,7 +10,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::{LedGroups, same_kind};
-use covey_state::pipeline::Pipeline;
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::{GroupId, Key, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use covey_ml::comparison::{Criterion, Looks};
 use covey_ml::quality::{Metric, Sample};
 use covey_ml::{Error, Output};
 use covey_registry::comparison::record;
-use covey_state::comparison::{Comparison, Outcome};
-use covey_state::pipeline::Pipeline;
+use covey_state::jobs::pipeline::Pipeline;
+use covey_state::serving::comparison::{Comparison, Outcome};
 
 use crate::scored_rows::ScoredRows;
 

@@ -5,8 +5,8 @@
 
 use covey_runtime::error::Failure;
 use covey_state::Timestamp;
-use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::pipeline::Pipeline;
+use covey_state::jobs::dataset::{DatasetSpec, Spine};
+use covey_state::jobs::pipeline::Pipeline;
 use covey_state::time_span::format_time_span;
 
 /// The candidate's training set for a run as of `as_of`, with the same specification as the newest version of the pipeline's
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn only_the_training_set_is_sampled() {
         let (pipeline, mut sampled) = (pipeline("auc", 0.0), newest(7, 400));
-        sampled.sampling = Some(covey_state::dataset::NegativeSampling::new(0.1, 0).unwrap());
+        sampled.sampling = Some(covey_state::jobs::dataset::NegativeSampling::new(0.1, 0).unwrap());
         let first = training(&pipeline, &sampled, Timestamp::from_micros(1_000), 0).unwrap();
         assert_eq!(first.sampling, sampled.sampling);
         assert_eq!(holdout(&pipeline, &first).unwrap().sampling, None);

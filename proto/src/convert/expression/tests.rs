@@ -1,6 +1,6 @@
 //! Parses and evaluates expressions. `python/tests/test_transformations.py` compares many more with DuckDB.
 
-use covey_state::transformation::Formula;
+use covey_state::catalog::transformation::Formula;
 use covey_state::value::vector::Vector;
 use covey_state::{DataType, Timestamp};
 

@@ -3,7 +3,7 @@
 //! Units and time zones are checked here instead of in the state machine, because later releases know more zones.
 
 use covey_state::Value;
-use covey_state::transformation::{Expression, Function, TimeUnit, is_time_zone, parse_utc};
+use covey_state::catalog::transformation::{Expression, Function, TimeUnit, is_time_zone, parse_utc};
 use sqlparser::ast;
 
 use super::{ParseResult, convert, resolve_function, unsupported};

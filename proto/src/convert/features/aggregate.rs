@@ -1,6 +1,6 @@
 //! The aggregates of a feature view.
 
-use covey_state::window::{Aggregate, Function, LIFETIME_MICROS, condition};
+use covey_state::catalog::window::{Aggregate, Function, LIFETIME_MICROS, condition};
 
 use crate::convert::InvalidField;
 use crate::v1;

@@ -1,7 +1,7 @@
 //! Round-trip tests for catalog conversions.
 
+use covey_state::catalog::window::{Aggregate, Function, condition};
 use covey_state::value::Value;
-use covey_state::window::{Aggregate, Function, condition};
 
 use super::*;
 

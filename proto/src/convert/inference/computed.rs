@@ -4,8 +4,8 @@
 //! Other values are BYTES, and a list without a shape is a JSON array. The protocol has no null: it is NaN in a float and empty in a
 //! string, and an error otherwise.
 
-use covey_state::outputs::{NO_EXPRESSIONS, VERSION_COLUMN};
 use covey_state::registry::typed::OutputField;
+use covey_state::serving::outputs::{NO_EXPRESSIONS, VERSION_COLUMN};
 use covey_state::value::Content;
 use covey_state::{DataType, Value};
 

@@ -1,8 +1,8 @@
 //! Approvals of deployment changes.
 
-use covey_state::approval::{ChangeApproval, DeploymentChange};
-use covey_state::deployment::Deployment;
-use covey_state::rollout::ManualAction;
+use covey_state::serving::approval::{ChangeApproval, DeploymentChange};
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::rollout::ManualAction;
 
 use crate::convert::InvalidField;
 use crate::v1;

@@ -1,8 +1,10 @@
 //! Ensembles: deployments with several models.
 
 use covey_state::Value;
-use covey_state::deployment::Target;
-use covey_state::ensemble::{Case, Ensemble, EnsembleStrategy, Fallback, Member, Step, WeightedMember};
+use covey_state::serving::deployment::Target;
+use covey_state::serving::ensemble::{
+    Case, Ensemble, EnsembleStrategy, Fallback, Member, Step, WeightedMember,
+};
 
 use crate::convert::{InvalidField, convert_all, non_empty, required, try_convert_all};
 use crate::v1;

@@ -1,7 +1,7 @@
 //! The outputs of deployments, and the part of a prediction that a retry returns.
 
-use covey_state::outputs::Output;
-use covey_state::transformation::Transformation;
+use covey_state::catalog::transformation::Transformation;
+use covey_state::serving::outputs::Output;
 use prost::Message as _;
 
 use crate::convert::InvalidField;

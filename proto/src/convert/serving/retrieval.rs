@@ -1,9 +1,9 @@
 //! The retrieval settings of a deployment.
 
-use covey_state::retrieval::{
+use covey_state::catalog::transformation::Transformation;
+use covey_state::serving::retrieval::{
     COUNT_DEFAULT, CandidateSource, FILTER_NAME, NEIGHBORS_DEFAULT, NearestSource, Retrieval,
 };
-use covey_state::transformation::Transformation;
 
 use crate::convert::expression::parse;
 use crate::convert::{InvalidField, convert_all, required, try_convert_all};

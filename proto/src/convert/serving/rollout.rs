@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::rollout::{
+use covey_state::serving::rollout::{
     Evidence, Limits, ManualAction, PPM_SCALE, Progress, Rollout, RolloutTransition, Stage, Step,
 };
 

@@ -1,6 +1,6 @@
 //! Replica autoscaling.
 
-use covey_state::scaling::{
+use covey_state::serving::scaling::{
     AutoscalingState, STABILIZATION_MICROS_DEFAULT, Scaling, ScalingMetric, ScalingRecord,
 };
 

@@ -1,14 +1,14 @@
 //! Decides whether a new schema version needs a backfill of the stored history.
 
-use covey_state::backfill::BackfillCursor;
+use covey_state::catalog::backfill::BackfillCursor;
+use covey_state::catalog::window::Hop;
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::entity::EntityKey;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::state_reader::Fault;
-use covey_state::tile::Layout;
+use covey_state::machine::state_reader::Fault;
+use covey_state::rows::tile::Layout;
 use covey_state::time_span::DAY;
-use covey_state::window::Hop;
 
 use crate::draft::Draft;
 

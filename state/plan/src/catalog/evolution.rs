@@ -1,20 +1,20 @@
-//! Derives the storage schema of a changed view. See [`covey_state::evolution`].
+//! Derives the storage schema of a changed view. See [`covey_state::catalog::evolution`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::backfill::BackfillProgress;
+use covey_state::catalog::backfill::BackfillProgress;
+use covey_state::catalog::evolution::{DROPPED, StorageSchema};
+use covey_state::catalog::window::Aggregate;
 use covey_state::catalog::{Column, FeatureView, InstalledView};
-use covey_state::evolution::{DROPPED, StorageSchema};
-use covey_state::rejection::Rejection;
-use covey_state::tile::Layout;
-use covey_state::validation::{check_limit, ensure, invalid};
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::validation::{check_limit, ensure, invalid};
+use covey_state::rows::tile::Layout;
 use covey_state::value::DataType;
-use covey_state::window::Aggregate;
 
 /// Maximum number of stored columns, and of stored aggregates, including dropped ones.
 const STORED_MAX: usize = 2_000;
 
-/// The declaration with [`covey_state::window::condition::Condition::rounded`] set for the columns that hold float32 values.
+/// The declaration with [`covey_state::catalog::window::condition::Condition::rounded`] set for the columns that hold float32 values.
 ///
 /// An aggregate that was stored without it is a different aggregate, so it keeps its tiles and the revisions that pin it.
 pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &FeatureView) -> FeatureView {

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::catalog::{Column, FeatureView, Rule};
-use covey_state::entity::JoinKey;
-use covey_state::rejection::Rejection;
-use covey_state::row::DELETED;
-use covey_state::tile::Layout;
-use covey_state::time_span::{DAY, format_time_span};
-use covey_state::validation::{
-    abbreviate, check_column_name, check_finite, check_limit, check_text, ensure, invalid,
-};
-use covey_state::value::vector::DIMENSION_MAX;
-use covey_state::value::{DataType, Value};
-use covey_state::version::ClusterVersion;
-use covey_state::window::condition::CONDITIONS_MAX;
-use covey_state::window::{
+use covey_state::catalog::window::condition::CONDITIONS_MAX;
+use covey_state::catalog::window::{
     Aggregate, Function, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX,
     WINDOW_MICROS_MIN,
 };
+use covey_state::catalog::{Column, FeatureView, Rule};
+use covey_state::entity::JoinKey;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::validation::{
+    abbreviate, check_column_name, check_finite, check_limit, check_text, ensure, invalid,
+};
+use covey_state::machine::version::ClusterVersion;
+use covey_state::row::DELETED;
+use covey_state::rows::tile::Layout;
+use covey_state::time_span::{DAY, format_time_span};
+use covey_state::value::vector::DIMENSION_MAX;
+use covey_state::value::{DataType, Value};
 
 use crate::catalog::{AGGREGATES_MAX, COLUMNS_MAX, ONE_OF_MAX};
 

@@ -7,8 +7,8 @@ use std::ops::ControlFlow;
 
 use covey_state::catalog::{FeatureService, FeatureView, InstalledView, ViewSelection, is_lookup_key};
 use covey_state::key::Key;
+use covey_state::machine::validation::invalid;
 use covey_state::record::Record;
-use covey_state::validation::invalid;
 use covey_state::value::DataType;
 
 use crate::draft::{Draft, PlanError};

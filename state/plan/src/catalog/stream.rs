@@ -1,12 +1,12 @@
 //! Checks that a view agrees with the other views of its stream.
 
+use covey_state::catalog::stream::{STREAM_VIEWS_MAX, common_type, members};
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::entity::JoinKey;
 use covey_state::key::Key;
-use covey_state::rejection::Rejection;
-use covey_state::stream::{STREAM_VIEWS_MAX, common_type, members};
-use covey_state::validation::{check_limit, check_object_name, ensure};
-use covey_state::version::ClusterVersion;
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::validation::{check_limit, check_object_name, ensure};
+use covey_state::machine::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError};
 

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use covey_state::catalog::transformation::{Float32Features, Formula, TRANSFORMATIONS_MAX};
 use covey_state::catalog::{FeatureService, FeatureView, InstalledView};
 use covey_state::key::Key;
+use covey_state::machine::validation::{check_column_name, check_limit, check_text, ensure, invalid};
+use covey_state::machine::version::ClusterVersion;
 use covey_state::record::Record;
-use covey_state::transformation::{Float32Features, Formula, TRANSFORMATIONS_MAX};
-use covey_state::validation::{check_column_name, check_limit, check_text, ensure, invalid};
 use covey_state::value::DataType;
-use covey_state::version::ClusterVersion;
 
 use crate::draft::{Draft, PlanError};
 

@@ -1,10 +1,12 @@
 //! Validation of a view's vector indexes.
 
 use covey_state::catalog::FeatureView;
-use covey_state::rejection::Rejection;
-use covey_state::validation::{abbreviate, check_limit, ensure, invalid};
+use covey_state::catalog::vector_index::{
+    CONNECTIVITY_MAX, CONNECTIVITY_MIN, EFFORT_MAX, INDEXES_MAX, VectorIndex,
+};
+use covey_state::machine::rejection::Rejection;
+use covey_state::machine::validation::{abbreviate, check_limit, ensure, invalid};
 use covey_state::value::DataType;
-use covey_state::vector_index::{CONNECTIVITY_MAX, CONNECTIVITY_MIN, EFFORT_MAX, INDEXES_MAX, VectorIndex};
 
 /// Checks that each index has its own vector column, and settings within their limits.
 pub(super) fn check(view: &FeatureView) -> Result<(), Rejection> {

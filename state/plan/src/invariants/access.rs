@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use covey_state::access::built_in;
-use covey_state::audit::{AuditIntegrity, verify};
+use covey_state::governance::audit::{AuditIntegrity, verify};
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
+use covey_state::machine::state_reader::{MemoryState, StateReader as _};
 use covey_state::record::Record;
-use covey_state::state_reader::{MemoryState, StateReader as _};
 
 use crate::invariants::ensure;
 

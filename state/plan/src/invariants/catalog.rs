@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::InstalledView;
 use covey_state::key::Key;
+use covey_state::machine::state_reader::MemoryState;
 use covey_state::record::Record;
-use covey_state::state_reader::MemoryState;
 
 use crate::invariants::cluster::cluster;
 use crate::invariants::ensure;

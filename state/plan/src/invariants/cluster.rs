@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::id::{GroupId, NodeId};
 use covey_state::key::Key;
+use covey_state::machine::state_reader::MemoryState;
 use covey_state::record::Record;
 use covey_state::slot::Span;
-use covey_state::state_reader::MemoryState;
 use covey_state::topology::{Cluster, Node, NodeState, Placement};
 
 use crate::invariants::{ensure, split};

@@ -4,17 +4,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
-use covey_state::history::HistoryEntry;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::read::{Tiling, event_of};
+use covey_state::machine::state_reader::{MemoryState, StateReader};
 use covey_state::record::Record;
 use covey_state::row::{Row, RowVersion};
-use covey_state::state_reader::MemoryState;
-use covey_state::state_reader::StateReader;
-use covey_state::tile::{ColumnTile, Details, Layout, Squares, Tile};
-use covey_state::window::Hop;
+use covey_state::rows::history::HistoryEntry;
+use covey_state::rows::read::{Tiling, event_of};
+use covey_state::rows::tile::{ColumnTile, Details, Layout, Squares, Tile};
 
 use crate::invariants::ensure;
 

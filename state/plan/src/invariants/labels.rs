@@ -1,9 +1,9 @@
 //! Invariants for label corrections and the change numbers of a prediction log.
 
-use covey_state::monitor::PredictionRecord;
-use covey_state::prediction_log::{CHANGED_DAYS_MAX, CORRECTIONS_MAX};
+use covey_state::machine::state_reader::MemoryState;
+use covey_state::monitoring::monitor::PredictionRecord;
+use covey_state::monitoring::prediction_log::{CHANGED_DAYS_MAX, CORRECTIONS_MAX};
 use covey_state::record::Record;
-use covey_state::state_reader::MemoryState;
 
 use crate::invariants::ensure;
 

@@ -1,12 +1,12 @@
 //! Invariants for projects and shares.
 
 use covey_state::access::Rules;
+use covey_state::access::project::DEFAULT_PROJECT;
 use covey_state::command::Command;
 use covey_state::key::Key;
-use covey_state::project::DEFAULT_PROJECT;
+use covey_state::machine::state_reader::{MemoryState, StateReader as _};
+use covey_state::machine::version::ClusterVersion;
 use covey_state::record::Record;
-use covey_state::state_reader::{MemoryState, StateReader as _};
-use covey_state::version::ClusterVersion;
 
 use crate::invariants::ensure;
 

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::graph::Kind;
+use covey_state::governance::graph::Kind;
 use covey_state::key::Key;
+use covey_state::machine::state_reader::{MemoryState, StateReader};
 use covey_state::record::Record;
-use covey_state::state_reader::MemoryState;
-use covey_state::state_reader::StateReader;
 
 use crate::invariants::ensure;
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::clock::GroupClock;
-use covey_state::expiry::Expiry;
 use covey_state::key::Key;
+use covey_state::machine::clock::GroupClock;
+use covey_state::machine::expiry::Expiry;
+use covey_state::machine::state_reader::MemoryState;
 use covey_state::record::Record;
-use covey_state::state_reader::MemoryState;
 
 use crate::invariants::ensure;
 

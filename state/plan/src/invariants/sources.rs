@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use covey_state::id::ViewId;
 use covey_state::key::Key;
+use covey_state::machine::state_reader::MemoryState;
 use covey_state::record::Record;
-use covey_state::source::MarkIssue;
-use covey_state::state_reader::MemoryState;
+use covey_state::rows::source::MarkIssue;
 
 use crate::invariants::ensure;
 

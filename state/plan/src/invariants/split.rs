@@ -2,9 +2,9 @@
 
 use covey_state::id::GroupId;
 use covey_state::key::Key;
+use covey_state::machine::state_reader::{MemoryState, StateReader};
 use covey_state::record::Record;
-use covey_state::split::{ShardState, SlotTable};
-use covey_state::state_reader::{MemoryState, StateReader};
+use covey_state::topology::split::{ShardState, SlotTable};
 
 use crate::invariants::ensure;
 

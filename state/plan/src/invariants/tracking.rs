@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::key::Key;
+use covey_state::machine::state_reader::MemoryState;
 use covey_state::record::Record;
-use covey_state::state_reader::MemoryState;
-use covey_state::tracking::{Experiment, IndexValue, Point, Run, RunCounts, RunPart};
+use covey_state::registry::tracking::{Experiment, IndexValue, Point, Run, RunCounts, RunPart};
 
 use crate::invariants::ensure;
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::job::JobState;
+use covey_state::jobs::job::JobState;
 use covey_state::key::Key;
+use covey_state::machine::state_reader::MemoryState;
 use covey_state::record::Record;
-use covey_state::state_reader::MemoryState;
 
 use crate::invariants::ensure;
 

@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
+use covey_state::machine::request::{EVICTIONS_PER_REQUEST, LegacyResponse, RETENTION_MICROS, RequestId};
+use covey_state::machine::state_reader::Fault;
 use covey_state::record::Record;
-use covey_state::request::{EVICTIONS_PER_REQUEST, LegacyResponse, RETENTION_MICROS, RequestId};
-use covey_state::state_reader::Fault;
 
 use super::{Outcome, Producers};
 use crate::draft::Draft;

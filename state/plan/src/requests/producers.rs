@@ -4,12 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::expiry::{Expiry, PRODUCER_RETENTION_MICROS, RESPONSE_BUCKET_MICROS, response_bucket};
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
+use covey_state::machine::expiry::{
+    Expiry, PRODUCER_RETENTION_MICROS, RESPONSE_BUCKET_MICROS, response_bucket,
+};
+use covey_state::machine::request::{Producer, RETENTION_MICROS};
+use covey_state::machine::state_reader::{Fault, StateReader};
 use covey_state::record::{Record, WrongKind};
-use covey_state::request::{Producer, RETENTION_MICROS};
-use covey_state::state_reader::{Fault, StateReader};
 
 use crate::draft::Draft;
 

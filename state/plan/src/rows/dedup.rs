@@ -15,14 +15,14 @@ use std::ops::ControlFlow;
 
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::event::{Event, EventVersion, Replacement};
-use covey_state::history;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::output::RowWarning;
-use covey_state::read::event_of;
+use covey_state::machine::output::RowWarning;
+use covey_state::machine::state_reader::{Fault, StateReader};
 use covey_state::row::{Columns, Row, RowVersion};
-use covey_state::state_reader::{Fault, StateReader};
+use covey_state::rows::event::{Event, EventVersion, Replacement};
+use covey_state::rows::history;
+use covey_state::rows::read::event_of;
 
 use super::events::{self, EventChanges};
 use super::identity::{Relation, RowIdentity, fill};

@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
-use covey_state::event::Replacement;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
+use covey_state::machine::version::ClusterVersion;
 use covey_state::row::RowVersion;
-use covey_state::tile::{Layout, Tile};
-use covey_state::version::ClusterVersion;
-use covey_state::window::Hop;
+use covey_state::rows::event::Replacement;
+use covey_state::rows::tile::{Layout, Tile};
 
 use crate::draft::{Draft, PlanError};
 use crate::rows::events::{self, EventChanges};
+use crate::rows::tile_builder::has_any;
 use crate::rows::{Batch, ValidRow};
-use crate::tile_builder::has_any;
 
 /// The tiles that a command touches. An entity is identified by its position in the batch, so that no keys are copied.
 #[derive(Default)]

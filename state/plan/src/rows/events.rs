@@ -1,6 +1,6 @@
 //! Handles rows in a view with an event key: a row replaces its event's earlier version, and a deletion removes the event.
 //!
-//! An event's current version is stored in history, and the others separately (see [`covey_state::event`]). Rows are processed event by
+//! An event's current version is stored in history, and the others separately (see [`covey_state::rows::event`]). Rows are processed event by
 //! event, then each key is written once.
 
 mod kept;
@@ -10,17 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::LetterPosition;
 use covey_state::entity::EntityKey;
-use covey_state::event::{Event, EventVersion, Replacement};
-use covey_state::history;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
-use covey_state::output::RowWarning;
-use covey_state::read::event_of;
+use covey_state::machine::output::RowWarning;
+use covey_state::machine::state_reader::{Fault, StateReader};
+use covey_state::machine::version::ClusterVersion;
 use covey_state::row::{Columns, Row, RowVersion};
-use covey_state::state_reader::{Fault, StateReader};
-use covey_state::version::ClusterVersion;
+use covey_state::rows::dead_letter::LetterPosition;
+use covey_state::rows::event::{Event, EventVersion, Replacement};
+use covey_state::rows::history;
+use covey_state::rows::read::event_of;
 
 use super::identity::{Relation, RowIdentity, fill};
 use crate::draft::{Draft, PlanError};
@@ -37,7 +37,7 @@ pub(super) struct EventChanges {
     pub(super) duplicates: u32,
     /// The positions of the versions that an ordered row repeated while they were current, each with the last such row.
     pub(super) confirmed: BTreeMap<LetterPosition, u32>,
-    /// See [`covey_state::output::CommandOutput::Rows`].
+    /// See [`covey_state::machine::output::CommandOutput::Rows`].
     pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
 }
 

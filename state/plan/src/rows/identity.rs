@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use covey_state::catalog::InstalledView;
 use covey_state::key::Key;
+use covey_state::machine::state_reader::Fault;
+use covey_state::machine::version::ClusterVersion;
 use covey_state::record::Record;
 use covey_state::row::Row;
-use covey_state::state_reader::Fault;
 use covey_state::value::{DataType, Value};
-use covey_state::version::ClusterVersion;
 
 use super::PushInput;
 use crate::draft::Draft;

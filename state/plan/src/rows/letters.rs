@@ -7,18 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{
+use covey_state::id::{Digest, Timestamp, ViewId};
+use covey_state::key::Key;
+use covey_state::machine::expiry::Expiry;
+use covey_state::machine::output::{CommandOutput, RefusedRow};
+use covey_state::machine::state_reader::Fault;
+use covey_state::machine::validation::{check_limit, check_text};
+use covey_state::machine::version::ClusterVersion;
+use covey_state::record::{DeadLetter, Record};
+use covey_state::rows::dead_letter::{
     Arrival, LETTER_BYTES_MAX, LETTERS_MAX, LetterCounts, LetterDetail, LetterOrigin, LetterPosition,
     LetterUpdate, Provenance, RECEIPT_BUCKET_MICROS, Receipt, SourcePositions, version_receipt_id,
 };
-use covey_state::expiry::Expiry;
-use covey_state::id::{Digest, Timestamp, ViewId};
-use covey_state::key::Key;
-use covey_state::output::{CommandOutput, RefusedRow};
-use covey_state::record::{DeadLetter, Record};
-use covey_state::state_reader::Fault;
-use covey_state::validation::{check_limit, check_text};
-use covey_state::version::ClusterVersion;
 
 use super::{PushInput, ROWS_MAX};
 use crate::draft::{Draft, PlanResult};

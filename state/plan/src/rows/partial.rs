@@ -7,14 +7,14 @@ use std::ops::ControlFlow;
 
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::event::Event;
-use covey_state::history;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
-use covey_state::output::RefusedRow;
-use covey_state::read::event_of;
+use covey_state::machine::output::RefusedRow;
+use covey_state::machine::state_reader::Fault;
 use covey_state::row::{Columns, Row, RowVersion};
-use covey_state::state_reader::Fault;
+use covey_state::rows::event::Event;
+use covey_state::rows::history;
+use covey_state::rows::read::event_of;
 
 use super::{Batch, PushInput, ValidRow};
 use crate::draft::Draft;

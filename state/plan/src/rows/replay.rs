@@ -6,23 +6,23 @@
 use std::collections::BTreeMap;
 
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{Arrival, Receipt, ReplayedRow, version_receipt_id};
 use covey_state::entity::EntityKey;
-use covey_state::event::Event;
-use covey_state::history;
 use covey_state::id::{Digest, Timestamp};
 use covey_state::key::Key;
-use covey_state::output::{RefusedRow, RowWarning};
-use covey_state::read::event_of;
+use covey_state::machine::output::{RefusedRow, RowWarning};
+use covey_state::machine::state_reader::Fault;
 use covey_state::row::{Row, RowVersion};
-use covey_state::state_reader::Fault;
+use covey_state::rows::dead_letter::{Arrival, Receipt, ReplayedRow, version_receipt_id};
+use covey_state::rows::event::Event;
+use covey_state::rows::history;
+use covey_state::rows::read::event_of;
 
 use super::events::{self, EventChanges};
 use super::identity::{Relation, RowIdentity};
 use super::letters::{find_receipt, put_receipts};
 use super::{Batch, ValidRow};
 use crate::draft::Draft;
-use crate::split;
+use crate::topology::split;
 
 const UNKNOWN_ORDER: &str = "the event has a stored version, and it is unknown which of the two is newer; push the row if it \
                              should be current, or discard the dead letter";

@@ -1,13 +1,13 @@
-//! Drops the rows that the suppression list covers; see [`covey_state::suppression`].
+//! Drops the rows that the suppression list covers; see [`covey_state::rows::suppression`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::Provenance;
-use covey_state::output::RowWarning;
+use covey_state::machine::output::RowWarning;
+use covey_state::machine::state_reader::Fault;
 use covey_state::row::IncomingRow;
-use covey_state::state_reader::Fault;
-use covey_state::suppression::{SuppressionLevel, suppressed_rows};
+use covey_state::rows::dead_letter::Provenance;
+use covey_state::rows::suppression::{SuppressionLevel, suppressed_rows};
 
 use crate::draft::Draft;
 

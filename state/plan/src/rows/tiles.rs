@@ -6,19 +6,19 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
-use covey_state::read::Tiling;
+use covey_state::machine::state_reader::Fault;
 use covey_state::row::Row;
-use covey_state::state_reader::Fault;
-use covey_state::tile::{Layout, TILE_ROWS_MIN, Tile};
-use covey_state::window::Hop;
+use covey_state::rows::read::Tiling;
+use covey_state::rows::tile::{Layout, TILE_ROWS_MIN, Tile};
 
 use super::EntityChanges;
 use crate::draft::Draft;
-use crate::sealing::is_sampled;
-use crate::tile_builder::{TileBuilder, has_any};
+use crate::rows::sealing::is_sampled;
+use crate::rows::tile_builder::{TileBuilder, has_any};
 
 /// A range of one entity that a command changes.
 struct TouchedRange<'a> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use covey_state::alerting::{
+use covey_state::monitoring::alerting::{
     ACTIVE_ALERTS_MAX, AlertCommand, AlertRule, AlertRuleState, AlertSignal, CopyKind, QualityCondition,
     Urgency,
 };

@@ -1,11 +1,11 @@
 //! What a deployment serves through a protected alias needs two people to change.
 
-use covey_state::approval::{ApprovalCommand, DeploymentChange};
-use covey_state::audit::Origin;
 use covey_state::catalog::Removable;
-use covey_state::deployment::{Deployment, Target};
-use covey_state::ensemble::{Ensemble, Fallback, Member};
-use covey_state::rollout::{Evidence, ManualAction, RolloutChange};
+use covey_state::governance::audit::Origin;
+use covey_state::serving::approval::{ApprovalCommand, DeploymentChange};
+use covey_state::serving::deployment::{Deployment, Target};
+use covey_state::serving::ensemble::{Ensemble, Fallback, Member};
+use covey_state::serving::rollout::{Evidence, ManualAction, RolloutChange};
 use covey_state::{ClusterVersion, Command, Request};
 
 use crate::suite::generated::access::origin;

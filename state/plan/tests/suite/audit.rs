@@ -2,11 +2,11 @@
 
 use covey_plan::invariants::violations;
 use covey_state::access::{AccessCommand, Action, Method, Object, ObjectKind};
-use covey_state::audit::{
+use covey_state::governance::audit::{
     AGGREGATION_WINDOW_MICROS, AuditIntegrity, AuditRecord, Definition, Operation, Origin, Outcome,
     SealedRecord, verify,
 };
-use covey_state::restore::{RestoreEvent, audit_restore};
+use covey_state::governance::restore::{RestoreEvent, audit_restore};
 use covey_state::time_span::DAY;
 use covey_state::{Change, ClusterVersion, Command, Digest, Key, Record, Request, Timestamp};
 
@@ -17,7 +17,7 @@ use crate::suite::world::{START, TestGroup};
 fn restrict(regions: &[&str]) -> Command {
     Command::PutNamespace {
         name: "eu".to_owned(),
-        policy: covey_state::namespace::Policy::default(),
+        policy: covey_state::topology::namespace::Policy::default(),
         groups: None,
         regions: Some(regions.iter().map(|name| (*name).to_owned()).collect()),
     }
@@ -338,7 +338,7 @@ fn definitions_are_recorded_from_cluster_version_4_and_are_sealed() {
         [Some(Definition::Alias(_, 1)), Some(Definition::Alias(_, 2))]
     ));
 
-    let mut verifier = covey_state::audit::AuditVerifier::new(None);
+    let mut verifier = covey_state::governance::audit::AuditVerifier::new(None);
     assert!(verifier.verify_record(1, &old).is_continue());
     assert!(verifier.verify_record(2, &new).is_break());
 }

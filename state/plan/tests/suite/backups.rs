@@ -1,9 +1,11 @@
 //! Backup schedules: which attempts may record a result, and which results count.
 
-use covey_state::backup::{Attempt, AttemptResult, BackupCommand, BackupSchedule, Published, SCHEDULES_MAX};
-use covey_state::schedule::Schedule;
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::topology::Cluster;
+use covey_state::topology::backup::{
+    Attempt, AttemptResult, BackupCommand, BackupSchedule, Published, SCHEDULES_MAX,
+};
+use covey_state::topology::schedule::Schedule;
 use covey_state::{Command, Key, NodeId, Record, Timestamp};
 
 use crate::suite::samples;

@@ -1,9 +1,9 @@
 //! Dataset builds as jobs: one version per job, and none after a cancellation.
 
 use covey_plan::invariants::violations;
-use covey_state::dataset::{DatasetPart, PinnedInputs};
-use covey_state::job::{DatasetBuild, JobSpec, JobState, RegisterBuild};
-use covey_state::output::CommandOutput::Number;
+use covey_state::jobs::dataset::{DatasetPart, PinnedInputs};
+use covey_state::jobs::job::{DatasetBuild, JobSpec, JobState, RegisterBuild};
+use covey_state::machine::output::CommandOutput::Number;
 use covey_state::{Command, Key, NodeId, Record};
 
 use super::samples;

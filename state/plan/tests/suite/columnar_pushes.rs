@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::columnar_push::{ColumnarPush, PackedRows};
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
+use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::{ClusterVersion, Command, Request, Value};
 
 use crate::suite::samples;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::access::{Action, Method, Principal, Rules};
-use covey_state::custom_job::{LEASE_MICROS, LOG_BYTES_MAX, Network, Program, Resources};
 use covey_state::id::NodeId;
-use covey_state::job::JobSpec;
+use covey_state::jobs::custom_job::{LEASE_MICROS, LOG_BYTES_MAX, Network, Program, Resources};
+use covey_state::jobs::job::JobSpec;
 use covey_state::{Command, Key, Record, Request};
 
 use crate::suite::samples;

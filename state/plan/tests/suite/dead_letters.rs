@@ -6,17 +6,17 @@ use proptest::prelude::*;
 
 use covey_plan::invariants::violations;
 use covey_state::catalog::FeatureView;
-use covey_state::dead_letter::{
+use covey_state::entity::EntityKey;
+use covey_state::governance::erasure::Erasure;
+use covey_state::machine::expiry::DEAD_LETTER_RETENTION_MICROS;
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::validation::ROWS_MAX;
+use covey_state::row::IncomingRow;
+use covey_state::rows::dead_letter::{
     KeylessRow, LETTERS_MAX, LetterCounts, LetterUpdate, Provenance, RAW_BYTES_MAX, RECEIPT_BUCKET_MICROS,
     Raw, RawContent, RawMessage, ReplayedRow, SourcePositions, SourceUnit, TracedPush,
 };
-use covey_state::entity::EntityKey;
-use covey_state::erasure::Erasure;
-use covey_state::expiry::DEAD_LETTER_RETENTION_MICROS;
-use covey_state::output::CommandOutput;
-use covey_state::row::IncomingRow;
 use covey_state::time_span::DAY;
-use covey_state::validation::ROWS_MAX;
 use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Request, Timestamp, Value};
 
 use crate::suite::samples::{self, VIEW};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
 use covey_state::{ClusterVersion, Command, Request, RequestId};
 

@@ -3,11 +3,11 @@
 use covey_plan::invariants::violations;
 use covey_plan::{RETAINED_WINDOWS_MAX, WINDOWS_MAX};
 use covey_state::id::NodeId;
-use covey_state::monitor::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::monitoring::monitor::{
     DriftReference, DriftReport, DriftStatus, DriftWindow, FeatureCounts, FeatureScore, FlushSource,
     LoggedPrediction, Monitor, ReportDetails, WindowCounts, WindowDetails,
 };
-use covey_state::output::CommandOutput;
 use covey_state::registry::VersionId;
 use covey_state::time_span::HOUR;
 use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};

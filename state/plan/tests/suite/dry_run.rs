@@ -1,7 +1,7 @@
 //! A dry run returns the same responses as a real one.
 
 use covey_state::Position;
-use covey_state::dry_run::DryRunState;
+use covey_state::machine::dry_run::DryRunState;
 use proptest::prelude::*;
 
 use crate::suite::generated;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use covey_plan::invariants::violations;
-use covey_state::dataset::{DatasetManifest, Rewrite};
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{Erasure, PredictionLogPosition, files};
+use covey_state::governance::erasure::{Erasure, PredictionLogPosition, files};
 use covey_state::id::NodeId;
-use covey_state::monitor::FlushSource;
-use covey_state::output::CommandOutput;
-use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
+use covey_state::jobs::dataset::{DatasetManifest, Rewrite};
+use covey_state::machine::output::CommandOutput;
+use covey_state::monitoring::monitor::FlushSource;
+use covey_state::monitoring::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Timestamp, Value};
 

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use covey_plan::invariants::violations;
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{Column, FeatureView};
 use covey_state::entity::EntityKey;
-use covey_state::output::{CommandOutput, RowWarning};
-use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, latest_row};
+use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
+use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, Windows, latest_row};
 use covey_state::time_span::{DAY, HOUR, MINUTE};
-use covey_state::window::{Aggregate, Function};
 use covey_state::{Command, DataType, Timestamp, Value};
 
 use crate::suite::samples;

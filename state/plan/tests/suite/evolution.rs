@@ -5,15 +5,15 @@ mod expiry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_plan::invariants::violations;
+use covey_state::catalog::window::condition::from_text;
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{Column, FeatureView, InstalledView, Rule};
 use covey_state::entity::{EntityKey, KeyPart};
-use covey_state::lifecycle::LifecycleCommand;
-use covey_state::output::{CommandOutput, RowWarning};
-use covey_state::read::{self, AsOf, ReadTime};
+use covey_state::governance::lifecycle::LifecycleCommand;
+use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
+use covey_state::rows::read::{self, AsOf, ReadTime};
 use covey_state::time_span::{DAY, HOUR};
-use covey_state::window::condition::from_text;
-use covey_state::window::{Aggregate, Function};
 use covey_state::{ClusterVersion, Command, DataType, Key, Value};
 use proptest::prelude::*;
 

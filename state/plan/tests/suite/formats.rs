@@ -8,10 +8,10 @@ mod version_4;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use covey_state::audit::Definition;
-use covey_state::output::{decode_outcome, encode_outcome};
-use covey_state::tracking::TrackingCommand;
-use covey_state::transformation::{Expression, Function};
+use covey_state::catalog::transformation::{Expression, Function};
+use covey_state::governance::audit::Definition;
+use covey_state::machine::output::{decode_outcome, encode_outcome};
+use covey_state::registry::tracking::TrackingCommand;
 use covey_state::{ClusterVersion, Command, Record, Request, Value};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;

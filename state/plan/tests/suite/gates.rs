@@ -1,7 +1,7 @@
 //! Recording the result of a pipeline's gate.
 
-use covey_state::comparison::{Comparison, Outcome};
-use covey_state::pipeline::{FinishGate, GateResult, Stage};
+use covey_state::jobs::pipeline::{FinishGate, GateResult, Stage};
+use covey_state::serving::comparison::{Comparison, Outcome};
 use covey_state::{Command, Key, Record};
 
 use crate::suite::samples;

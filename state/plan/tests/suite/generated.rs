@@ -13,15 +13,17 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use covey_state::catalog::Removable;
+use covey_state::catalog::window::Function;
 use covey_state::id::{GroupId, NodeId};
-use covey_state::monitor::{Alert, DriftReport, FeatureCounts, FlushSource, LoggedPrediction, WindowCounts};
-use covey_state::namespace::Policy;
-use covey_state::prediction_log::ServedBatch;
+use covey_state::monitoring::monitor::{
+    Alert, DriftReport, FeatureCounts, FlushSource, LoggedPrediction, WindowCounts,
+};
+use covey_state::monitoring::prediction_log::ServedBatch;
 use covey_state::registry::ProtectionStep;
 use covey_state::row::IncomingRow;
 use covey_state::time_span::{DAY, HOUR, MINUTE};
+use covey_state::topology::namespace::Policy;
 use covey_state::topology::{NodeState, Placement};
-use covey_state::window::Function;
 use covey_state::{ClusterVersion, Command, Request, RequestId, Timestamp, Value};
 
 use crate::suite::world::START;

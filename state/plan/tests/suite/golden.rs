@@ -10,15 +10,17 @@ mod tracking;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use covey_state::audit::Origin;
+use covey_state::catalog::window::Function;
 use covey_state::catalog::{Entity, Removable};
+use covey_state::governance::audit::Origin;
 use covey_state::id::{GroupId, NodeId};
-use covey_state::monitor::{Alert, DriftReport, FeatureCounts, FlushSource, LoggedPrediction, WindowCounts};
-use covey_state::namespace::Policy;
-use covey_state::pipeline::Stage;
+use covey_state::jobs::pipeline::Stage;
+use covey_state::monitoring::monitor::{
+    Alert, DriftReport, FeatureCounts, FlushSource, LoggedPrediction, WindowCounts,
+};
 use covey_state::time_span::{DAY, HOUR};
+use covey_state::topology::namespace::Policy;
 use covey_state::topology::{NodeState, Placement};
-use covey_state::window::Function;
 use covey_state::{Change, Command, Value};
 
 use crate::suite::difference::differences;

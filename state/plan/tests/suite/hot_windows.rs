@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use covey_plan::plan;
+use covey_state::catalog::window::{Aggregate, Function, Hop};
 use covey_state::catalog::{Column, FeatureView, InstalledView, Phase};
 use covey_state::entity::{EntityKey, JoinKey};
-use covey_state::erasure::Erasure;
-use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, aggregates};
+use covey_state::governance::erasure::Erasure;
 use covey_state::row::IncomingRow;
+use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, Windows, aggregates};
 use covey_state::slot::Span;
 use covey_state::time_span::{DAY, HOUR, MINUTE};
-use covey_state::window::{Aggregate, Function, Hop};
 use covey_state::{
     Change, ClusterVersion, Command, DataType, GroupId, Key, Position, Request, RequestId, StateReader,
     Timestamp, Value, ViewId,

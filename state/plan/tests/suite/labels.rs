@@ -1,13 +1,13 @@
 //! Label corrections and the label policy.
 
 use covey_plan::invariants::violations;
-use covey_state::deployment::Deployment;
-use covey_state::deployment_checks::check_deployment;
 use covey_state::id::NodeId;
-use covey_state::labels::{DefaultLabel, LabelBatch, LabelPolicy, LabelSource, SubmittedLabel};
-use covey_state::monitor::{FlushSource, LoggedPrediction, PredictionRecord};
-use covey_state::output::CommandOutput;
-use covey_state::prediction_log::{CORRECTIONS_MAX, ServedBatch};
+use covey_state::machine::output::CommandOutput;
+use covey_state::monitoring::monitor::{FlushSource, LoggedPrediction, PredictionRecord};
+use covey_state::monitoring::prediction_log::{CORRECTIONS_MAX, ServedBatch};
+use covey_state::serving::checks::check_deployment;
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::labels::{DefaultLabel, LabelBatch, LabelPolicy, LabelSource, SubmittedLabel};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 

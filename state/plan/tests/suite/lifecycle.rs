@@ -1,8 +1,8 @@
 //! Service revisions, atomic applies and deletions.
 
 use covey_plan::invariants::violations;
-use covey_state::lifecycle::{Declarations, Deletion, LifecycleCommand};
-use covey_state::output::CommandOutput::Number;
+use covey_state::governance::lifecycle::{Declarations, Deletion, LifecycleCommand};
+use covey_state::machine::output::CommandOutput::Number;
 use covey_state::{Command, Key};
 
 use super::samples::{self, payments, service};

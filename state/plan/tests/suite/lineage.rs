@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use covey_state::catalog::revision::ServiceRevision;
+use covey_state::catalog::transformation::{Expression, Transformation};
 use covey_state::catalog::{FeatureService, InstalledView, ViewSelection};
-use covey_state::deployment::{Deployment, DeploymentRecord};
-use covey_state::lifecycle::{Deletion, LifecycleCommand};
-use covey_state::lineage::{Catalog, Owner, Provenance};
-use covey_state::outputs::logged_name;
+use covey_state::governance::lifecycle::{Deletion, LifecycleCommand};
+use covey_state::governance::lineage::{Catalog, Owner, Provenance};
 use covey_state::registry::{TrainingLineage, VersionSpec};
-use covey_state::revision::ServiceRevision;
-use covey_state::transformation::{Expression, Transformation};
+use covey_state::serving::deployment::{Deployment, DeploymentRecord};
+use covey_state::serving::outputs::logged_name;
 use covey_state::{ClusterVersion, Command, Key, Record};
 
 use super::samples;

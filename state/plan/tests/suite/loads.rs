@@ -6,10 +6,10 @@ use proptest::prelude::*;
 
 use covey_plan::invariants::violations;
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::load::LoadCommand::{Abandon, Begin, Clear, Close, Forget, Switch};
+use covey_state::catalog::load::RETIRED_MAX;
 use covey_state::entity::EntityKey;
-use covey_state::load::LoadCommand::{Abandon, Begin, Clear, Close, Forget, Switch};
-use covey_state::load::RETIRED_MAX;
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, Key, Record, ViewId};
 
 use crate::suite::samples::{self, VIEW};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::restore::lift_fence;
+use covey_state::governance::restore::lift_fence;
 use covey_state::{Change, Command};
 use proptest::prelude::*;
 

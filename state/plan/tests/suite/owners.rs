@@ -1,7 +1,7 @@
 //! An object records its creator as its owner, and only a transfer changes that.
 
 use covey_state::access::{Method, OwnerCommand, Principal, WorkKind, WorkOwner};
-use covey_state::audit::Origin;
+use covey_state::governance::audit::Origin;
 use covey_state::{ClusterVersion, Command, Record, Request};
 
 use crate::suite::generated::access::origin;

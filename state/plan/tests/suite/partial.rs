@@ -3,15 +3,15 @@
 mod model;
 
 use covey_plan::invariants::violations;
+use covey_state::catalog::window::Function;
 use covey_state::catalog::{Column, FeatureView, InstalledView};
-use covey_state::dead_letter::{Provenance, ReplayedRow, TracedPush};
 use covey_state::entity::EntityKey;
-use covey_state::erasure::Erasure;
-use covey_state::output::{CommandOutput, RowWarning};
-use covey_state::read::{AsOf, KeptValues, ReadTime, latest_row};
+use covey_state::governance::erasure::Erasure;
+use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
+use covey_state::rows::dead_letter::{Provenance, ReplayedRow, TracedPush};
+use covey_state::rows::read::{AsOf, KeptValues, ReadTime, latest_row};
 use covey_state::time_span::{DAY, MINUTE};
-use covey_state::window::Function;
 use covey_state::{Command, DataType, Digest, GroupId, Key, Record, Timestamp, Value};
 
 use crate::suite::samples::{self, VIEW};

@@ -2,17 +2,17 @@
 
 use covey_plan::invariants::violations;
 use covey_state::id::{GroupId, NodeId};
-use covey_state::labels::{LabelBatch, SubmittedLabel};
-use covey_state::monitor::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::monitoring::monitor::{
     Alert, DriftReport, FlushSource, LoggedPrediction, PredictionRecord, WindowCounts,
 };
-use covey_state::output::CommandOutput;
-use covey_state::prediction_log::{
+use covey_state::monitoring::prediction_log::{
     LogBatch, LogCommand, LogTable, PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedColumn, ServedRows,
     slot_of_prediction,
 };
-use covey_state::split::{Cut, Shard, ShardState};
+use covey_state::serving::labels::{LabelBatch, SubmittedLabel};
 use covey_state::time_span::{DAY, HOUR};
+use covey_state::topology::split::{Cut, Shard, ShardState};
 use covey_state::{Command, DataType, Key, Record, Rejection, Request, Timestamp, Value};
 
 use crate::suite::samples;

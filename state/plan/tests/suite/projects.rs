@@ -4,16 +4,16 @@ mod roles;
 mod usage;
 
 use covey_plan::invariants::violations;
+use covey_state::access::project::{Project, ProjectCommand, Quota, qualify};
 use covey_state::access::{AccessCommand, ObjectKind, RoleBinding, Rules, TokenSpec};
 use covey_state::catalog::{Entity, FeatureService, FeatureView, Removable, ViewSelection};
-use covey_state::dataset::Spine;
-use covey_state::deployment::Deployment;
-use covey_state::lifecycle::{Deletion, LifecycleCommand};
-use covey_state::monitor::Monitor;
-use covey_state::namespace::Policy;
-use covey_state::pipeline::Pipeline;
-use covey_state::project::{Project, ProjectCommand, Quota, qualify};
-use covey_state::tracking::{ExperimentChange, TrackingCommand};
+use covey_state::governance::lifecycle::{Deletion, LifecycleCommand};
+use covey_state::jobs::dataset::Spine;
+use covey_state::jobs::pipeline::Pipeline;
+use covey_state::monitoring::monitor::Monitor;
+use covey_state::registry::tracking::{ExperimentChange, TrackingCommand};
+use covey_state::serving::deployment::Deployment;
+use covey_state::topology::namespace::Policy;
 use covey_state::{ClusterVersion, Command, GroupId, Key, NodeId, Timestamp};
 
 use crate::suite::generated::access::{binding, token};

@@ -1,7 +1,7 @@
 //! A protected alias needs two people to move.
 
 use covey_state::access::{Action, Method, Object, ObjectKind};
-use covey_state::audit::Origin;
+use covey_state::governance::audit::Origin;
 use covey_state::registry::{ProtectionCommand, ProtectionStep};
 use covey_state::{Command, Key, Record, Request};
 

@@ -1,6 +1,6 @@
 //! Replication factor changes, as constrained by nodes and namespaces.
 
-use covey_state::namespace::Policy;
+use covey_state::topology::namespace::Policy;
 use covey_state::{Command, Key, Record};
 
 use crate::suite::samples;

@@ -1,9 +1,9 @@
 //! Data residency: restrictions of namespaces, and the definitions, moves and node changes that they reject.
 
 use covey_state::catalog::{Entity, FeatureView};
-use covey_state::namespace::Policy;
-use covey_state::pipeline::{Pipeline, Predict, PredictInput};
-use covey_state::residency::{Flow, Rule};
+use covey_state::governance::residency::{Flow, Rule};
+use covey_state::jobs::pipeline::{Pipeline, Predict, PredictInput};
+use covey_state::topology::namespace::Policy;
 use covey_state::topology::{NodeSpec, NodeState, Placement};
 use covey_state::{ClusterVersion, Command, GroupId, Key, NodeId, Record};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use covey_plan::invariants::violations;
-use covey_state::restore::plan_restore;
+use covey_state::governance::restore::plan_restore;
 use covey_state::topology::{Cluster, Node, NodeState, Placement};
 use covey_state::{Command, GroupId, Key, MemoryState, NodeId};
 

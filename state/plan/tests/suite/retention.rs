@@ -1,10 +1,10 @@
 //! Expiry of dead letters, finished jobs and runs, idle producers, and rows in a view with a retention.
 
 use covey_plan::invariants::violations;
-use covey_state::expiry::{DEAD_LETTER_RETENTION_MICROS, FINISHED_WORK_RETENTION_MICROS};
 use covey_state::id::NodeId;
-use covey_state::output::CommandOutput;
-use covey_state::pipeline::Stage;
+use covey_state::jobs::pipeline::Stage;
+use covey_state::machine::expiry::{DEAD_LETTER_RETENTION_MICROS, FINISHED_WORK_RETENTION_MICROS};
+use covey_state::machine::output::CommandOutput;
 use covey_state::time_span::DAY;
 use covey_state::{Command, Key, Record, Request, Timestamp, Value};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::comparison::{Comparison, Outcome};
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::rollout::{
+use covey_state::serving::comparison::{Comparison, Outcome};
+use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
+use covey_state::serving::rollout::{
     Evidence, Limits, ManualAction, PPM_SCALE, Progress, Rollout, RolloutChange, STEPS_MAX, Stage, Step,
 };
 use covey_state::time_span::SECOND;

@@ -4,23 +4,23 @@ mod jobs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{
     Column, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, Rule, ViewSelection,
 };
-use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
-use covey_state::deployment::{Deployment, Target};
 use covey_state::entity::JoinKey;
 use covey_state::id::{Digest, ViewId};
-use covey_state::monitor::Monitor;
-use covey_state::pipeline::Pipeline;
-use covey_state::read::Cutoff;
+use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::jobs::pipeline::Pipeline;
+use covey_state::monitoring::monitor::Monitor;
 use covey_state::registry::{Artifact, Lineage, SignatureField, VersionId, VersionSpec};
 use covey_state::row::IncomingRow;
+use covey_state::rows::read::Cutoff;
+use covey_state::serving::deployment::{Deployment, Target};
 use covey_state::slot::Span;
 use covey_state::time_span::{DAY, HOUR, MINUTE};
 use covey_state::topology::NodeSpec;
 use covey_state::value::FeatureKind;
-use covey_state::window::{Aggregate, Function};
 use covey_state::{Command, DataType, Timestamp, Value};
 
 use crate::suite::world::START;
@@ -282,7 +282,7 @@ pub(crate) fn dataset() -> DatasetManifest {
         cutoff: Cutoff::UpTo,
         masked: Vec::new(),
         erased_at: None,
-        files: covey_state::output_files::OutputFiles::default(),
+        files: covey_state::registry::output_files::OutputFiles::default(),
         service_revision: None,
         labels: None,
         part_rows: None,

@@ -1,11 +1,11 @@
 //! The score pairs of rollouts: idempotence, replacement, erasure and expiry.
 
 use covey_plan::invariants::violations;
-use covey_state::comparison::{PAIRS_PER_COMMAND_MAX, PairChange, PairCommand, ScorePair};
-use covey_state::erasure::{Erasure, PredictionLogPosition};
-use covey_state::monitor::FlushSource;
-use covey_state::output::CommandOutput;
-use covey_state::prediction_log::ServedBatch;
+use covey_state::governance::erasure::{Erasure, PredictionLogPosition};
+use covey_state::machine::output::CommandOutput;
+use covey_state::monitoring::monitor::FlushSource;
+use covey_state::monitoring::prediction_log::ServedBatch;
+use covey_state::serving::comparison::{PAIRS_PER_COMMAND_MAX, PairChange, PairCommand, ScorePair};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{ClusterVersion, Command, Key, NodeId, Request, Timestamp};
 

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use covey_plan::invariants::violations;
-use covey_state::output::CommandOutput;
-use covey_state::source::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::rows::source::{
     Advance, Counts, IngestPosition, Mark, MarkChange, MarkIssue, MessageFormat, Offsets, Source,
     SourceCommand, SourceRecord, SourceReport, StartPosition, TableMode,
 };

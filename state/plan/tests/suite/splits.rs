@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use covey_plan::invariants::violations;
 use covey_plan::plan;
-use covey_state::output::CommandOutput;
-use covey_state::restore::reconcile_splits;
+use covey_state::governance::restore::reconcile_splits;
+use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
 use covey_state::slot::{SLOTS, Span};
-use covey_state::split::{
+use covey_state::topology::split::{
     AutoSplit, Cut, Fragment, Fragments, Shard, ShardState, SlotTable, SplitCommand, divide, slot_of_key,
 };
 use covey_state::{Command, GroupId, Key, NodeId, Position, Rejection, RequestId, Value};

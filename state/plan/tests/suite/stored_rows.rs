@@ -1,8 +1,8 @@
 //! Per-caller stored row counts and their expiry.
 
 use covey_state::access::Method;
-use covey_state::audit::Origin;
 use covey_state::catalog::FeatureView;
+use covey_state::governance::audit::Origin;
 use covey_state::row::IncomingRow;
 use covey_state::time_span::DAY;
 use covey_state::{Command, Key, Record, Request, Timestamp};

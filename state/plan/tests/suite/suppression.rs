@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_plan::invariants::violations;
-use covey_state::dead_letter::{Provenance, SourcePositions, SourceUnit, TracedPush};
+use covey_state::access::project::ProjectOrigin;
 use covey_state::entity::EntityKey;
-use covey_state::erasure::Erasure;
-use covey_state::output::{CommandOutput, RowWarning};
-use covey_state::project::ProjectOrigin;
+use covey_state::governance::erasure::Erasure;
+use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
-use covey_state::split::Shard;
-use covey_state::suppression::{HASH_KEYS_MAX, HashKey, ListFile, SuppressionCommand, SuppressionLevel};
+use covey_state::rows::dead_letter::{Provenance, SourcePositions, SourceUnit, TracedPush};
+use covey_state::rows::suppression::{
+    HASH_KEYS_MAX, HashKey, ListFile, SuppressionCommand, SuppressionLevel,
+};
 use covey_state::time_span::SECOND;
+use covey_state::topology::split::Shard;
 use covey_state::{Command, Digest, Key, Timestamp, Value};
 
 use crate::suite::samples::{self, VIEW, payment};

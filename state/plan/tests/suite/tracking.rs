@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
-use covey_state::output::CommandOutput;
-use covey_state::time_span::DAY;
-use covey_state::tracking::{
+use covey_state::machine::output::CommandOutput;
+use covey_state::registry::tracking::{
     Attribute, Batch, Column, Comparison, Condition, Lifecycle, MetricValue, Order, Point, RunChange,
     RunKind, RunSortKey, RunSpec, SOFT_DELETE_RETENTION_MICROS, Search, TrackingCommand, ValuePredicate,
     content, experiments_with_runs, files, find, history,
 };
+use covey_state::time_span::DAY;
 use covey_state::{Command, Fault, Key, MemoryState, Record, Rejection, Request, StateReader, Timestamp};
 use proptest::prelude::*;
 
@@ -287,7 +287,7 @@ fn directory_listing_has_only_direct_children() {
     }
     let list = |directory: &str| {
         let entries = files(&world.map, "r1", directory).expect("in-memory reads cannot fail");
-        let entry = |entry: covey_state::tracking::FileEntry| (entry.path, entry.bytes.is_some());
+        let entry = |entry: covey_state::registry::tracking::FileEntry| (entry.path, entry.bytes.is_some());
         entries.into_iter().map(entry).collect::<Vec<_>>()
     };
     let entry = |path: &str, is_file| (path.to_owned(), is_file);

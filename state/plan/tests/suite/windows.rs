@@ -8,14 +8,14 @@ mod sweep;
 
 use proptest::prelude::*;
 
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{Column, FeatureView, InstalledView};
 use covey_state::entity::EntityKey;
 use covey_state::exact_sum::ExactSum;
-use covey_state::read::{AsOf, ReadTime, RowStatus, aggregates, latest_row, row_status};
 use covey_state::row::IncomingRow;
 use covey_state::row::RowVersion;
+use covey_state::rows::read::{AsOf, ReadTime, RowStatus, aggregates, latest_row, row_status};
 use covey_state::time_span::{DAY, HOUR, MINUTE};
-use covey_state::window::{Aggregate, Function};
 use covey_state::{ClusterVersion, Command, DataType, Request, Row, Timestamp, Value};
 
 use crate::suite::samples;

@@ -2,8 +2,8 @@
 
 use covey_plan::plan;
 use covey_state::entity::EntityKey;
-use covey_state::history::HistoryEntry;
-use covey_state::output::CommandOutput;
+use covey_state::machine::output::CommandOutput;
+use covey_state::rows::history::HistoryEntry;
 use covey_state::time_span::SECOND;
 use covey_state::{
     Change, ClusterVersion, Command, Decision, GroupId, Key, MemoryState, Position, Record, Rejection,

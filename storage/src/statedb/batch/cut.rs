@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use covey_state::split::{Cut, ShardState};
+use covey_state::topology::split::{Cut, ShardState};
 use covey_state::{ClusterVersion, Key};
 use rocksdb::WriteBatch;
 

@@ -2,7 +2,7 @@
 
 use covey_state::GroupId;
 use covey_state::key::Table;
-use covey_state::split::Shard;
+use covey_state::topology::split::Shard;
 use rocksdb::WriteBatch;
 
 use super::{Cursor, Splits, put_marker, read_marker, request_compaction, write};

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow};
 use covey_proto::v1;
-use covey_state::transformation::{Formula, Transformation};
+use covey_state::catalog::transformation::{Formula, Transformation};
 use covey_state::{DataType, Timestamp, Value};
 
 const ROWS: usize = 100_000;

@@ -12,7 +12,7 @@ use covey_client::{Client, TableBuilder};
 use covey_demo::{DemoCluster, Security, command, example};
 use covey_proto::v1;
 use covey_state::access::Secret;
-use covey_state::project::DEFAULT_PROJECT;
+use covey_state::access::project::DEFAULT_PROJECT;
 use covey_state::time_span::HOUR;
 use futures::future::try_join_all;
 

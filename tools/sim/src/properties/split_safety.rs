@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::split::{Cut, Shard};
+use covey_state::topology::split::{Cut, Shard};
 use covey_state::{GroupId, NodeId};
 
 use super::Violation;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use covey_state::split::SlotTable;
 use covey_state::time_span::SECOND;
+use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Request};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_plan::plan;
-use covey_state::output::CommandOutput;
-use covey_state::split::{SlotTable, SplitCommand};
+use covey_state::machine::output::CommandOutput;
 use covey_state::topology::NodeSpec;
+use covey_state::topology::split::{SlotTable, SplitCommand};
 use covey_state::{
     ClusterVersion, Command, GroupId, Key, MemoryState, Position, Record, Request, RequestId, StateReader,
     Timestamp,

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, bail};
 use covey_cluster::Consistency;
 use covey_state::entity::EntityKey;
-use covey_state::output::CommandOutput;
-use covey_state::read::{AsOf, ReadTime, aggregates};
+use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
-use covey_state::split::{Fragments, ShardState, SlotTable};
+use covey_state::rows::read::{AsOf, ReadTime, aggregates};
+use covey_state::topology::split::{Fragments, ShardState, SlotTable};
 use covey_state::{Command, GroupId, Key, Record, Rejection, Request, StateReader as _, Timestamp, Value};
 use covey_storage::GroupView;
 

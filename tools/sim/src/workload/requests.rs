@@ -6,7 +6,7 @@ use bytes::Bytes;
 use covey_state::catalog::{Column, FeatureView, InstalledView, Phase};
 use covey_state::entity::JoinKey;
 use covey_state::id::{NodeId, ViewId};
-use covey_state::monitor::{FeatureCounts, FlushSource, WindowCounts};
+use covey_state::monitoring::monitor::{FeatureCounts, FlushSource, WindowCounts};
 use covey_state::registry::{Artifact, Lineage, VersionId, VersionSpec};
 use covey_state::row::IncomingRow;
 use covey_state::slot::Span;

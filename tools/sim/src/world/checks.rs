@@ -1,8 +1,8 @@
 //! Passes the events and the replicas of each group to its property checkers.
 
 use covey_plan::invariants::violations;
-use covey_state::history::HistoryEntry;
-use covey_state::split::{Cut, Shard, ShardState};
+use covey_state::rows::history::HistoryEntry;
+use covey_state::topology::split::{Cut, Shard, ShardState};
 use covey_state::{GroupId, Key, NodeId};
 
 use super::{Failure, Simulation};

@@ -6,9 +6,8 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::Listing;
 use covey_files::{Batch, ColumnSelection, ColumnTypes, DuplicateCounter};
 use covey_proto::v1;
-use covey_state::catalog::FeatureView;
+use covey_state::catalog::{FeatureView, stream};
 use covey_state::entity::JoinKey;
-use covey_state::stream;
 
 /// The join keys and the declaration of a view.
 type Declaration = (Vec<JoinKey>, FeatureView);

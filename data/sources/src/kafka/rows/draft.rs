@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_files::{BadRow, Batch, EVENT_TIME, RowLocation};
 use covey_state::row::DELETED;
-use covey_state::source::Counts;
+use covey_state::rows::source::Counts;
 use covey_state::{Timestamp, Value};
 
 use super::changes::Changes;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_state::entity::KeyPart;
-use covey_state::event::EventVersion;
 use covey_state::row::RowVersion;
+use covey_state::rows::event::EventVersion;
 use covey_state::{Timestamp, Value};
 
 /// A request for the stored version of an event that a change replaces.

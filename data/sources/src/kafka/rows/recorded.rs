@@ -7,8 +7,8 @@ use std::sync::Arc;
 use covey_files::{Batch, FormatOptions, to_json};
 use covey_state::Value;
 use covey_state::entity::KeyPart;
-use covey_state::event::{Event, EventVersion};
 use covey_state::row::{DELETED, RowVersion};
+use covey_state::rows::event::{Event, EventVersion};
 
 use super::tests::PlainJson;
 use super::*;

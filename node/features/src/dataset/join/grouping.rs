@@ -12,8 +12,8 @@ use arrow_select::take::take;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ViewPlan;
 use covey_state::entity::EntityKey;
-use covey_state::read::Cutoff;
-use covey_state::split::SlotTable;
+use covey_state::rows::read::Cutoff;
+use covey_state::topology::split::SlotTable;
 use covey_state::{DataType, GroupId, Timestamp, Value};
 
 use crate::arrays;

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use covey_files::arrow_array;
 use covey_runtime::error::Failure;
-use covey_state::dataset::{NegativeSampling, ViewPosition};
 use covey_state::entity::EntityKey;
 use covey_state::example_hash::ExampleHash;
-use covey_state::read::{AsOf, Scan};
+use covey_state::jobs::dataset::{NegativeSampling, ViewPosition};
 use covey_state::row::{Columns, RowVersion};
+use covey_state::rows::read::{AsOf, Scan};
 use covey_state::{DataType, Fault, Row, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 

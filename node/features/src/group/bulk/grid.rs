@@ -4,11 +4,11 @@
 
 use std::ops::{ControlFlow, Range};
 
-use covey_state::dataset::{GridSpine, LabelFunction};
 use covey_state::entity::EntityKey;
 use covey_state::exact_sum::ExactSum;
-use covey_state::read::{self, AsOf, ReadTime, Scan};
+use covey_state::jobs::dataset::{GridSpine, LabelFunction};
 use covey_state::row::{Columns, RowVersion};
+use covey_state::rows::read::{self, AsOf, ReadTime, Scan};
 use covey_state::{Fault, Row, StateReader, Timestamp, ViewId};
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use covey_state::Value;
-use covey_state::dead_letter::RawContent;
 use covey_state::record::DeadLetter;
+use covey_state::rows::dead_letter::RawContent;
 use serde_json::Value as Json;
 
 use super::{KeyStrings, key_to_string};

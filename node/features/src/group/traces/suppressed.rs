@@ -5,9 +5,9 @@ use std::mem::discriminant;
 use std::ops::ControlFlow;
 
 use covey_state::entity::EntityKey;
-use covey_state::erasure::PredictionLogPosition;
-use covey_state::prediction_log::ServedRows;
-use covey_state::suppression::SuppressionList;
+use covey_state::governance::erasure::PredictionLogPosition;
+use covey_state::monitoring::prediction_log::ServedRows;
+use covey_state::rows::suppression::SuppressionList;
 use covey_state::{Fault, Key, Record, StateReader, Value, ViewId};
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use covey_runtime::memory;
 use covey_runtime::service_plan::FeatureSource;
 use covey_state::catalog::InstalledView;
-use covey_state::read::{self, RowStatus};
+use covey_state::rows::read::{self, RowStatus};
 use covey_state::{DataType, Fault, Row, Timestamp, Value};
 
 use super::{FeatureStatus, ViewRead, ViewValues};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use covey_runtime::service_plan::FeatureSource;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::read::ReadTime;
+use covey_state::rows::read::ReadTime;
 use covey_state::{Fault, Key, Record, StateReader};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

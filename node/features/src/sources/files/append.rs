@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_files::FileReadError;
 use covey_runtime::error::Failure;
 use covey_sources::{Commit, CommitKind, DataFile, Listing, Snapshot, Table, TableVersion};
-use covey_state::source::Counts;
+use covey_state::rows::source::Counts;
 use serde::{Deserialize, Serialize};
 
 use super::cursor::Cursor;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
-use covey_state::source::{Counts, IngestPosition, Mark, MarkChange, MarkIssue};
+use covey_state::rows::source::{Counts, IngestPosition, Mark, MarkChange, MarkIssue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

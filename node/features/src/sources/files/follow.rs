@@ -20,7 +20,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_sources::{Commit, CommitKind, Snapshot, Table, TableVersion};
 use covey_state::Timestamp;
-use covey_state::source::{Counts, LagUnit};
+use covey_state::rows::source::{Counts, LagUnit};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_sources::{DataFile, FetchedFile, SkippedFile};
-use covey_state::source::{Counts, IngestPosition, LagUnit, Mark, MarkChange, MarkIssue};
+use covey_state::rows::source::{Counts, IngestPosition, LagUnit, Mark, MarkChange, MarkIssue};
 use uuid::Uuid;
 
 use super::cursor::CURSOR;

@@ -3,7 +3,7 @@
 //! Invariant: a file is read again only if its rows may be missing and it would give the same rows as before.
 
 use covey_runtime::group_client::encode;
-use covey_state::source::{IngestPosition, Mark};
+use covey_state::rows::source::{IngestPosition, Mark};
 use covey_state::{Digest, Timestamp};
 
 use crate::sources::session::{IngestSession, complete_until};

@@ -8,10 +8,10 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::{Raw, RawContent, RawMessage, SourceUnit};
 use covey_state::producer::SOURCE_PREFIX;
 use covey_state::row::DELETED;
-use covey_state::source::Counts;
+use covey_state::rows::dead_letter::{Raw, RawContent, RawMessage, SourceUnit};
+use covey_state::rows::source::Counts;
 use uuid::Uuid;
 
 use super::IngestSession;

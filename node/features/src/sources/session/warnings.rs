@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use covey_state::source::WARNINGS_MAX;
+use covey_state::rows::source::WARNINGS_MAX;
 
 /// The number of warnings that are remembered, so that a stream does not repeat them with every batch.
 const REMEMBERED_MAX: usize = 100;

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use covey_runtime::group_client::encode;
 use covey_sources::kafka::{CaptureState, ChangeClock};
-use covey_state::dead_letter::RawMessage;
-use covey_state::source::{IngestPosition, Mark, Offsets, OnRecreate, Source};
+use covey_state::rows::dead_letter::RawMessage;
+use covey_state::rows::source::{IngestPosition, Mark, Offsets, OnRecreate, Source};
 use covey_state::{Digest, Timestamp};
 
 use super::history::History;
@@ -330,7 +330,7 @@ fn field<T: FromStr>(mark: &Mark, name: &str) -> Option<T> {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::source::SourceOptions;
+    use covey_state::rows::source::SourceOptions;
 
     use super::*;
 

@@ -12,8 +12,8 @@ use covey_sources::kafka::{
 };
 use covey_state::ClusterVersion;
 use covey_state::catalog::InstalledView;
-use covey_state::dead_letter::RawMessage;
-use covey_state::source::Source;
+use covey_state::rows::dead_letter::RawMessage;
+use covey_state::rows::source::Source;
 
 use super::settings;
 use super::stored::VersionReader;

@@ -7,7 +7,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_sources::Address;
 use covey_sources::kafka::{self, Connector};
-use covey_state::source::{MessageFormat, Source};
+use covey_state::rows::source::{MessageFormat, Source};
 
 /// The Kafka connector, if this build has one.
 pub(super) fn connector() -> Result<&'static dyn Connector, Failure> {

@@ -11,9 +11,9 @@ use covey_runtime::memory::{Lease, Purpose, VALUE_BYTES};
 use covey_sources::kafka::{Lookup, Oversized, StoredVersion, StoredVersions};
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::event::Event;
 use covey_state::row::RowVersion;
-use covey_state::split::SlotTable;
+use covey_state::rows::event::Event;
+use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Key, Row, Value};
 use futures::future::try_join_all;
 

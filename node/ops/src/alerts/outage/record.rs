@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use covey_state::Timestamp;
-use covey_state::alerting::{AlertInstance, AlertRuleState};
+use covey_state::monitoring::alerting::{AlertInstance, AlertRuleState};
 use tokio::fs;
 
 /// The subject of these alerts. No replicated alert has it.

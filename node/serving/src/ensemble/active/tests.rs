@@ -3,7 +3,7 @@
 use covey_drift::Tallies;
 use covey_runtime::metrics::Metrics;
 use covey_state::Timestamp;
-use covey_state::ensemble::{EnsembleStrategy, WeightedMember};
+use covey_state::serving::ensemble::{EnsembleStrategy, WeightedMember};
 
 use super::*;
 use crate::call::tests::{REGRESSION, load_model};

@@ -4,9 +4,9 @@ use covey_drift::{LoggedColumns, ScoredBatch};
 use covey_ml::Frame;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::ensemble::EnsembleStrategy;
-use covey_state::prediction_log::ServedColumn;
+use covey_state::monitoring::prediction_log::ServedColumn;
 use covey_state::registry::embedding;
+use covey_state::serving::ensemble::EnsembleStrategy;
 use covey_state::{DataType, Timestamp};
 
 use super::{EnsembleRequest, MemberResult};

@@ -5,8 +5,8 @@
 //!
 //! Invariant: of the versions with one created time, the last has the values of all versions up to it.
 
-use covey_state::event::{EventVersion, VERSIONS_MAX};
 use covey_state::row::{Row, RowVersion};
+use covey_state::rows::event::{EventVersion, VERSIONS_MAX};
 
 use super::EventUpdate;
 

@@ -1,12 +1,12 @@
 //! Replicas delete expired records at different times, so those must affect neither responses nor retained state.
 
 use covey_state::catalog::FeatureView;
-use covey_state::erasure::Erasure;
-use covey_state::history::HistoryEntry;
-use covey_state::lifecycle::LifecycleCommand;
+use covey_state::catalog::window::{Aggregate, Function};
+use covey_state::governance::erasure::Erasure;
+use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::row::IncomingRow;
+use covey_state::rows::history::HistoryEntry;
 use covey_state::time_span::{DAY, SECOND};
-use covey_state::window::{Aggregate, Function};
 use covey_state::{Change, Command, Key, Record, Timestamp, Value};
 use proptest::prelude::*;
 

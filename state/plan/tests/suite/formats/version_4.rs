@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use covey_state::access::project::{Project, ProjectCommand, ProjectOrigin, Quota, Share, Succession};
 use covey_state::access::{
     AccessCommand, AccessSettings, Action, ApiToken, OwnerCommand, RoleBinding, WorkKind, WorkOwner,
 };
-use covey_state::alerting::{AlertCommand, AlertRule, AlertSignal};
-use covey_state::audit::{Definition, DefinitionChange, Origin};
 use covey_state::catalog::{FeatureView, InstalledView};
-use covey_state::lifecycle::{Declarations, LifecycleCommand};
-use covey_state::pipeline::{Pipeline, Predict, PredictInput};
-use covey_state::project::{Project, ProjectCommand, ProjectOrigin, Quota, Share, Succession};
-use covey_state::suppression::{SuppressionCommand, SuppressionLevel};
+use covey_state::governance::audit::{Definition, DefinitionChange, Origin};
+use covey_state::governance::lifecycle::{Declarations, LifecycleCommand};
+use covey_state::jobs::pipeline::{Pipeline, Predict, PredictInput};
+use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertSignal};
+use covey_state::rows::suppression::{SuppressionCommand, SuppressionLevel};
 use covey_state::{ClusterVersion, Command, Digest, Key, Record, Request};
 
 use super::{Lines, kind};

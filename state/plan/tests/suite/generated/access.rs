@@ -7,7 +7,7 @@ use covey_state::access::{
     AccessCommand, AccessSettings, Action, Grant, Limits, Method, Object, ObjectKind, Role, RoleBinding,
     Subject, TokenSpec,
 };
-use covey_state::audit::{Observation, Origin, Outcome};
+use covey_state::governance::audit::{Observation, Origin, Outcome};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Command, Digest, RequestId};
 

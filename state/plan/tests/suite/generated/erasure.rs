@@ -2,7 +2,7 @@
 
 use covey_state::Command;
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{Erasure, PredictionLogPosition};
+use covey_state::governance::erasure::{Erasure, PredictionLogPosition};
 use covey_state::time_span::{DAY, HOUR};
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! Commands that start and advance pipeline runs.
 
 use covey_state::Command;
-use covey_state::pipeline::Stage;
+use covey_state::jobs::pipeline::Stage;
 use proptest::prelude::*;
 
 use crate::suite::samples;

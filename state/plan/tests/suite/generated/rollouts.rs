@@ -4,9 +4,9 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use covey_state::Command;
-use covey_state::deployment::Deployment;
-use covey_state::rollout::{Evidence, ManualAction, RolloutChange};
-use covey_state::scaling::{Scaling, ScalingChange, ScalingMetric};
+use covey_state::serving::deployment::Deployment;
+use covey_state::serving::rollout::{Evidence, ManualAction, RolloutChange};
+use covey_state::serving::scaling::{Scaling, ScalingChange, ScalingMetric};
 
 use crate::suite::{rollouts, samples};
 

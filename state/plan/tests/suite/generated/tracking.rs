@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::notes::NotesChange;
-use covey_state::tracking::{
+use covey_state::registry::notes::NotesChange;
+use covey_state::registry::tracking::{
     Batch, DatasetInput, ExperimentChange, Links, MetricValue, Point, RunChange, RunSpec, RunStatus,
     RunUpdate, TrackingCommand,
 };

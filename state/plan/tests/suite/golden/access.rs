@@ -2,7 +2,7 @@
 
 use covey_state::Command;
 use covey_state::access::{AUDIT_RETENTION_MICROS, AccessCommand, AccessSettings};
-use covey_state::audit::Outcome;
+use covey_state::governance::audit::Outcome;
 
 use super::Scenario;
 use crate::suite::generated::access::{binding, observed, origin, role, token};

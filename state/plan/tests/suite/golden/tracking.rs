@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::tracking::{
+use covey_state::registry::tracking::{
     Batch, ExperimentChange, RunChange, RunSpec, RunStatus, RunUpdate, TrackingCommand,
 };
 use covey_state::{Command, Timestamp};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_state::Value;
 use covey_state::entity::EntityKey;
-use covey_state::read::{self, AsOf, KeptValues, ReadTime, latest_row};
+use covey_state::rows::read::{self, AsOf, KeptValues, ReadTime, latest_row};
 use proptest::prelude::*;
 
 use super::{COLUMNS, Card, Cells, incoming, minute, numbers, push, view};

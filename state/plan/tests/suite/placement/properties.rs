@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use covey_state::id::{GroupId, NodeId};
-use covey_state::namespace::Policy;
-use covey_state::placement::{Problem, Score, score};
+use covey_state::topology::namespace::Policy;
+use covey_state::topology::placement::{Problem, Score, score};
 use covey_state::topology::{Node, NodeState, Placement, Weight};
 
 use super::clusters::Placements;

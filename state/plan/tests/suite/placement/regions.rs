@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use covey_state::id::{GroupId, NodeId};
-use covey_state::namespace::Policy;
-use covey_state::placement::{Problem, place};
 use covey_state::topology::NodeState;
+use covey_state::topology::namespace::Policy;
+use covey_state::topology::placement::{Problem, place};
 
 use super::clusters::{Placements, history, node, plain};
 

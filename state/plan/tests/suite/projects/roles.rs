@@ -199,7 +199,7 @@ fn older_nodes_get_no_project_in_a_binding_role_or_audit_record() {
     ] {
         assert!(old.request(command).check_version().is_err());
     }
-    let mut denial = observed("ada", covey_state::audit::Outcome::Denied, 1);
+    let mut denial = observed("ada", covey_state::governance::audit::Outcome::Denied, 1);
     denial.origin.object = Object::named(ObjectKind::Project, "risk");
     let mut request = old.request(Command::Observe(vec![denial.clone()]));
     request.replace_newer_objects();

@@ -1,15 +1,15 @@
 //! The row counts of a project's views, and the stored usage of views and models.
 
+use covey_state::access::project::ProjectCommand;
+use covey_state::access::usage::{Counters, Usage, UsageFlush, UsedObject};
+use covey_state::catalog::load::LoadCommand;
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::entity::EntityKey;
-use covey_state::erasure::Erasure;
-use covey_state::graph::Kind;
-use covey_state::lifecycle::{Deletion, LifecycleCommand};
-use covey_state::load::LoadCommand;
-use covey_state::project::ProjectCommand;
-use covey_state::row_count::RowCount;
+use covey_state::governance::erasure::Erasure;
+use covey_state::governance::graph::Kind;
+use covey_state::governance::lifecycle::{Deletion, LifecycleCommand};
+use covey_state::rows::count::RowCount;
 use covey_state::time_span::{DAY, SECOND};
-use covey_state::usage::{Counters, Usage, UsageFlush, UsedObject};
 use covey_state::{Command, Key, Record, Timestamp};
 
 use crate::suite::samples::{self, VIEW, payment};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use covey_state::catalog::window::Function;
 use covey_state::catalog::{Removable, Rule};
 use covey_state::id::{GroupId, NodeId};
-use covey_state::namespace::Policy;
 use covey_state::time_span::{DAY, MINUTE};
+use covey_state::topology::namespace::Policy;
 use covey_state::topology::{NodeState, Placement};
-use covey_state::window::Function;
 use covey_state::{Command, DataType};
 
 use crate::suite::samples;
@@ -120,7 +120,10 @@ fn node_removal_requires_no_replicas_and_is_permanent() {
     let again = world
         .execute(Command::RegisterNode(samples::node(1)))
         .expect("its address is free again");
-    assert_eq!(again, covey_state::output::CommandOutput::Node(NodeId::new(3)));
+    assert_eq!(
+        again,
+        covey_state::machine::output::CommandOutput::Node(NodeId::new(3))
+    );
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Bad input to models, datasets, jobs, drift windows and pipelines.
 
 use covey_state::id::{Digest, NodeId};
-use covey_state::job::BatchPrediction;
-use covey_state::monitor::{DriftReport, FlushSource, LoggedPrediction};
-use covey_state::output::CommandOutput;
-use covey_state::pipeline::Stage;
+use covey_state::jobs::job::BatchPrediction;
+use covey_state::jobs::pipeline::Stage;
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::validation::BATCH_CHUNKS_MAX;
+use covey_state::monitoring::monitor::{DriftReport, FlushSource, LoggedPrediction};
 use covey_state::time_span::HOUR;
-use covey_state::validation::BATCH_CHUNKS_MAX;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, Timestamp};
 
 use crate::suite::samples;

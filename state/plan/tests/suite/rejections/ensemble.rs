@@ -1,7 +1,7 @@
 //! Validation and storage of ensembles.
 
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::{
+use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
+use covey_state::serving::ensemble::{
     Case, Ensemble, EnsembleStrategy, Fallback, MEMBERS_MAX, Member, Step, WeightedMember,
 };
 use covey_state::{ClusterVersion, Command, Key, Record, Request, Value};

@@ -1,8 +1,8 @@
 //! Retries, late requests and expired responses.
 
-use covey_state::clock::GroupClock;
-use covey_state::output::CommandOutput;
-use covey_state::request::RETENTION_MICROS;
+use covey_state::machine::clock::GroupClock;
+use covey_state::machine::output::CommandOutput;
+use covey_state::machine::request::RETENTION_MICROS;
 use covey_state::time_span::SECOND;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, RequestId};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::entity::EntityKey;
-use covey_state::output::{CommandOutput, RefusedRow};
+use covey_state::machine::output::{CommandOutput, RefusedRow};
 use covey_state::row::IncomingRow;
 use covey_state::{Command, Key, Record, Value};
 

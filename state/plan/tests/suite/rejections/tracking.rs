@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use covey_state::Command;
-use covey_state::tracking::{BATCH_MAX, Batch, ExperimentChange, RunChange, TrackingCommand};
+use covey_state::registry::tracking::{BATCH_MAX, Batch, ExperimentChange, RunChange, TrackingCommand};
 
 use crate::suite::generated::tracking::spec;
 use crate::suite::samples;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use covey_state::Command;
-use covey_state::job::{BatchPrediction, JobSpec, RowTime};
+use covey_state::jobs::job::{BatchPrediction, JobSpec, RowTime};
 
 use super::artifact;
 

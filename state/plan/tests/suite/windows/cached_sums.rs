@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::read::{AsOf, ReadTime, WindowPlan, WindowSums, Windows, aggregates, latest_row};
+use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, WindowSums, Windows, aggregates, latest_row};
 use covey_state::time_span::{DAY, HOUR, MINUTE};
 use covey_state::{Fault, Key, Record, Row, StateReader, ViewId};
 

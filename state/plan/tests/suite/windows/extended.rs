@@ -7,13 +7,13 @@ use proptest::prelude::*;
 
 use covey_plan::invariants::violations;
 use covey_state::catalog::FeatureView;
+use covey_state::catalog::window::condition::from_text;
+use covey_state::catalog::window::{Aggregate, Function, LIFETIME_MICROS};
 use covey_state::entity::EntityKey;
 use covey_state::exact_sum::ExactSum;
-use covey_state::read::{AsOf, ReadTime};
+use covey_state::rows::read::{AsOf, ReadTime};
 use covey_state::time_span::{DAY, HOUR, MINUTE, SECOND};
 use covey_state::value::list::{Element, List};
-use covey_state::window::condition::from_text;
-use covey_state::window::{Aggregate, Function, LIFETIME_MICROS};
 use covey_state::{ClusterVersion, Command, DataType, Request, Row, Value};
 
 use super::{as_of, assert_same_bits, every_window, facts, ingest, is_visible, read, row, rows_of};
@@ -118,7 +118,7 @@ fn rows_in_window<'a>(rows: &'a [Row], aggregate: &Aggregate, as_of: AsOf) -> Ve
     let at = as_of.read_time.at().plus_micros(-aggregate.offset_micros);
     let step = aggregate.step_micros.unwrap_or(aggregate.hop().micros());
     let from = at.plus_micros(-aggregate.window_micros).floor_to(step);
-    let text = covey_state::window::condition::to_text(&aggregate.conditions);
+    let text = covey_state::catalog::window::condition::to_text(&aggregate.conditions);
     let rule = RULES
         .iter()
         .find(|(known, _)| *known == text)

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, aggregates};
+use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, Windows, aggregates};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Fault, Key, Record, StateReader, Value};
 

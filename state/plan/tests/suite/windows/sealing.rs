@@ -7,15 +7,15 @@ use std::ops::ControlFlow;
 use proptest::prelude::*;
 
 use covey_plan::invariants::violations;
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::entity::EntityKey;
-use covey_state::history::HistoryEntry;
-use covey_state::lifecycle::LifecycleCommand;
-use covey_state::output::CommandOutput;
-use covey_state::read::{self, AsOf, ReadTime, Scan, Sweep, WindowPlan, Windows, latest_row};
+use covey_state::governance::lifecycle::LifecycleCommand;
+use covey_state::machine::output::CommandOutput;
 use covey_state::row::{Columns, IncomingRow, RowVersion};
+use covey_state::rows::history::HistoryEntry;
+use covey_state::rows::read::{self, AsOf, ReadTime, Scan, Sweep, WindowPlan, Windows, latest_row};
 use covey_state::time_span::{DAY, HOUR, MINUTE, SECOND};
-use covey_state::window::{Aggregate, Function};
 use covey_state::{Change, ClusterVersion, Command, Fault, Key, Record, Row, StateReader, Timestamp, Value};
 
 use super::{every_window, read};

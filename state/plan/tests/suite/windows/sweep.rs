@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use covey_state::catalog::{FeatureView, InstalledView};
 use covey_state::entity::EntityKey;
-use covey_state::read::{AsOf, Cutoff, ReadTime, Sweep, WindowPlan, latest_row};
+use covey_state::rows::read::{AsOf, Cutoff, ReadTime, Sweep, WindowPlan, latest_row};
 use covey_state::time_span::{DAY, HOUR, MINUTE, SECOND};
 use covey_state::{Command, Row, Timestamp, Value};
 

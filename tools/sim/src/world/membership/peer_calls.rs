@@ -7,8 +7,8 @@ use std::time::Duration;
 use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
 use covey_cluster::survey::ReplicaSurvey;
 use covey_cluster::{Membership, Peer, PeerCalls, Probation, Step};
-use covey_state::split::SlotTable;
 use covey_state::topology::Placement;
+use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -1,6 +1,6 @@
 //! Decides which rows to write, from sorted entries and the view's current versions. Pure.
 
-use covey_state::source::Counts;
+use covey_state::rows::source::Counts;
 use covey_state::{Digest, Timestamp};
 use serde::{Deserialize, Serialize};
 

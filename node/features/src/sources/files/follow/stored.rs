@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_state::event::Event;
-use covey_state::split::SlotTable;
+use covey_state::rows::event::Event;
+use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Key, Row, Timestamp, Value};
 use futures::future::try_join_all;
 

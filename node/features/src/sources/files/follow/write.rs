@@ -6,8 +6,8 @@ use covey_files::{Batch, EVENT_TIME, FileReadError, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_sources::DataFile;
-use covey_state::dead_letter::LetterOrigin;
-use covey_state::source::Counts;
+use covey_state::rows::dead_letter::LetterOrigin;
+use covey_state::rows::source::Counts;
 use covey_state::{Timestamp, Value};
 use uuid::Uuid;
 

@@ -1,0 +1,4 @@
+//! Plans deployments and rollouts; see [`covey_state::serving`].
+
+pub(crate) mod comparison;
+pub(crate) mod deployment;

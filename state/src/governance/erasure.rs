@@ -1,0 +1,149 @@
+//! Commands for erasing an entity's data.
+//!
+//! The node that handles an erasure finds the entity's records in every group and lists them in commands, so that applying an
+//! entry never scans. Records that are already gone are ignored, so the request is safe to retry.
+
+pub mod files;
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::entity::EntityKey;
+use crate::id::{Timestamp, ViewId};
+use crate::jobs::dataset::DatasetManifest;
+use crate::key::Key;
+
+/// Maximum number of records listed in one command.
+pub const ERASURE_BATCH_MAX: usize = 10_000;
+/// Maximum number of training set versions that one command replaces.
+pub const REWRITES_MAX: usize = 64;
+
+/// The data to erase.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub enum Erasure {
+    /// All of an entity's data in a view: the current row, history, replaced event versions and tiles.
+    #[n(0)]
+    Rows {
+        /// The view.
+        #[n(0)]
+        view: ViewId,
+        /// The entity.
+        #[cbor(n(1), with = "crate::machine::packed")]
+        entity: EntityKey,
+    },
+    /// A view's rejected rows.
+    #[n(1)]
+    DeadLetters {
+        /// The view.
+        #[n(0)]
+        view: ViewId,
+        /// Each row's log index and position in its command.
+        #[n(1)]
+        letters: BTreeSet<(u64, u32)>,
+    },
+    /// Prediction log entries, with their labels.
+    #[n(2)]
+    Predictions {
+        /// Their location.
+        #[n(0)]
+        place: PredictionLogPosition,
+        /// The ids to erase; other predictions are preserved.
+        #[n(1)]
+        ids: BTreeSet<String>,
+    },
+    /// Outcomes of predictions: scores with their labels.
+    #[n(3)]
+    Outcomes {
+        /// The deployment.
+        #[n(0)]
+        deployment: String,
+        /// Each outcome's window start and prediction id.
+        #[n(1)]
+        outcomes: BTreeSet<(Timestamp, String)>,
+    },
+    /// The file of a training set version. Its manifest remains and records the erasure time.
+    #[n(4)]
+    Dataset {
+        /// The name.
+        #[n(0)]
+        name: String,
+        /// The version.
+        #[n(1)]
+        version: u64,
+    },
+    /// The files of a finished batch prediction. Its record remains and stores the erasure time.
+    #[n(5)]
+    Job {
+        /// The job's id.
+        #[n(0)]
+        id: String,
+    },
+    /// The results of calls that scored and recorded events. Tombstones remain, so that a retry records nothing. Needs cluster
+    /// version 3.
+    #[n(6)]
+    Receipts {
+        /// Each receipt's response bucket and unique request id; see [`Key::Answer`].
+        #[n(0)]
+        receipts: BTreeSet<(Timestamp, u128)>,
+    },
+    /// The files of training set versions, each of which is replaced by a new version without the entity's rows. Unless the newest
+    /// version is among them, it is registered again, so that older data does not become the newest. Needs cluster version 3.
+    #[n(7)]
+    Rewrite {
+        /// The training set's name.
+        #[n(0)]
+        name: String,
+        /// The new versions, in ascending order of [`crate::jobs::dataset::Rewrite::from`].
+        #[n(1)]
+        versions: Vec<DatasetManifest>,
+    },
+    /// Like [`Self::Rows`], but keeps the rows after an event time. Needs cluster version 3.
+    #[n(20)]
+    RowsUntil {
+        /// The view.
+        #[n(0)]
+        view: ViewId,
+        /// The entity.
+        #[cbor(n(1), with = "crate::machine::packed")]
+        entity: EntityKey,
+        /// The latest event time that is erased.
+        #[n(2)]
+        until: Timestamp,
+    },
+}
+
+/// The location of one day's predictions from one flush; see [`Key::Served`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
+pub struct PredictionLogPosition {
+    /// The deployment.
+    #[n(0)]
+    pub deployment: String,
+    /// The day of their event times.
+    #[n(1)]
+    pub day: Timestamp,
+    /// The log index of the flush.
+    #[n(2)]
+    pub index: u64,
+    /// The position in the flush.
+    #[n(3)]
+    pub ordinal: u32,
+}
+
+impl PredictionLogPosition {
+    /// A location that sorts before every prediction.
+    pub const fn first() -> Self {
+        Self {
+            deployment: String::new(),
+            day: Timestamp::MIN,
+            index: 0,
+            ordinal: 0,
+        }
+    }
+
+    /// Their key.
+    pub fn key(&self) -> Key {
+        Key::Served(self.deployment.clone(), self.day, self.index, self.ordinal)
+    }
+}

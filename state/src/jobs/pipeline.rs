@@ -1,0 +1,331 @@
+//! Pipelines that retrain a model (dataset, training, gate, promotion) or write batch predictions to a view. Every step is an
+//! entry in the log.
+//!
+//! Invariants: a pipeline has at most one open run; stages only move forward; a stale driver's transition is rejected, because
+//! each transition names its source stage.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::access::{Object, ObjectKind, WorkOwner};
+use crate::id::Timestamp;
+use crate::jobs::custom_job::Program;
+use crate::serving::comparison::Comparison;
+use crate::topology::schedule::Schedule;
+
+/// The metrics that a gate can compare below cluster version 3.
+pub const LEGACY_GATE_METRICS: [&str; 11] = [
+    "auc",
+    "log_loss",
+    "brier",
+    "accuracy",
+    "average_precision",
+    "recall_at_0.1_percent",
+    "recall_at_1_percent",
+    "recall_at_5_percent",
+    "rmse",
+    "mae",
+    "r2",
+];
+
+/// A pipeline as declared.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct Pipeline {
+    /// Unique name.
+    #[n(0)]
+    pub name: String,
+    /// The model that is retrained.
+    #[n(1)]
+    pub model: String,
+    /// The alias to assign to a better version.
+    #[n(2)]
+    pub alias: String,
+    /// The name of the dataset to rebuild; its newest spec is used with a new time range.
+    #[n(3)]
+    pub dataset: String,
+    /// How much event time before the trigger the new set covers, in microseconds; `None` for everything.
+    #[n(4)]
+    pub lookback_micros: Option<i64>,
+    /// The algorithm.
+    #[n(5)]
+    pub algorithm: String,
+    /// Hyperparameters by name.
+    #[n(6)]
+    pub parameters: BTreeMap<String, f64>,
+    /// The random seed.
+    #[n(7)]
+    pub seed: u64,
+    /// Features to exclude.
+    #[n(8)]
+    pub exclude: Vec<String>,
+    /// The most recent part of the set, held out for the gate, in microseconds of event time.
+    #[n(9)]
+    pub holdout_micros: i64,
+    /// The name of the gate's metric, which nodes parse.
+    #[n(10)]
+    pub gate_metric: String,
+    /// The improvement required of the candidate; a negative value tolerates a regression.
+    #[n(11)]
+    pub gate_margin: f64,
+    /// Event time that must pass between two runs, in microseconds.
+    #[n(12)]
+    pub cooldown_micros: i64,
+    /// String-valued hyperparameters, such as `objective`, by name.
+    #[n(13)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
+    pub text_parameters: BTreeMap<String, String>,
+    /// The schedule for automatic runs.
+    #[n(14)]
+    #[serde(skip)]
+    pub schedule: Option<Schedule>,
+    /// A custom job that trains and registers the candidate, instead of a built-in algorithm.
+    #[n(15)]
+    #[serde(skip)]
+    pub run: Option<Box<Program>>,
+    /// How long labels take to become final, in microseconds of event time. Runs do not use newer rows.
+    #[n(16)]
+    #[serde(skip)]
+    pub label_maturity_micros: Option<i64>,
+    /// A batch prediction to run instead of retraining.
+    #[n(17)]
+    #[serde(skip)]
+    pub predict: Option<Box<Predict>>,
+    /// Whether the schedule starts no runs.
+    #[n(18)]
+    #[cbor(skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub paused: bool,
+    /// The owner of a retraining pipeline, since cluster version 4. Read it with [`Self::owner()`].
+    #[n(19)]
+    #[serde(skip)]
+    pub owner: Option<WorkOwner>,
+}
+
+/// A batch prediction whose result is written to a view.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Predict {
+    /// The deployment whose models and outputs are used.
+    #[n(0)]
+    pub deployment: String,
+    /// The rows to score.
+    #[n(1)]
+    pub input: PredictInput,
+    /// The view to write.
+    #[n(2)]
+    pub into: String,
+    /// The user whose permissions apply to each run; `None` if authentication was off.
+    #[n(3)]
+    pub declared_by: Option<WorkOwner>,
+}
+
+/// The rows that a pipeline scores.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum PredictInput {
+    /// The newest row of each entity in this view.
+    #[n(0)]
+    Entities(#[n(0)] String),
+    /// The entities and horizons of this dataset's grid spine, at the run's forecast origin.
+    #[n(1)]
+    Grid(#[n(0)] String),
+}
+
+impl PredictInput {
+    /// The object that a reader of these rows needs permission for.
+    pub fn object(&self) -> Object {
+        match self {
+            Self::Entities(view) => Object::named(ObjectKind::View, view),
+            Self::Grid(dataset) => Object::named(ObjectKind::Dataset, dataset),
+        }
+    }
+}
+
+impl Pipeline {
+    /// The owner, whose permissions apply to each run.
+    pub fn owner(&self) -> Option<&WorkOwner> {
+        match &self.predict {
+            Some(predict) => predict.declared_by.as_ref(),
+            None => self.owner.as_ref(),
+        }
+    }
+
+    /// The field that holds the owner.
+    pub fn owner_mut(&mut self) -> &mut Option<WorkOwner> {
+        match &mut self.predict {
+            Some(predict) => &mut predict.declared_by,
+            None => &mut self.owner,
+        }
+    }
+
+    /// Whether its owner is stored in a format of cluster version 4.
+    pub(crate) fn has_v4_owner(&self) -> bool {
+        self.owner.is_some() || self.owner().is_some_and(|owner| owner.secret().is_some())
+    }
+
+    /// Whether it uses a field or metric of cluster version 3.
+    pub(crate) fn needs_v3(&self) -> bool {
+        self.predict.is_some()
+            || self.paused
+            || self.label_maturity_micros.is_some()
+            || !LEGACY_GATE_METRICS.contains(&self.gate_metric.as_str())
+    }
+}
+
+/// How a candidate compared with the champion on the holdout set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct GateResult {
+    /// The champion's version.
+    #[n(0)]
+    pub champion: u64,
+    /// The comparison.
+    #[n(1)]
+    pub comparison: Comparison,
+}
+
+/// Ends a run that is at its gate.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct FinishGate {
+    /// The pipeline's name.
+    #[n(0)]
+    pub name: String,
+    /// The run.
+    #[n(1)]
+    pub number: u64,
+    /// [`Stage::Promoted`] if the candidate passed, otherwise [`Stage::Kept`].
+    #[n(2)]
+    pub stage: Stage,
+    /// The result to record.
+    #[n(3)]
+    pub result: GateResult,
+}
+
+/// The stage of a run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub enum Stage {
+    /// Building the dataset, or the input of a batch prediction.
+    #[n(0)]
+    Dataset,
+    /// Training on it.
+    #[n(1)]
+    Training {
+        /// The dataset's version.
+        #[n(0)]
+        dataset_version: u64,
+        /// The job.
+        #[n(1)]
+        job: String,
+    },
+    /// Comparing the new version with the champion.
+    #[n(2)]
+    Gate {
+        /// The dataset's version.
+        #[n(0)]
+        dataset_version: u64,
+        /// The new version.
+        #[n(1)]
+        candidate: u64,
+    },
+    /// The new version has the alias.
+    #[n(3)]
+    Promoted {
+        /// The new version.
+        #[n(0)]
+        candidate: u64,
+        /// The version it replaced.
+        #[n(1)]
+        champion: Option<u64>,
+        /// The gate metric of candidate and champion.
+        #[n(2)]
+        evidence: (f64, f64),
+    },
+    /// The champion was retained.
+    #[n(4)]
+    Kept {
+        /// The version that did not pass the gate.
+        #[n(0)]
+        candidate: u64,
+        /// The gate metric of candidate and champion.
+        #[n(1)]
+        evidence: (f64, f64),
+    },
+    /// The run ended with an error.
+    #[n(5)]
+    Failed {
+        /// What went wrong.
+        #[n(0)]
+        reason: String,
+    },
+    /// Running a batch prediction and writing its result.
+    #[n(6)]
+    Predicting {
+        /// The job.
+        #[n(0)]
+        job: String,
+    },
+    /// The predictions are in the view.
+    #[n(7)]
+    Written {
+        /// The job.
+        #[n(0)]
+        job: String,
+        /// The number of rows that the view has from this run.
+        #[n(1)]
+        rows: u64,
+        /// The number of rows without a prediction, or that the view rejected.
+        #[n(2)]
+        skipped_rows: u64,
+    },
+}
+
+impl Stage {
+    /// Position in the order of stages; a run only moves forward.
+    pub const fn rank(&self) -> u8 {
+        match self {
+            Self::Dataset => 0,
+            Self::Training { .. } | Self::Predicting { .. } => 1,
+            Self::Gate { .. } => 2,
+            Self::Promoted { .. } | Self::Kept { .. } | Self::Failed { .. } | Self::Written { .. } => 3,
+        }
+    }
+
+    /// Whether the run has ended.
+    pub const fn is_final(&self) -> bool {
+        self.rank() == 3
+    }
+}
+
+/// One run of a pipeline.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct PipelineRun {
+    /// The pipeline's declaration when the run started.
+    #[n(0)]
+    pub pipeline: Pipeline,
+    /// The run's number, from 1.
+    #[n(1)]
+    pub number: u64,
+    /// Human-readable description of the trigger.
+    #[n(2)]
+    pub trigger: String,
+    /// The event time it was started at: the new dataset ends here.
+    #[n(3)]
+    pub as_of: Timestamp,
+    /// The stage that it has reached.
+    #[n(4)]
+    pub stage: Stage,
+    /// When it was started, by the cluster's clock.
+    #[n(5)]
+    pub started_at: Timestamp,
+    /// When its stage last changed.
+    #[n(6)]
+    pub updated_at: Timestamp,
+    /// The gate's result; `None` before it, without a champion, and below cluster version 3.
+    #[n(7)]
+    #[serde(skip)]
+    pub gate: Option<GateResult>,
+    /// The user who started it; `None` for a schedule or a monitor, and below cluster version 3.
+    #[n(8)]
+    #[serde(skip)]
+    pub started_by: Option<String>,
+}

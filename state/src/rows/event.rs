@@ -1,0 +1,88 @@
+//! Event updates and deletions. If a view declares an event key, rows with the same key are versions of one event. The most
+//! recently created version is current: columns and windows use only that one.
+//!
+//! Invariant: in such a view, history holds exactly the current versions. All other versions except deletions are stored under
+//! [`crate::Key::Replaced`], so that point-in-time reads find the version that was current then.
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::Timestamp;
+use crate::row::RowVersion;
+use crate::rows::read::RowVisibility;
+
+/// Maximum retained versions per event; older ones are dropped.
+pub const VERSIONS_MAX: usize = 100;
+
+/// One version of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventVersion {
+    /// The row that reports it.
+    pub row: RowVersion,
+    /// Whether this version deletes the event.
+    pub deleted: bool,
+}
+
+/// The versions of one event, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Event(Vec<EventVersion>);
+
+/// When an entity's event in a view was last replaced. Reads as of a later time need only history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    /// When the replacing version was created.
+    pub created_time: Timestamp,
+    /// The log index of the replacing version.
+    pub log_index: u64,
+}
+
+impl EventVersion {
+    /// The order of versions: by created time, then by position in the log.
+    const fn rank(&self) -> (Timestamp, u64, u32) {
+        (self.row.created_time, self.row.log_index, self.row.ordinal)
+    }
+}
+
+impl Event {
+    /// All versions.
+    #[inline]
+    pub fn versions(&self) -> &[EventVersion] {
+        &self.0
+    }
+
+    /// The current version.
+    #[inline]
+    pub fn current(&self) -> Option<&EventVersion> {
+        self.0.last()
+    }
+
+    /// Whether a version has an event time of at least `oldest`. If not, some replicas may have deleted the event.
+    pub fn is_retained(&self, oldest: Timestamp) -> bool {
+        self.0.iter().any(|version| version.row.event_time >= oldest)
+    }
+
+    /// The version that was current as of a read.
+    pub(crate) fn current_as_of(&self, visibility: &RowVisibility) -> Option<&EventVersion> {
+        let mut newest_first = self.0.iter().rev();
+        newest_first.find(|version| visibility.is_visible(version.row.created_time, version.row.log_index))
+    }
+
+    /// Adds a version. Returns the oldest version if it had to be dropped because of [`VERSIONS_MAX`].
+    pub fn insert(&mut self, version: EventVersion) -> Option<EventVersion> {
+        let index = self
+            .0
+            .partition_point(|existing| existing.rank() < version.rank());
+        self.0.insert(index, version);
+        (self.0.len() > VERSIONS_MAX).then(|| self.0.remove(0))
+    }
+}
+
+impl Replacement {
+    /// The larger created time and the larger log index of the two.
+    #[must_use]
+    pub fn fieldwise_max(self, other: Self) -> Self {
+        Self {
+            created_time: self.created_time.max(other.created_time),
+            log_index: self.log_index.max(other.log_index),
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! The suppression list (ADR 0069): keyed hashes of erased entities, each with the time of its erasure.
+//!
+//! The control group holds the list. Data groups hold copies under the same keys, so they drop suppressed rows in log order.
+//!
+//! Invariants: no join key value is stored; a copy has every change up to its [`SuppressionList::revision`].
+
+mod file;
+mod hash;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::access::project::{ProjectOrigin, Succession, project_of};
+use crate::catalog::InstalledView;
+use crate::id::{Digest, Timestamp};
+use crate::key::Key;
+use crate::machine::state_reader::{Fault, StateReader};
+use crate::record::Record;
+use crate::row::IncomingRow;
+use crate::rows::dead_letter::Provenance;
+use crate::value::Value;
+
+pub use self::file::{ListFile, ParseListError};
+pub use self::hash::HashKey;
+
+/// Maximum number of entries in one command.
+pub const SUPPRESSION_BATCH_MAX: usize = 10_000;
+/// Maximum number of hash keys: the cluster's own, and those of imported lists.
+pub const HASH_KEYS_MAX: usize = 16;
+
+/// The writes that an entry suppresses. Each level includes the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
+#[cbor(index_only)]
+pub enum SuppressionLevel {
+    /// None. The entry remains, so that an older list cannot reinstate it, and an import still erases the older data.
+    #[n(0)]
+    Removed,
+    /// Rows from sources and replayed dead letters.
+    #[n(1)]
+    Sources,
+    /// Also pushed rows.
+    #[n(2)]
+    Pushes,
+}
+
+/// The record under [`Key::Suppression`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct Suppression {
+    /// When the entity was erased. Rows with a later event time are accepted. A removal adds 1 µs, to supersede the entry.
+    #[n(0)]
+    pub at: Timestamp,
+    /// The suppressed writes.
+    #[n(1)]
+    pub level: SuppressionLevel,
+    /// Whether this cluster has yet to finish erasing the entity. Only the control group keeps this up to date.
+    #[n(2)]
+    pub is_pending: bool,
+    /// The list's revision when the time or the level last changed.
+    #[n(3)]
+    pub revision: Timestamp,
+}
+
+/// The record under [`Key::SuppressionList`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+pub struct SuppressionList {
+    /// The hash keys. New entries use the first.
+    #[n(0)]
+    pub keys: Vec<HashKey>,
+    /// Increases with every change. It follows the clock, so a restored control group does not reuse a revision that a copy has.
+    #[n(1)]
+    pub revision: Timestamp,
+    /// The latest erasure time of any entry. Later rows need no lookup.
+    #[n(2)]
+    pub newest: Option<Timestamp>,
+    /// Likewise, of the entries that suppress pushes.
+    #[n(3)]
+    pub newest_for_pushes: Option<Timestamp>,
+}
+
+/// A change to the suppression list. Each returns the number of entries that it changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub enum SuppressionCommand {
+    /// Control: sets the cluster's hash key, unless it has one.
+    #[n(0)]
+    CreateKey(#[n(0)] HashKey),
+    /// Control: records that entities are being erased now, or removes their entries.
+    #[n(1)]
+    Set(#[n(0)] BTreeSet<Digest>, #[n(1)] SuppressionLevel),
+    /// Control: adds hash keys, and the entries that are newer than the stored ones.
+    #[n(2)]
+    Import(#[n(0)] Vec<HashKey>, #[n(1)] BTreeMap<Digest, Suppression>),
+    /// Control: records that these entities have been erased.
+    #[n(3)]
+    Complete(#[n(0)] BTreeSet<Digest>),
+    /// Data: updates the group's copy, which then has every change up to this revision.
+    #[n(4)]
+    Replicate(
+        #[n(0)] Vec<HashKey>,
+        #[n(1)] BTreeMap<Digest, Suppression>,
+        #[n(2)] Timestamp,
+    ),
+    /// Control: like [`Self::Set`], for a project with this [floor](crate::access::project::Project::suppression_floor). Requires cluster
+    /// version 4.
+    #[n(5)]
+    SetAfter(
+        #[n(0)] BTreeSet<Digest>,
+        #[n(1)] SuppressionLevel,
+        #[n(2)] Timestamp,
+    ),
+    /// Control: sets removed entries for a restored project, which override those of its origins up to these erasure times.
+    /// Requires cluster version 4.
+    #[n(6)]
+    Override(#[n(0)] BTreeMap<Digest, Timestamp>),
+}
+
+/// The projects whose entries apply to a project's writes: itself, and then its [origins](crate::access::project::Project::origins).
+#[derive(Debug, Clone)]
+pub struct SuppressionScope<'a>(Vec<(&'a str, Option<Timestamp>)>);
+
+impl<'a> SuppressionScope<'a> {
+    /// The scope of a project with this floor and these origins.
+    pub fn new(project: &'a str, floor: Option<Timestamp>, origins: &'a [ProjectOrigin]) -> Self {
+        let origins = origins.iter().map(|it| (it.project.as_str(), it.floor));
+        Self([(project, floor)].into_iter().chain(origins).collect())
+    }
+
+    /// The keys of the entries that may apply to an entity.
+    pub fn entry_keys(&self, list: &SuppressionList, names: &[String], values: &[Value]) -> Vec<Key> {
+        let projects = self.0.iter();
+        projects
+            .flat_map(|(project, _)| list.entry_keys(project, names, values))
+            .collect()
+    }
+
+    /// The entries that suppress an entity's writes, given the records under its [`Self::entry_keys`].
+    pub fn active_entries(&self, records: &[Option<Record>]) -> Result<Vec<Suppression>, Fault> {
+        let (mut active, mut removed_at) = (Vec::new(), None);
+        let by_project = records.chunks((records.len() / self.0.len()).max(1));
+        for ((_, floor), records) in self.0.iter().zip(by_project) {
+            let overridden_until = removed_at;
+            for record in records.iter().flatten() {
+                let entry = Suppression::try_from(record.clone())?;
+                if !entry.is_after(*floor) {
+                    continue;
+                }
+                if !entry.is_active() {
+                    removed_at = removed_at.max(Some(entry.at));
+                } else if Some(entry.at) >= overridden_until {
+                    active.push(entry);
+                }
+            }
+        }
+        Ok(active)
+    }
+}
+
+impl SuppressionLevel {
+    /// The lowest level that suppresses rows with this provenance.
+    pub const fn of(provenance: Option<&Provenance>) -> Self {
+        match provenance {
+            Some(_) => Self::Sources,
+            None => Self::Pushes,
+        }
+    }
+}
+
+impl Suppression {
+    /// Whether it suppresses any write.
+    pub fn is_active(&self) -> bool {
+        self.level != SuppressionLevel::Removed
+    }
+
+    /// Whether it applies to a project with this [floor](crate::access::project::Project::suppression_floor).
+    pub fn is_after(&self, floor: Option<Timestamp>) -> bool {
+        floor.is_none_or(|floor| self.revision > floor)
+    }
+
+    /// Whether importing it changes a list whose entry for the same entity is `stored`.
+    pub fn supersedes(&self, stored: Option<&Self>) -> bool {
+        stored.is_none_or(|stored| (self.at, self.level) > (stored.at, stored.level))
+    }
+}
+
+impl SuppressionList {
+    /// The record of a group; `None` if it has no list.
+    pub fn read(group: &dyn StateReader) -> Result<Option<Self>, Fault> {
+        Ok(group
+            .get(&Key::SuppressionList)?
+            .map(Self::try_from)
+            .transpose()?)
+    }
+
+    /// The keys of the entries that an entity may have: one for each hash key.
+    pub fn entry_keys(&self, project: &str, names: &[String], values: &[Value]) -> Vec<Key> {
+        let hashes = self.keys.iter().map(|key| key.hash(project, names, values));
+        hashes.map(Key::Suppression).collect()
+    }
+}
+
+impl ListFile {
+    /// The whole list of a group.
+    pub fn read(group: &dyn StateReader) -> Result<Self, Fault> {
+        let mut file = Self {
+            keys: SuppressionList::read(group)?.unwrap_or_default().keys,
+            entries: BTreeMap::new(),
+        };
+        group.scan(&FIRST_ENTRY, &mut |key, record| {
+            let (Key::Suppression(hash), Record::Suppression(entry)) = (key, record) else {
+                return ControlFlow::Break(());
+            };
+            file.entries.insert(hash, entry);
+            ControlFlow::Continue(())
+        })?;
+        Ok(file)
+    }
+}
+
+/// The key at which a scan of the entries begins.
+pub const FIRST_ENTRY: Key = Key::Suppression(Digest::new([0; 32]));
+
+/// The positions of the rows that a group's list suppresses, in a write that needs at least this level to be suppressed.
+pub fn suppressed_rows(
+    group: &dyn StateReader,
+    view: &InstalledView,
+    rows: &[IncomingRow],
+    level: SuppressionLevel,
+) -> Result<BTreeSet<u32>, Fault> {
+    let (list, mut suppressed) = (SuppressionList::read(group)?.unwrap_or_default(), BTreeSet::new());
+    let newest = match level {
+        SuppressionLevel::Removed | SuppressionLevel::Sources => list.newest,
+        SuppressionLevel::Pushes => list.newest_for_pushes,
+    };
+    let Some(newest) = newest.filter(|_| !list.keys.is_empty()) else {
+        return Ok(suppressed);
+    };
+    let floor = match view.succession {
+        Some(Succession::Successor(floor)) => Some(floor),
+        Some(Succession::Predecessor) | None => None,
+    };
+    let scope = SuppressionScope::new(project_of(&view.definition.entity), floor, &view.origins);
+    let names: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
+    let (mut runs, mut keys, mut start) = (Vec::new(), Vec::new(), 0);
+    for run in rows.chunk_by(IncomingRow::has_same_key) {
+        if run.iter().any(|row| row.event_time <= newest) {
+            keys.extend(scope.entry_keys(&list, &names, &run[0].key));
+            runs.push((start, run));
+        }
+        start += u32::try_from(run.len()).unwrap_or(u32::MAX);
+    }
+    let found = group.get_many(&keys)?;
+    for ((start, run), records) in runs
+        .into_iter()
+        .zip(found.chunks(list.keys.len() * scope.0.len()))
+    {
+        for entry in scope.active_entries(records)? {
+            if entry.level >= level {
+                let old = (start..).zip(run).filter(|(_, row)| row.event_time <= entry.at);
+                suppressed.extend(old.map(|(ordinal, _)| ordinal));
+            }
+        }
+    }
+    Ok(suppressed)
+}

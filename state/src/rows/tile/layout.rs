@@ -1,0 +1,355 @@
+//! The layout of a view's tiles: the parts that its aggregates need, and which part each aggregate uses.
+//!
+//! Invariant: two versions of a view can share tiles if each of the earlier version's lists is a prefix of the later one's.
+
+use crate::catalog::FeatureView;
+use crate::catalog::window::condition::{Condition, to_text};
+use crate::catalog::window::{Aggregate, Function};
+use crate::id::Timestamp;
+use crate::row::{Row, RowVersion};
+use crate::rows::tile::{Frequent, Recent, Tile};
+use crate::time_span::SECOND;
+use crate::value::Value;
+use crate::value::list::{Element, List};
+
+/// A position at which no row has a value.
+const NO_COLUMN: usize = usize::MAX;
+
+/// See [`Layout::shape`].
+pub type Shape = (usize, [usize; 5]);
+
+/// The input to one part of a tile: the values of a column in the rows that meet the conditions.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Source<'a> {
+    column: &'a str,
+    conditions: &'a [Condition],
+    /// The column's index in a row.
+    position: usize,
+    /// The indexes of the condition columns.
+    condition_positions: Vec<usize>,
+    /// The list element type for this column, if its values can form lists.
+    element: Option<Element>,
+    pub(super) kept: KeptValues,
+    /// See [`Aggregate::cleared_in`].
+    cleared_in: Option<u32>,
+}
+
+/// The values that a [`Recent`] part keeps.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct KeptValues {
+    /// 0 for other kinds of parts.
+    pub(super) count: u16,
+    is_oldest: bool,
+}
+
+/// The parts of a tile, in the order in which aggregates first need them.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Layout<'a> {
+    /// Sources for [`Tile::columns`].
+    pub(super) columns: Vec<Source<'a>>,
+    /// Sources for [`super::Details::squares`].
+    pub(super) squares: Vec<Source<'a>>,
+    /// Sources for [`super::Details::distinct`].
+    pub(super) distinct: Vec<Source<'a>>,
+    /// Sources for [`super::Details::ranked`].
+    pub(super) ranked: Vec<Source<'a>>,
+    /// Sources for [`super::Lists::frequent`].
+    pub(super) frequent: Vec<Source<'a>>,
+    /// Sources for [`super::Lists::recent`].
+    pub(super) recent: Vec<Source<'a>>,
+}
+
+impl<'a> Layout<'a> {
+    /// The layout of a view's tiles.
+    pub fn of(view: &'a FeatureView) -> Self {
+        let mut layout = Self::default();
+        for aggregate in &view.aggregates {
+            let part = layout.part(aggregate.function);
+            if part_index(part, aggregate).is_none()
+                && let Some(source) = Source::of(view, aggregate)
+            {
+                part.push(source);
+            }
+        }
+        layout
+    }
+
+    /// Drops the trailing parts that these aggregates do not need. Tiles that lack only those are then complete.
+    pub fn retain<'b>(mut self, aggregates: impl IntoIterator<Item = &'b Aggregate>) -> Self {
+        let mut retained = Self::default();
+        for aggregate in aggregates {
+            let remaining = self.part(aggregate.function);
+            if let Some(index) = part_index(remaining, aggregate) {
+                retained
+                    .part(aggregate.function)
+                    .extend(remaining.drain(..=index));
+            }
+        }
+        retained
+    }
+
+    /// The number of parts of each kind.
+    pub fn shape(&self) -> Shape {
+        (self.columns.len(), self.details().map(Vec::len))
+    }
+
+    fn part(&mut self, function: Function) -> &mut Vec<Source<'a>> {
+        match function {
+            Function::Count
+            | Function::Sum
+            | Function::Mean
+            | Function::Min
+            | Function::Max
+            | Function::Last => &mut self.columns,
+            Function::Variance | Function::Stddev => &mut self.squares,
+            Function::DistinctCount => &mut self.distinct,
+            Function::Quantile => &mut self.ranked,
+            Function::TopK => &mut self.frequent,
+            Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
+                &mut self.recent
+            }
+        }
+    }
+
+    /// The parts of all kinds that only some functions need.
+    const fn details(&self) -> [&Vec<Source<'a>>; 5] {
+        [
+            &self.squares,
+            &self.distinct,
+            &self.ranked,
+            &self.frequent,
+            &self.recent,
+        ]
+    }
+
+    /// Whether the layout has no parts.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.columns.is_empty() && self.has_no_details()
+    }
+
+    pub(super) fn has_no_details(&self) -> bool {
+        self.details().into_iter().all(Vec::is_empty)
+    }
+
+    /// Whether a tile has all parts. A tile written before some aggregates were declared does not.
+    #[inline]
+    pub fn is_complete(&self, tile: &Tile) -> bool {
+        tile.columns.len() >= self.columns.len()
+            && tile.details.squares.len() >= self.squares.len()
+            && tile.details.distinct.len() >= self.distinct.len()
+            && tile.details.ranked.len() >= self.ranked.len()
+            && tile.details.lists.frequent.len() >= self.frequent.len()
+            && tile.details.lists.recent.len() >= self.recent.len()
+    }
+
+    /// Whether a tile with this many columns and no details has all parts.
+    pub(crate) fn is_complete_with_columns(&self, columns: usize) -> bool {
+        columns >= self.columns.len() && self.has_no_details()
+    }
+
+    /// The positions of the aggregated and filter columns.
+    pub fn positions(&self) -> impl Iterator<Item = usize> {
+        let sources = self.details().into_iter().chain([&self.columns]).flatten();
+        sources.filter(|it| it.cleared_in.is_none()).flat_map(|source| {
+            source
+                .condition_positions
+                .iter()
+                .copied()
+                .chain([source.position])
+        })
+    }
+
+    /// The name and contents of the first list of parts that `next` does not preserve.
+    pub fn incompatibility_with(&self, next: &Self) -> Option<(&'static str, Vec<String>)> {
+        let parts = [
+            ("aggregated columns", &self.columns, &next.columns),
+            ("columns with a variance", &self.squares, &next.squares),
+            ("columns with a distinct count", &self.distinct, &next.distinct),
+            ("columns with quantiles", &self.ranked, &next.ranked),
+            ("columns with frequent values", &self.frequent, &next.frequent),
+            ("columns with last values", &self.recent, &next.recent),
+        ];
+        let mut incompatible = parts
+            .into_iter()
+            .filter(|(_, previous, next)| !next.starts_with(previous));
+        incompatible
+            .next()
+            .map(|(name, previous, _)| (name, previous.iter().map(Source::describe).collect()))
+    }
+
+    /// The index of an aggregate's part among the parts of its kind.
+    pub(crate) fn index_of(&self, aggregate: &Aggregate) -> Option<usize> {
+        self.part_of(aggregate).map(|(_, index)| index)
+    }
+
+    /// The kind and the index of an aggregate's part, which are the same in all versions of a view.
+    pub(crate) fn part_of(&self, aggregate: &Aggregate) -> Option<(u8, usize)> {
+        let (kind, parts) = match aggregate.function {
+            Function::Count
+            | Function::Sum
+            | Function::Mean
+            | Function::Min
+            | Function::Max
+            | Function::Last => (0, &self.columns),
+            Function::Variance | Function::Stddev => (1, &self.squares),
+            Function::DistinctCount => (2, &self.distinct),
+            Function::Quantile => (3, &self.ranked),
+            Function::TopK => (4, &self.frequent),
+            Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
+                (5, &self.recent)
+            }
+        };
+        Some((kind, part_index(parts, aggregate)?))
+    }
+
+    /// The value of an aggregate as of `at`, from the merged tile of its window.
+    pub fn value(&self, aggregate: &Aggregate, merged: &Tile, at: Timestamp) -> Value {
+        self.value_at((aggregate, self.index_of(aggregate)), merged, at)
+    }
+
+    /// Like [`Self::value`], given [`Self::index_of`] the aggregate. A part that the tile lacks counts as empty.
+    #[inline]
+    pub(crate) fn value_at(
+        &self,
+        (aggregate, index): (&Aggregate, Option<usize>),
+        merged: &Tile,
+        at: Timestamp,
+    ) -> Value {
+        let number = |number: Option<f64>| number.map_or(Value::Null, Value::Float64);
+        let count = |count: u64| Value::Int64(i64::try_from(count).unwrap_or(i64::MAX));
+        let column = || merged.columns.get(index?);
+        let squares = || merged.details.squares.get(index?);
+        let distinct = || merged.details.distinct.get(index?);
+        let ranked = || merged.details.ranked.get(index?);
+        match aggregate.function {
+            Function::Count => count(column().map_or(0, |column| column.count)),
+            Function::Sum => Value::Float64(column().map_or(0.0, |column| column.sum.value())),
+            Function::Mean => number(column().and_then(super::ColumnTile::mean)),
+            Function::Min => number(column().and_then(|column| column.min)),
+            Function::Max => number(column().and_then(|column| column.max)),
+            Function::Last => number(column().and_then(|column| column.last).map(|(_, last)| last)),
+            Function::Variance => number(squares().and_then(super::Squares::variance)),
+            Function::Stddev => number(squares().and_then(super::Squares::variance).map(f64::sqrt)),
+            Function::DistinctCount => count(distinct().map_or(0, super::Distinct::count)),
+            Function::Quantile => {
+                number(ranked().and_then(|ranked| ranked.quantile(aggregate.quantile_permille)))
+            }
+            Function::TopK | Function::LastN => index
+                .and_then(|index| self.list(aggregate, index, merged))
+                .unwrap_or(Value::Null),
+            Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => index
+                .and_then(|index| self.one_value((aggregate, index), merged, at))
+                .unwrap_or(Value::Null),
+        }
+    }
+
+    /// The oldest or newest value, or its age at `at`; `None` for an empty window.
+    fn one_value(
+        &self,
+        (aggregate, index): (&Aggregate, usize),
+        merged: &Tile,
+        at: Timestamp,
+    ) -> Option<Value> {
+        let (source, (rank, value)) = (
+            &self.recent[index],
+            merged.details.lists.recent.get(index)?.newest()?,
+        );
+        if aggregate.function == Function::First {
+            return Some(value.clone().read_as(source.element?.data_type()));
+        }
+        let age = at.micros().saturating_sub(source.rank(*rank).event_time.micros());
+        Some(Value::Float64(age as f64 / SECOND as f64))
+    }
+
+    /// The list that an aggregate yields; `None` if the window has more values than are kept.
+    fn list(&self, aggregate: &Aggregate, index: usize, merged: &Tile) -> Option<Value> {
+        let (lists, count) = (&merged.details.lists, usize::from(aggregate.count));
+        let (no_frequent, no_recent) = (Frequent::default(), Recent::default());
+        let (source, values) = match aggregate.function {
+            Function::TopK => (
+                &self.frequent[index],
+                lists.frequent.get(index).unwrap_or(&no_frequent).top(count)?,
+            ),
+            _ => (
+                &self.recent[index],
+                lists.recent.get(index).unwrap_or(&no_recent).values(),
+            ),
+        };
+        let element = source.element?;
+        let values: Vec<Value> = values
+            .into_iter()
+            .map(|value| value.read_as(element.data_type()))
+            .collect();
+        List::new(element, &values).map(Value::List)
+    }
+}
+
+/// The index of an aggregate's part among parts of its kind.
+fn part_index(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
+    let is_match = |source: &Source<'_>| {
+        source.column == aggregate.column
+            && source.conditions == aggregate.conditions
+            && source.kept == kept_values(aggregate)
+            && source.cleared_in == aggregate.cleared_in
+    };
+    sources.iter().position(is_match)
+}
+
+const fn kept_values(aggregate: &Aggregate) -> KeptValues {
+    let (count, is_oldest) = match aggregate.function {
+        Function::LastN => (aggregate.count, false),
+        Function::TimeSinceLast => (1, false),
+        Function::First | Function::TimeSinceFirst => (1, true),
+        _ => (0, false),
+    };
+    KeptValues { count, is_oldest }
+}
+
+impl<'a> Source<'a> {
+    /// `None` if the view has no such column.
+    fn of(view: &FeatureView, aggregate: &'a Aggregate) -> Option<Self> {
+        let condition_positions = aggregate.conditions.iter();
+        let condition_positions =
+            condition_positions.map(|condition| view.column_position(&condition.column));
+        let position = view.column_position(&aggregate.column)?;
+        Some(Self {
+            column: &aggregate.column,
+            conditions: &aggregate.conditions,
+            position: aggregate.cleared_in.map_or(position, |_| NO_COLUMN),
+            condition_positions: condition_positions.collect::<Option<_>>()?,
+            element: Element::new(view.columns[position].data_type),
+            kept: kept_values(aggregate),
+            cleared_in: aggregate.cleared_in,
+        })
+    }
+
+    /// Converts between a row's version and the version under which a [`Recent`] part keeps its value.
+    pub(super) const fn rank(&self, version: RowVersion) -> RowVersion {
+        if self.kept.is_oldest { version.inverted() } else { version }
+    }
+
+    /// The value to aggregate; `None` if the row has none or does not meet the conditions.
+    #[inline]
+    pub(super) fn value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
+        let value = row.values.get(self.position).filter(|value| !value.is_null())?;
+        if self.conditions.is_empty() {
+            return Some(value);
+        }
+        let mut conditions = self.conditions.iter().zip(&self.condition_positions);
+        // A row of an earlier schema version may lack the column.
+        let is_met = |(condition, position): (&Condition, &usize)| {
+            row.values
+                .get(*position)
+                .is_some_and(|value| condition.matches(value))
+        };
+        conditions.all(is_met).then_some(value)
+    }
+
+    fn describe(&self) -> String {
+        match self.conditions {
+            [] => self.column.to_owned(),
+            conditions => format!("{} where {}", self.column, to_text(conditions)),
+        }
+    }
+}
