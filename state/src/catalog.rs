@@ -255,12 +255,7 @@ pub struct RequestFeature {
     pub pii: bool,
 }
 
-impl RequestFeature {
-    /// Whether it needs cluster version 3.
-    pub(crate) const fn needs_v3(&self) -> bool {
-        self.pii || self.data_type.is_sequence()
-    }
-}
+impl RequestFeature {}
 
 /// Features taken from one view.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]

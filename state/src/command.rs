@@ -1,10 +1,13 @@
 //! The commands that a group accepts. Formatted manually to keep field numbers inline.
 
+mod facts;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+pub use self::facts::Stores;
 use crate::catalog::{Entity, FeatureService, FeatureView, InstalledView, Removable};
 use crate::jobs::pipeline::{Pipeline, Stage};
 use crate::jobs::{dataset, job};

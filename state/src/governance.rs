@@ -12,4 +12,4 @@ pub mod lineage;
 pub mod references;
 pub mod residency;
 pub mod restore;
-mod stored_files;
+pub(crate) mod stored_files;

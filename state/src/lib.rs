@@ -27,7 +27,7 @@ pub use machine::decision::{Decision, PlanFn, Position};
 pub use machine::rejection::Rejection;
 pub use machine::request::{Request, RequestId};
 pub use machine::state_reader::{Fault, MemoryState, StateReader};
-pub use machine::version::ClusterVersion;
+pub use machine::version::{ClusterFeature, ClusterVersion};
 pub use record::Record;
 pub use row::Row;
 pub use time_span::TimeSpan;

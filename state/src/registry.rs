@@ -244,12 +244,6 @@ impl VersionSpec {
         typed.is_none_or(|it| it.score.meaning != ScoreMeaning::Absent)
     }
 
-    /// Whether it needs cluster version 3.
-    pub(crate) const fn needs_v3(&self) -> bool {
-        let is_pinned = self.service_revision.is_some() || self.inputs_digest.is_some();
-        is_pinned || self.verification.is_some() || self.lineage.training.is_some()
-    }
-
     /// The files with input values from uploaded examples: the verification rows, and the drift reference of an import.
     pub fn example_files(&self) -> Vec<Digest> {
         let rows = self.verification.as_ref().map(|it| it.file);

@@ -12,7 +12,7 @@ pub use packed_row::PackedRow;
 
 use covey_state::rows::block::Block;
 use covey_state::rows::tile::{Details, Tile};
-use covey_state::{ClusterVersion, Record, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, Record, Timestamp};
 
 use crate::checksum;
 
@@ -62,7 +62,7 @@ pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Ve
                 known: Some(known), ..
             },
         ) => pack_tile(tile, *known),
-        small if version >= ClusterVersion::V2 && is_extensible(small) => {
+        small if version.supports(ClusterFeature::NumberedFields) && is_extensible(small) => {
             small.encode_numbered(vec![FORMAT_NUMBERED])
         }
         other => other.encode_positional(vec![FORMAT_POSITIONAL]),

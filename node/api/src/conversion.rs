@@ -13,7 +13,7 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::access::project::project_of;
 use covey_state::catalog::InstalledView;
-use covey_state::{ClusterVersion, DataType, Value, ViewId};
+use covey_state::{ClusterFeature, DataType, Value, ViewId};
 
 /// The columns that a view accepts.
 pub(crate) fn view_types(view: &InstalledView) -> ColumnTypes {
@@ -126,7 +126,11 @@ pub(crate) fn convert_rows(
     request: v1::ConvertRowsRequest,
 ) -> Result<v1::ConvertRowsReply, Failure> {
     let mut reply = v1::ConvertRowsReply {
-        supported: ctx.control.current().version() >= ClusterVersion::V4,
+        supported: ctx
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::ValueConversion),
         ..v1::ConvertRowsReply::default()
     };
     let Some(table) = request.rows else {

@@ -18,7 +18,7 @@ use covey_state::governance::graph::{Kind, Vertex};
 use covey_state::governance::lifecycle::Declarations;
 use covey_state::registry::{SignatureField, VersionSpec};
 use covey_state::time_span::format_time_span;
-use covey_state::{ClusterVersion, Command, Record, Rejection};
+use covey_state::{ClusterFeature, Command, Record, Rejection};
 
 use crate::dependencies::{Dependencies, is_visible};
 use crate::dry_run::{self, DryRun, Edit, Mode};
@@ -63,7 +63,7 @@ pub(crate) fn may_discard_data(catalog: &ControlState, next: &FeatureView) -> bo
                 .iter()
                 .any(|column| next.column_position(&column.name).is_none())
     };
-    catalog.version() >= ClusterVersion::V3
+    catalog.version().supports(ClusterFeature::Revisions)
         && !catalog.deployments.is_empty()
         && catalog.views.get(&next.name).is_some_and(discards)
 }

@@ -18,7 +18,7 @@ use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::jobs::pipeline::Pipeline;
 use covey_state::monitoring::monitor::Monitor;
-use covey_state::{ClusterVersion, GroupId, Key, Record, Timestamp};
+use covey_state::{ClusterFeature, GroupId, Key, Record, Timestamp};
 use covey_training::{custom_jobs, pipelines};
 use futures::{Stream, TryStreamExt};
 use tonic::{Request, Response, Status};
@@ -39,7 +39,13 @@ impl MonitoringApi {
     /// Converts a stored monitor. Clients can tell by the absence of `defaults` that the cluster does not store it.
     fn monitor_to_wire(&self, monitor: Monitor) -> v1::Monitor {
         let mut wire = v1::Monitor::from(monitor);
-        if self.context.control.current().version() < ClusterVersion::V3 {
+        if self
+            .context
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::DriftDetails)
+        {
             wire.defaults = None;
         }
         wire

@@ -20,7 +20,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::peers::MESSAGE_BYTES_MAX;
 use covey_serving::ReplicaTable;
-use covey_state::{ClusterVersion, Digest, GroupId};
+use covey_state::{ClusterFeature, Digest, GroupId};
 use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 use tokio_stream::wrappers::ReceiverStream;
@@ -62,7 +62,13 @@ impl NodePeerApi {
 /// themselves, so anonymous calls are accepted until the cluster version rules out that release.
 fn check_caller(context: &Context, request: &Request<()>) -> Result<(), Status> {
     let caller = context.groups.host().caller_of(request)?;
-    if caller.is_none() && context.control.current().version() >= ClusterVersion::V2 {
+    if caller.is_none()
+        && context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::AccessControl)
+    {
         return Err(Status::unauthenticated(
             "only nodes of this cluster are served here, and the call has no node identity",
         ));

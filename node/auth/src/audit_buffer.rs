@@ -20,7 +20,7 @@ use covey_state::governance::audit::{
 };
 use covey_state::machine::validation::OBSERVATIONS_MAX;
 use covey_state::time_span::MINUTE;
-use covey_state::{ClusterVersion, Command, GroupId, RequestId, Timestamp};
+use covey_state::{ClusterFeature, Command, GroupId, RequestId, Timestamp};
 use futures::future::BoxFuture;
 use tokio::time::sleep;
 
@@ -117,7 +117,12 @@ pub fn run_audit_flusher(context: Context, buffer: AuditBuffer) -> BoxFuture<'st
             // sleep: batches a burst of requests into one log entry.
             sleep(FLUSH_INTERVAL).await;
             // Cluster version 1 has no audit log.
-            if context.control.current().version() >= ClusterVersion::V2 {
+            if context
+                .control
+                .current()
+                .version()
+                .supports(ClusterFeature::AccessControl)
+            {
                 flush_events(&context, &buffer).await;
             }
             flush_token_uses(&context, &buffer).await;
@@ -178,7 +183,7 @@ async fn flush_events(context: &Context, buffer: &AuditBuffer) {
 
 fn observations(context: &Context, events: &[(Event, (RequestId, u64))]) -> Vec<Observation> {
     let control = context.control.current();
-    let has_operations = control.version() >= ClusterVersion::V3;
+    let has_operations = control.version().supports(ClusterFeature::AuditOperations);
     let all = events
         .iter()
         .cloned()

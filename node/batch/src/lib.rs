@@ -43,7 +43,7 @@ use covey_state::jobs::job::{BatchPrediction, Job, JobSpec, RowTime};
 use covey_state::registry::{ModelVersion, component};
 use covey_state::value::FeatureKind;
 use covey_state::value::list::Element;
-use covey_state::{ClusterVersion, Command, DataType, Rejection};
+use covey_state::{ClusterFeature, Command, DataType, Rejection};
 use futures::future::BoxFuture;
 
 use inputs::InputColumns;
@@ -340,7 +340,7 @@ fn check_same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
 /// Release 0.1 does not support batch predictions.
 fn check_cluster(catalog: &ControlState) -> Result<(), Failure> {
     let version = catalog.version();
-    if version >= ClusterVersion::V2 {
+    if version.supports(ClusterFeature::BatchPrediction) {
         return Ok(());
     }
     Err(Failure::Rejected(Rejection::WrongState {

@@ -8,7 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::jobs::job::{BatchPrediction, DatasetBuild, FinishPrediction, Job};
-use covey_state::{ClusterVersion, Command};
+use covey_state::{ClusterFeature, Command};
 use covey_training::Claim;
 
 use super::partition::LoadedJob;
@@ -188,7 +188,12 @@ async fn finish_prediction(
         ("without_prediction", checkpoint.rejected_rows()),
     ];
     let metrics = counts.map(|(name, count)| (name.to_owned(), count as f64)).into();
-    if context.control.current().version() < ClusterVersion::V3 {
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::OutputFiles)
+    {
         return Ok(Command::FinishJob {
             id,
             epoch,

@@ -13,11 +13,11 @@ use covey_ml::profile::counts::{
 };
 use covey_ml::{ProfileCounts, ReferenceProfile};
 use covey_runtime::error::Failure;
-use covey_state::ClusterVersion;
 use covey_state::monitoring::monitor::{
     DriftWindow, FeatureCounts as LoggedCounts, NAMED_CATEGORIES_MAX, UNSEEN_HASHES_MAX, WindowCounts,
     WindowDetails,
 };
+use covey_state::{ClusterFeature, ClusterVersion};
 
 const _: () = assert!(NEW_HASHES_MAX == UNSEEN_HASHES_MAX && NEW_EXAMPLES_MAX == NAMED_CATEGORIES_MAX);
 
@@ -134,7 +134,7 @@ fn read_number(counts: &mut NumericCounts, logged: &LoggedCounts) -> Result<(), 
 
 fn category_to_log(counts: &CategoricalCounts, version: ClusterVersion) -> LoggedCounts {
     let mut bins = counts.categories.clone();
-    if version < ClusterVersion::V3 && !counts.tail.buckets.is_empty() {
+    if version.lacks(ClusterFeature::DriftDetails) && !counts.tail.buckets.is_empty() {
         bins.extend([counts.other + counts.new, 0]);
     } else {
         bins.extend([counts.other, counts.new]);

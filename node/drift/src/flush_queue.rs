@@ -13,7 +13,7 @@ use covey_state::monitoring::monitor::FlushSource;
 use covey_state::monitoring::prediction_log::{
     LogBatch, LogCommand, LogTable, PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedRows,
 };
-use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
+use covey_state::{ClusterFeature, Command, GroupId, Rejection, RequestId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -136,7 +136,13 @@ impl FlushQueue {
 
     /// Sends the pending delta. From cluster version 3, its predictions are divided among groups and do not accompany its counters.
     async fn send_pending(&mut self) -> Result<u64, Failure> {
-        if self.context.control.current().version() >= ClusterVersion::V3 {
+        if self
+            .context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::SpreadLogs)
+        {
             let served = self
                 .pending
                 .as_mut()
@@ -235,7 +241,12 @@ impl FlushQueue {
         if delta.windows.is_empty() && delta.served.is_empty() {
             return Ok(0);
         }
-        let is_recorded = self.context.control.current().version() >= ClusterVersion::V2;
+        let is_recorded = self
+            .context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::PredictionLog);
         let served = ServedBatch {
             kept_micros: self.retention_micros(),
             rows: delta.served.clone(),

@@ -18,7 +18,7 @@ use covey_state::monitoring::prediction_log::{LogSample, ServedPrediction};
 use covey_state::serving::labels::{
     EffectiveLabel, JoinedLabel, LabelBatch, LabelRule, LabelSource, SubmittedLabel,
 };
-use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, RequestId, Timestamp};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Rejection, RequestId, Timestamp};
 use futures::future::{join_all, try_join_all};
 
 use super::{log_routing, window_micros_of};
@@ -40,7 +40,11 @@ pub async fn record_labels(
     }
     let labels = classes::resolve(context, caller, &deployment, request.labels).await?;
     let window_micros = window_micros_of(&context.control.current(), &deployment);
-    let is_spread = context.control.current().version() >= ClusterVersion::V3;
+    let is_spread = context
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::SpreadLogs);
     let mut totals = v1::RecordLabelsReply {
         corrected: Some(0),
         ..v1::RecordLabelsReply::default()

@@ -17,7 +17,7 @@ use covey_runtime::group_client::same_named;
 use covey_runtime::pipeline_trigger;
 use covey_state::monitoring::monitor::{Alert, DriftBook, DriftReport, Monitor};
 use covey_state::registry::VersionId;
-use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
+use covey_state::{ClusterFeature, Command, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
 use tokio::time::Instant;
 
@@ -191,7 +191,7 @@ impl ScorerState {
         let (monitor, now) = (monitor_of(&catalog, name), self.context.clock.now());
         let window_micros = window_micros_of(&catalog, name);
         // Cluster version 1 has no preliminary verdicts, so a request gets a final one.
-        let supports_preliminary = catalog.version() >= ClusterVersion::V2;
+        let supports_preliminary = catalog.version().supports(ClusterFeature::PreliminaryReports);
         let mut evaluation = Evaluation::new(&self.context, &self.references, name, monitor);
         let (mut scored, mut last) = (ScoreSummary::default(), None);
         loop {
@@ -251,7 +251,13 @@ impl ScorerState {
                 .map_or(monitor.window_micros, |it| it.window_micros);
             self.raise(name, monitor, (alert, length)).await?;
         }
-        if self.context.control.current().version() < ClusterVersion::V3 {
+        if self
+            .context
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::DriftDetails)
+        {
             verdict::remove_v3_results(&mut report);
         }
         let command = Command::ReportDrift {

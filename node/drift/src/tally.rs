@@ -16,7 +16,7 @@ use covey_runtime::error::Failure;
 use covey_state::monitoring::monitor::{LoggedPrediction, WindowCounts, WindowDetails};
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionId;
-use covey_state::{ClusterVersion, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -236,7 +236,7 @@ impl Tally {
             delta
                 .windows
                 .push((version, start, counts::to_log(&window.whole, cluster)));
-            if cluster >= ClusterVersion::V3 {
+            if cluster.supports(ClusterFeature::DriftDetails) {
                 delta.details.push(window.details(length));
             }
         }

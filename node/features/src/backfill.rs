@@ -14,7 +14,7 @@ use covey_state::catalog::backfill::BackfillProgress;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::machine::output::CommandOutput;
-use covey_state::{ClusterVersion, Command, GroupId, Key, ViewId};
+use covey_state::{ClusterFeature, Command, GroupId, Key, ViewId};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
@@ -37,7 +37,7 @@ pub fn run(ctx: Context) -> BoxFuture<'static, ()> {
         let (mut backfills, mut conversions) = (Walks::new(), Walks::new());
         while !matches!(timeout(TURN, changes.changed()).await, Ok(Err(_))) {
             let catalog = ctx.control.current();
-            if catalog.version() < ClusterVersion::V3 {
+            if catalog.version().lacks(ClusterFeature::Revisions) {
                 continue;
             }
             checked.retain(|id, _| catalog.views.values().any(|view| view.id == *id));

@@ -12,7 +12,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
 use covey_state::rows::dead_letter::{LetterCounts, LetterOrigin, Receipt};
-use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, Timestamp, Value, ViewId};
+use covey_state::{ClusterFeature, Digest, GroupId, Key, Record, Timestamp, Value, ViewId};
 use futures::future::BoxFuture;
 
 pub(crate) use self::paging::retain;
@@ -55,7 +55,7 @@ pub async fn list(
         .get(view)
         .ok_or_else(|| ctx.control.missing("view", view))?;
     let limit = if limit == 0 { LETTERS_DEFAULT } else { limit.min(LETTERS_MAX) };
-    let query = if catalog.version() >= ClusterVersion::V3 {
+    let query = if catalog.version().supports(ClusterFeature::DeadLetterDetails) {
         Query::LetterDetails(LetterQuery::Newest(view.id, limit))
     } else {
         Query::Letters { view: view.id, limit }
@@ -87,7 +87,12 @@ pub fn counts<'a>(
     view: &'a InstalledView,
 ) -> BoxFuture<'a, Result<Option<LetterCounts>, Failure>> {
     Box::pin(async move {
-        if ctx.control.current().version() < ClusterVersion::V3 {
+        if ctx
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::DeadLetterDetails)
+        {
             return Ok(None);
         }
         let (groups, keys) = (groups_of(ctx, caller, view).await?, [Key::LetterCounts(view.id)]);
@@ -109,7 +114,7 @@ pub(crate) async fn counts_by_view(
     caller: &Caller,
 ) -> Result<BTreeMap<String, LetterCounts>, Failure> {
     let (catalog, mut totals) = (ctx.control.current(), BTreeMap::<String, LetterCounts>::new());
-    if catalog.version() < ClusterVersion::V3 {
+    if catalog.version().lacks(ClusterFeature::DeadLetterDetails) {
         return Ok(totals);
     }
     let groups: BTreeSet<GroupId> = catalog

@@ -15,7 +15,7 @@ use covey_state::catalog::vector_index::{EFFORT_MAX, VectorIndex};
 use covey_state::entity::EntityKey;
 use covey_state::topology::split::SlotTable;
 use covey_state::value::vector::{Similarity, Vector};
-use covey_state::{ClusterVersion, DataType, GroupId, Key, Record, Rejection, Value};
+use covey_state::{ClusterFeature, ClusterVersion, DataType, GroupId, Key, Record, Rejection, Value};
 
 pub use crate::group::Neighbour;
 pub use request::find;
@@ -318,7 +318,7 @@ async fn search_groups(
 
 /// The query in a form that every node of the cluster can decode.
 fn for_cluster_version(version: ClusterVersion, query: &FilteredQuery) -> Result<Query, Failure> {
-    if version >= ClusterVersion::V3 {
+    if version.supports(ClusterFeature::Vectors) {
         return Ok(Query::FilteredNearest(Box::new(query.clone())));
     }
     if query.filter.is_none() && query.excluded == query.nearest.but.as_slice() {

@@ -6,7 +6,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::catalog::FeatureService;
 use covey_state::catalog::revision::ServiceRef;
 
@@ -28,7 +28,7 @@ pub async fn resolve(
         return Ok(plan);
     }
     let plan = Arc::new(
-        if service.revision.is_some() && catalog.version() >= ClusterVersion::V3 {
+        if service.revision.is_some() && catalog.version().supports(ClusterFeature::Revisions) {
             ServicePlan::from_catalog(&catalog, service)
                 .map_err(|failure| ctx.control.adjust_not_found(failure))?
         } else {
@@ -55,7 +55,7 @@ async fn with_usable_schemas(ctx: &Context, caller: &Caller, name: &str) -> Resu
     // An atomic apply changes a service before its views are active. Every schema version can read the stored rows.
     ServicePlan::resolve(&service, &schemas).or_else(|failure| {
         let catalog = ctx.control.current();
-        if catalog.version() >= ClusterVersion::V3 {
+        if catalog.version().supports(ClusterFeature::Revisions) {
             ServicePlan::from_catalog(&catalog, ServiceRef::current(name))
         } else {
             Err(failure)

@@ -29,7 +29,7 @@ use covey_sources::Address;
 use covey_state::catalog::{InstalledView, stream};
 use covey_state::rows::dead_letter::RawMessage;
 use covey_state::rows::source::{Mark, Source, SourceCommand, SourceRecord, TableMode};
-use covey_state::{ClusterVersion, Command, Key, Record, Rejection};
+use covey_state::{ClusterFeature, Command, Key, Record, Rejection};
 
 pub use self::findings::findings;
 pub use self::owner::{check_owner, permissions};
@@ -103,7 +103,13 @@ fn check_conventions(context: &Context, source: &Source, view: &InstalledView) -
     }
     let is_new = |name: &str| source.is_topic() || !["decimal_separator", "date_order"].contains(&name);
     let new = options.value_pairs().iter().find(|(name, _)| is_new(name));
-    if let Some((name, _)) = new.filter(|_| context.control.current().version() < ClusterVersion::V4) {
+    if let Some((name, _)) = new.filter(|_| {
+        context
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::ValueConversion)
+    }) {
         return Err(invalid(format!(
             "`{name}` needs cluster version 4; run `covey upgrade finalize`"
         )));

@@ -13,7 +13,7 @@ use covey_runtime::group_client::{GroupWalk, same_kind};
 use covey_state::rows::suppression::{
     FIRST_ENTRY, ListFile, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionList,
 };
-use covey_state::{ClusterVersion, Command, Digest, GroupId, Key, Record, Timestamp};
+use covey_state::{ClusterFeature, Command, Digest, GroupId, Key, Record, Timestamp};
 use futures::future::try_join_all;
 use tokio::sync::OnceCell;
 
@@ -23,7 +23,7 @@ pub async fn header(
     caller: &Caller,
     group: GroupId,
 ) -> Result<Option<SuppressionList>, Failure> {
-    if ctx.control.current().version() < ClusterVersion::V3 {
+    if ctx.control.current().version().lacks(ClusterFeature::Suppression) {
         return Ok(None);
     }
     let read = ctx

@@ -17,7 +17,7 @@ use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::peers::peer_of;
 use covey_state::topology::NodeSpec;
 use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, Command, GroupId, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, Rejection};
 use covey_tls::Subject;
 use futures::future::BoxFuture;
 use tokio::task::spawn_blocking;
@@ -242,7 +242,7 @@ impl Membership {
         let node = self.context.groups.node();
         let is_missing = |catalog: &Arc<ControlState>| {
             let known = catalog.nodes.get(&node).map(|known| &known.certificate);
-            catalog.version() >= ClusterVersion::V2 && known == Some(&None)
+            catalog.version().supports(ClusterFeature::AccessControl) && known == Some(&None)
         };
         let mut changes = self.context.control.changes();
         // An error means that the node is shutting down.

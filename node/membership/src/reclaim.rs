@@ -19,7 +19,7 @@ use covey_state::machine::clock::Deleted;
 use covey_state::machine::validation::wrong_state;
 use covey_state::time_span::SECOND;
 use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, Command, GroupId, NodeId};
+use covey_state::{ClusterFeature, Command, GroupId, NodeId};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -165,7 +165,7 @@ pub fn reclaim<'a>(
 ) -> BoxFuture<'a, Result<v1::ReclaimReply, Failure>> {
     Box::pin(async move {
         let catalog = fresh_catalog(context, caller).await?;
-        if catalog.version() < ClusterVersion::V4 {
+        if catalog.version().lacks(ClusterFeature::Reclaim) {
             let (version, hint) = (
                 catalog.version().to_string(),
                 "finish the upgrade with `covey upgrade finalize`",

@@ -26,7 +26,7 @@ use covey_state::id::ParseIdError;
 use covey_state::machine::validation::wrong_state;
 use covey_state::topology::recovery::{Loss, RecoveryCommand};
 use covey_state::topology::{NodeState, Placement};
-use covey_state::{ClusterVersion, Command, GroupId, NodeId, Timestamp};
+use covey_state::{ClusterFeature, Command, GroupId, NodeId, Timestamp};
 use futures::future::{BoxFuture, try_join_all};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
@@ -195,7 +195,7 @@ impl Order {
 
     /// Surveys the cluster, and fails unless the order covers exactly what is lost.
     async fn check(&self, context: &Context, catalog: &ControlState) -> Result<Survey, Failure> {
-        if catalog.version() < ClusterVersion::V4 {
+        if catalog.version().lacks(ClusterFeature::GroupRecovery) {
             let hint = "stop the surviving nodes and run `covey recover`, or restore a backup";
             let version = catalog.version().to_string();
             return Err(wrong_state(

@@ -21,7 +21,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertRuleState, CopyKind};
-use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Timestamp};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Timestamp};
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -86,7 +86,7 @@ pub async fn record_recovery_point(
             format!("`{cluster_id}` is not this cluster"),
         ));
     }
-    if catalog.version() < ClusterVersion::V3 {
+    if catalog.version().lacks(ClusterFeature::AlertDetails) {
         return Ok(());
     }
     change(context, caller, AlertCommand::RecoveryPoint(kind, as_of)).await

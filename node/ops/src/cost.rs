@@ -24,7 +24,7 @@ use covey_state::access::ObjectKind;
 use covey_state::access::usage::Usage;
 use covey_state::registry::Artifact;
 use covey_state::topology::NodeState;
-use covey_state::{Digest, GroupId, Key, NodeId, Record};
+use covey_state::{ClusterFeature, Digest, GroupId, Key, NodeId, Record};
 use covey_storage::StateUsage;
 use futures::future::{BoxFuture, join, join_all};
 use tokio::time::{Instant, timeout_at};
@@ -72,7 +72,12 @@ async fn stored_usage(context: &Context, caller: &Caller) -> Result<BTreeMap<Key
         Consistency::Linearizable,
     );
     // Nodes of earlier releases cannot decode the key.
-    if context.control.current().version() < covey_state::ClusterVersion::V3 {
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::Projects)
+    {
         return Ok(BTreeMap::new());
     }
     let homes = groups.listed_groups(caller);

@@ -39,7 +39,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::rows::suppression::SuppressionLevel;
-use covey_state::{ClusterVersion, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -263,7 +263,7 @@ impl<'a> Run<'a> {
 
     /// Whether all nodes have the searches of cluster version 3.
     fn is_v3(&self) -> bool {
-        self.catalog.version() >= ClusterVersion::V3
+        self.catalog.version().supports(ClusterFeature::Suppression)
     }
 
     /// The project that owns an object.

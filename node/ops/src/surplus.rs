@@ -17,7 +17,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::governance::erasure::files;
-use covey_state::{ClusterVersion, Digest, GroupId, NodeId, Record};
+use covey_state::{ClusterFeature, Digest, GroupId, NodeId, Record};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
@@ -107,7 +107,13 @@ async fn trim(ctx: &Context, pass: Pass) -> Result<Trimmed, Failure> {
                 .collect(),
         ),
     };
-    if ctx.control.current().version() < ClusterVersion::V3 || covered.is_empty() {
+    if ctx
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::ArtifactCopies)
+        || covered.is_empty()
+    {
         return Ok(Trimmed::default());
     }
     let mut surplus = ctx.artifacts.list_local().await?;

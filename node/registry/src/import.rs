@@ -21,7 +21,7 @@ use covey_state::registry::{
     Artifact, Lineage, ModelVersion, SignatureField, TrainingLineage, VersionSpec, component, embedding,
 };
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterVersion, Digest};
+use covey_state::{ClusterFeature, Digest};
 use futures::future::BoxFuture;
 
 use crate::python;
@@ -185,7 +185,12 @@ pub fn prepare<'a>(
             (scorer, verification) = expected.verify(context, (&name, &spec), scorer).await?;
             let verification = verification?;
             // During an upgrade, the model is checked but the result cannot be stored.
-            if context.control.current().version() >= ClusterVersion::V3 {
+            if context
+                .control
+                .current()
+                .version()
+                .supports(ClusterFeature::ModelImports)
+            {
                 spec.verification = Some(Box::new(verification));
                 files.push(expected.file);
             }
@@ -233,7 +238,7 @@ fn record_masked(context: &Context, names: &[String], spec: &mut VersionSpec) ->
     if names.is_empty() {
         return Ok(());
     }
-    if context.control.current().version() < ClusterVersion::V3 {
+    if context.control.current().version().lacks(ClusterFeature::Lineage) {
         let reason = "requires cluster version 3; finish the upgrade with `covey upgrade finalize`";
         return Err(Failure::invalid("masked_inputs", reason));
     }

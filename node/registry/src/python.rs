@@ -10,7 +10,7 @@ use covey_runtime::artifacts::Artifacts;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::registry::typed::TypedSignature;
 use covey_state::registry::{Artifact, VersionSpec, component};
 use serde::Deserialize;
@@ -34,7 +34,12 @@ const CONVERTED_DIR: &str = "covey-converted";
 
 /// Whether this node can register Python models.
 pub fn is_enabled(context: &Context) -> bool {
-    context.config.python_runtime.is_some() && context.control.current().version() >= ClusterVersion::V3
+    context.config.python_runtime.is_some()
+        && context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::ModelImports)
 }
 
 /// The invocation of a worker with these arguments.
@@ -117,7 +122,11 @@ pub async fn prepare_mlflow(
     mut import: Import,
 ) -> Result<VersionSpec, Failure> {
     let mut logged = std::mem::take(&mut import.files);
-    let is_typed = context.control.current().version() >= ClusterVersion::V4;
+    let is_typed = context
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::TypedModels);
     let is_bound = import.service.is_some() || import.reference.is_some() || !import.inputs.is_empty();
     let command = match (is_typed, is_bound) {
         (false, _) => "convert-untyped",

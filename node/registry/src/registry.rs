@@ -23,7 +23,7 @@ use covey_runtime::error::Failure;
 use covey_state::machine::output::CommandOutput;
 use covey_state::registry::{AliasMove, Model, ModelVersion, SignatureField, VersionSpec};
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterVersion, Command, Key, Record, Rejection, RequestId, Timestamp};
+use covey_state::{ClusterFeature, Command, Key, Record, Rejection, RequestId, Timestamp};
 use futures::future::BoxFuture;
 pub use load::{Loaded, load, read as read_model};
 pub(crate) use masked::features as masked_inputs;
@@ -134,7 +134,7 @@ pub async fn create_version(
 ) -> Result<ModelVersion, Failure> {
     check::files(context, model, &mut spec).await?;
     pin(context, caller, &mut spec).await?;
-    if context.control.current().version() < ClusterVersion::V3 {
+    if context.control.current().version().lacks(ClusterFeature::Lineage) {
         spec.lineage.training = None;
     }
     check::service(context, &spec)?;

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use covey_cluster::{Consistency, Host, ReadPoint};
+use covey_state::command::Stores;
 use covey_state::machine::output::{CommandOutput, decode_outcome};
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, Timestamp, slot};
@@ -165,9 +166,8 @@ impl GroupClient {
         request: &'a mut Request,
     ) -> BoxFuture<'a, Result<AppliedCommand, Failure>> {
         Box::pin(async move {
-            if let Some(name) = homes::created_object(&request.command).filter(|_| group != GroupId::CONTROL)
-            {
-                self.check_creation(caller, (group, name), &request.command)
+            if group != GroupId::CONTROL && matches!(request.command.stores(), Stores::Object { .. }) {
+                self.check_creation(caller, group, &request.command)
                     .boxed()
                     .await?;
             }
@@ -178,7 +178,7 @@ impl GroupClient {
             {
                 return Err(full.into());
             }
-            let files = request.command.files();
+            let files = request.command.stores().files();
             if !files.is_empty() {
                 self.replicate_files(caller, group, &files).boxed().await?;
                 // Backups cut the log by these timestamps, so the entry must not predate a long copy.

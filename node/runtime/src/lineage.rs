@@ -6,7 +6,7 @@ use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::registry::{ModelVersion, TrainingLineage, VersionId, VersionSpec};
 use covey_state::serving::deployment::{DefaultService, Deployment, Target};
 use covey_state::serving::ensemble::Ensemble;
-use covey_state::{ClusterVersion, Key, Record};
+use covey_state::{ClusterFeature, Key, Record};
 use futures::future::BoxFuture;
 
 use crate::caller::Caller;
@@ -173,7 +173,7 @@ async fn of_stored(
 
 async fn of_deleted(context: &Context, caller: &Caller, model: &str) -> Result<Option<Provenance>, Failure> {
     // Older nodes neither delete versions nor know the key.
-    if context.control.current().version() < ClusterVersion::V3 {
+    if context.control.current().version().lacks(ClusterFeature::Lineage) {
         return Ok(None);
     }
     let (group, key) = (

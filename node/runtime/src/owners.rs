@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use covey_state::access::{Action, Object, ObjectKind, Principal, TokenEndReason, WorkOwner};
 use covey_state::catalog::stream;
 use covey_state::jobs::pipeline::{Pipeline, Predict};
-use covey_state::{ClusterVersion, Timestamp};
+use covey_state::{ClusterFeature, Timestamp};
 
 use crate::caller::Caller;
 use crate::context::Context;
@@ -65,7 +65,7 @@ impl Context {
         let Some(predict) = pipeline.predict.as_deref_mut() else {
             pipeline.owner = match stored.filter(|_| stored_predict.is_none()) {
                 Some(stored) => stored.owner.clone(),
-                None if control.version() >= ClusterVersion::V4 => caller.work_owner(control),
+                None if control.version().supports(ClusterFeature::Owners) => caller.work_owner(control),
                 None => None,
             };
             return;

@@ -7,7 +7,7 @@ use covey_state::catalog::Phase;
 use covey_state::catalog::revision::{ServiceRef, ServiceRevision};
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::jobs::dataset::DatasetManifest;
-use covey_state::{ClusterVersion, Command, GroupId};
+use covey_state::{ClusterFeature, Command, GroupId};
 use futures::future::BoxFuture;
 
 use crate::caller::Caller;
@@ -93,7 +93,7 @@ pub fn pin<'a>(
                 .definitions(current)
                 .map_err(|failure| context.control.adjust_not_found(failure))?;
             let number = catalog.current_revision(service);
-            if number.is_some() || catalog.version() < ClusterVersion::V3 {
+            if number.is_some() || catalog.version().lacks(ClusterFeature::Revisions) {
                 return Ok((definitions.into_owned(), number));
             }
             // A separate caller keeps the request IDs of a retry the same, whether or not it has to pin.

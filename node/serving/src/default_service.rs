@@ -10,13 +10,13 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::deployment::{DefaultService, DeploymentRecord};
-use covey_state::{ClusterVersion, Rejection};
+use covey_state::{ClusterFeature, Rejection};
 
 /// A deployment's default service. Nodes before cluster version 3 ignore it.
 pub(super) fn of(catalog: &ControlState, record: &DeploymentRecord) -> Option<DefaultService> {
     let name = record.spec.default_service()?.to_owned();
     let revision = record.pinned_service()?.revision?;
-    (catalog.version() >= ClusterVersion::V3).then_some(DefaultService { name, revision })
+    (catalog.version().supports(ClusterFeature::Revisions)).then_some(DefaultService { name, revision })
 }
 
 /// The version as a deployment with this default service serves it. Fails if the service does not provide its inputs.

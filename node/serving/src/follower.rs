@@ -17,7 +17,7 @@ use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::serving::deployment::{DefaultService, Deployment, Target};
 use covey_state::serving::ensemble::Member;
 use covey_state::serving::rollout::RolloutChange;
-use covey_state::{ClusterVersion, Key, Record, Timestamp};
+use covey_state::{ClusterFeature, Key, Record, Timestamp};
 use futures::future::OptionFuture;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::{Instant, sleep_until};
@@ -338,7 +338,10 @@ impl FollowerState {
                 })
         });
         let local = primary.as_ref().unwrap_or(&self.args.local);
-        let Some(serving) = local.loaded().filter(|_| catalog.version() >= ClusterVersion::V3) else {
+        let Some(serving) = local
+            .loaded()
+            .filter(|_| catalog.version().supports(ClusterFeature::Revisions))
+        else {
             return Ok(true);
         };
         let record = catalog.deployments.get(&spec.name);

@@ -24,7 +24,9 @@ use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::serving::receipt::{RESULT_BYTES_MAX, Receipt, digest};
 use covey_state::slot::slot_of;
-use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId, StateReader as _, Value};
+use covey_state::{
+    ClusterFeature, ClusterVersion, Command, GroupId, Rejection, RequestId, StateReader as _, Value,
+};
 use futures::future::join;
 use tokio::time::Instant;
 
@@ -160,7 +162,7 @@ fn check_options(
     version: ClusterVersion,
 ) -> Result<(), Failure> {
     let (rows, id_bytes) = (query.rows.len(), query.request_id().len());
-    let (field, reason) = if version < ClusterVersion::V3 {
+    let (field, reason) = if version.lacks(ClusterFeature::DeploymentOutputs) {
         let reason = "it needs cluster version 3; upgrade every node, then run `covey upgrade finalize`";
         ("record", reason.to_owned())
     } else if record.spec.retrieval.is_some() {

@@ -30,7 +30,9 @@ use covey_runtime::metrics::Metrics;
 use covey_state::governance::audit::{Operation, recordable};
 use covey_state::governance::restore;
 use covey_state::topology::recovery::{Loss, RecoveryCommand};
-use covey_state::{Change, ClusterVersion, Command, GroupId, Key, Record, StateReader as _, Timestamp};
+use covey_state::{
+    Change, ClusterFeature, ClusterVersion, Command, GroupId, Key, Record, StateReader as _, Timestamp,
+};
 use covey_storage::artifacts::CHUNK_BYTES;
 use covey_storage::{ArtifactStore, Encryption, GroupState, SnapshotFile, SnapshotManifest};
 use uuid::Uuid;
@@ -329,11 +331,11 @@ fn list_behind(
     is_any_missing: bool,
 ) -> anyhow::Result<()> {
     let control = stores.statedb.group(GroupId::CONTROL);
-    if is_any_missing && identity.cluster_version < ClusterVersion::V4 {
+    if is_any_missing && identity.cluster_version.lacks(ClusterFeature::GroupRecovery) {
         local_command::apply(&control, identity.cluster_version, Command::RaiseVersion)?;
         identity.cluster_version = ClusterVersion::CURRENT;
     }
-    if groups.is_empty() || identity.cluster_version < ClusterVersion::V4 {
+    if groups.is_empty() || identity.cluster_version.lacks(ClusterFeature::GroupRecovery) {
         return Ok(());
     }
     let loss = Loss {

@@ -16,7 +16,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::identity::Identity;
 use covey_state::rows::suppression::ListFile;
-use covey_state::{ClusterVersion, GroupId};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId};
 use tokio::time::Instant;
 
 use super::node::{NodeStores, offline};
@@ -42,7 +42,9 @@ pub(super) fn add_newer_backup(point: &RestorePoint, list: &mut ListFile) -> Vec
         Ok(newer) => newer,
         Err(error) => return vec![warning(format!("cannot look for newer backups: {error}"))],
     };
-    newer.retain(|backup| ClusterVersion::new(backup.manifest.cluster_version) >= ClusterVersion::V3);
+    newer.retain(|backup| {
+        ClusterVersion::new(backup.manifest.cluster_version).supports(ClusterFeature::Suppression)
+    });
     let ((id, name), mut notices) = (&point.base.manifest.cluster, Vec::new());
     let is_own = |backup: &&Backup| backup.manifest.cluster.0 == *id;
     // A cluster keeps its name in a restore, but not its id.
@@ -102,7 +104,7 @@ pub(super) async fn apply(
     {
         return Ok(None);
     }
-    let needs_upgrade = identity.cluster_version < ClusterVersion::V3;
+    let needs_upgrade = identity.cluster_version.lacks(ClusterFeature::Suppression);
     let import = async move |context: &Context| {
         let caller = Caller::internal("restore")
             .restart(Instant::now() + IMPORT_TIMEOUT)
@@ -110,7 +112,7 @@ pub(super) async fn apply(
         if needs_upgrade {
             upgrade::finalize(context, &caller).await?;
         }
-        let is_raised = |catalog: &ControlState| catalog.version() >= ClusterVersion::V3;
+        let is_raised = |catalog: &ControlState| catalog.version().supports(ClusterFeature::Suppression);
         context.control.wait_for(is_raised, caller.deadline).await?;
         anyhow::Ok(suppression::import(context, &caller, list).await?)
     };

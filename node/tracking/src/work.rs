@@ -19,7 +19,7 @@ use covey_state::governance::lineage::is_class_metric;
 use covey_state::jobs::job::Job;
 use covey_state::machine::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use covey_state::registry::tracking::SOFT_DELETE_RETENTION_MICROS;
-use covey_state::{ClusterVersion, GroupId, Key, Record, Rejection, Timestamp};
+use covey_state::{ClusterFeature, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
@@ -40,7 +40,12 @@ pub fn sync_runs(context: Context, stop: CancellationToken) -> BoxFuture<'static
         let mut cursors = BTreeMap::new();
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             // Older nodes do not support runs.
-            if context.control.current().version() < ClusterVersion::V2 {
+            if context
+                .control
+                .current()
+                .version()
+                .lacks(ClusterFeature::Tracking)
+            {
                 continue;
             }
             for group in led.poll_changed() {

@@ -5,7 +5,7 @@ use covey_ml::boosting::coordinator::Round;
 use covey_ml::search::{Outcome, Search};
 use covey_ml::training::trainer::Trainer;
 use covey_runtime::error::Failure;
-use covey_state::ClusterVersion;
+use covey_state::{ClusterFeature, ClusterVersion};
 use serde::{Deserialize, Serialize};
 
 /// The first byte of a checkpoint with named fields, which are encoded as CBOR. Checkpoints of cluster version 1 are encoded with
@@ -17,7 +17,7 @@ const WRITING: &str = "writing a checkpoint";
 /// Encodes a trainer's state for a cluster at `version`. Finished boosting rounds come last, so that more can be appended; once
 /// training is done, the learning curve comes last instead.
 pub(super) fn write(trainer: &Trainer, version: ClusterVersion) -> Result<Vec<u8>, Failure> {
-    if version < ClusterVersion::V2 {
+    if version.lacks(ClusterFeature::ExtendedTraining) {
         return postcard::to_stdvec(trainer).map_err(|error| Failure::internal(WRITING, error));
     }
     let mut encoded = vec![NAMED_TAG];

@@ -15,7 +15,7 @@ use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::jobs::job::JobSpec;
 use covey_state::registry::{SignatureField, component};
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterVersion, DataType};
+use covey_state::{ClusterFeature, DataType};
 
 use super::stored_dataset::StoredDataset;
 
@@ -28,7 +28,7 @@ pub(super) fn features(
     let plan = ServicePlan::from_catalog(catalog, dataset.pinned_service())?;
     let features = select(plan, dataset, job)?;
     // Workers of earlier releases cannot read vectors.
-    if catalog.version() < ClusterVersion::V3
+    if catalog.version().lacks(ClusterFeature::Vectors)
         && let Some(vector) = vectors(&features).into_keys().next()
     {
         let what = format!("training on the vector `{vector}`");
@@ -100,7 +100,12 @@ pub(super) async fn classes(
     else {
         return Ok(Vec::new());
     };
-    if context.control.current().version() < ClusterVersion::V2 {
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::ExtendedTraining)
+    {
         return Ok(Vec::new());
     }
     let stored = StoredDataset::open(context, dataset).await?;

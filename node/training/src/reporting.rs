@@ -10,7 +10,7 @@ use covey_ml::training::trainer::Trainer;
 use covey_ml::training::{TrainedModel, TrainingSpec};
 use covey_registry::registry::report::{ModelReport, TrainedOn};
 use covey_runtime::error::Failure;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::jobs::job::Job;
 
@@ -27,7 +27,12 @@ pub(super) async fn report(
     (search, names): (Option<&Search>, &[String]),
 ) -> Result<Option<ModelReport>, Failure> {
     let Claim { context, job, .. } = claim;
-    if context.control.current().version() < ClusterVersion::V2 {
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::ExtendedTraining)
+    {
         return Ok(None);
     }
     let order = WorkerTask {

@@ -9,7 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::jobs::job::JobSpec;
-use covey_state::{ClusterVersion, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, Rejection};
 
 use super::options::Options;
 use super::{fan_out, worker};
@@ -17,12 +17,12 @@ use super::{fan_out, worker};
 /// The algorithm with the job's name and parameters, as a cluster at `version` trains it. An error names the invalid field of the job.
 pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algorithm, Failure> {
     let options = Options::of(spec)?;
-    if version < ClusterVersion::V3
+    if version.lacks(ClusterFeature::DatasetBuilds)
         && let Some(name) = options.first_needing_v3(spec)
     {
         return Err(too_old(version, &format!("this value of `{name}`")));
     }
-    let algorithm = if version < ClusterVersion::V2 && options.strings.is_empty() {
+    let algorithm = if version.lacks(ClusterFeature::ExtendedTraining) && options.strings.is_empty() {
         Algorithm::from_name_legacy(&spec.algorithm, &options.numbers, options.seed)
     } else {
         Algorithm::from_parameters(&spec.algorithm, &options.numbers, &options.strings, options.seed)
@@ -124,7 +124,7 @@ pub(super) fn check_memory(
 /// Release 0.1 nodes support neither distributed tree training nor named classes, and cannot read such models.
 pub(super) fn check_cluster(algorithm: &Algorithm, version: ClusterVersion) -> Result<(), Failure> {
     let what = match algorithm {
-        _ if version >= ClusterVersion::V2 => return Ok(()),
+        _ if version.supports(ClusterFeature::ExtendedTraining) => return Ok(()),
         Algorithm::GrownTrees { .. } | Algorithm::Wishing { .. } => "gradient boosting",
         Algorithm::Named { .. } => "a string label column",
         _ => return Ok(()),

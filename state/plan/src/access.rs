@@ -22,7 +22,7 @@ use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{
     check_label, check_limit, check_name, check_text, ensure, wrong_state,
 };
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::{Record, WrongKind};
 use covey_state::time_span::{DAY, HOUR, format_time_span};
 
@@ -193,7 +193,7 @@ fn put_binding(draft: &mut Draft<'_>, binding: &RoleBinding, granter: Granter) -
     let qualifier = binding
         .project
         .as_deref()
-        .filter(|_| draft.version >= ClusterVersion::V4);
+        .filter(|_| draft.version.supports(ClusterFeature::ProjectRoles));
     check_qualified_name(&binding.name, qualifier)?;
     check_role(draft, &binding.role)?;
     check_project(draft, &binding.role, binding.project.as_deref())?;

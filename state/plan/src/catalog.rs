@@ -29,7 +29,7 @@ use covey_state::machine::validation::{
     check_column_name, check_label, check_limit, check_name, check_object_name, check_text, conflict, ensure,
     invalid,
 };
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
 use covey_state::value::DataType;
 use covey_state::value::vector::DIMENSION_MAX;
@@ -126,7 +126,7 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
     let existing = draft.get::<InstalledView>(&key)?;
     let previous = existing.as_ref().map(|view| &view.definition);
     stream::check(draft, (&entity.join_keys, definition), previous)?;
-    let definition = &if draft.version >= ClusterVersion::V3 {
+    let definition = &if draft.version.supports(ClusterFeature::Float32Comparisons) {
         evolution::round_constants(existing.as_ref(), definition)
     } else {
         definition.clone()
@@ -146,7 +146,7 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
             return Ok(CommandOutput::View(existing.id, existing.schema_version));
         }
         Some(existing) => {
-            if draft.version >= ClusterVersion::V3 {
+            if draft.version.supports(ClusterFeature::Revisions) {
                 storage = Some(Box::new(evolution::evolve(&existing, definition)?));
             } else {
                 feature_view::check_compatible(&existing.definition, definition)?;
@@ -160,7 +160,11 @@ pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
             let id = ViewId::new(cluster.next_view);
             cluster.next_view += 1;
             draft.put(Key::Cluster, cluster);
-            (id, 1, (draft.version >= ClusterVersion::V4).then_some(id))
+            (
+                id,
+                1,
+                (draft.version.supports(ClusterFeature::ProjectSuccession)).then_some(id),
+            )
         }
     };
     let (succession, origins) = crate::access::project::ancestry_of(draft, &definition.name)?;
@@ -224,7 +228,7 @@ fn check_request_type(
     feature: &RequestFeature,
 ) -> Result<(), Rejection> {
     let (name, data_type) = (&feature.name, feature.data_type);
-    let has_sequences = version >= ClusterVersion::V3;
+    let has_sequences = version.supports(ClusterFeature::Vectors);
     let is_supported = data_type.is_legacy() || (has_sequences && data_type.is_sequence());
     ensure(is_supported, &format!("{field}.data_type"), || {
         if has_sequences {
@@ -259,7 +263,7 @@ pub(crate) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
         COLUMNS_MAX,
         "request features of a service",
     )?;
-    if draft.version >= ClusterVersion::V3 {
+    if draft.version.supports(ClusterFeature::Projects) {
         check_local_names(&service.views)?;
     }
     let mut features = BTreeSet::new();
@@ -319,7 +323,7 @@ pub(crate) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> P
             feature_view::check_compatible(&existing.definition, &schema.definition)?;
         }
         match existing {
-            _ if draft.version < ClusterVersion::V3 => {}
+            _ if draft.version.lacks(ClusterFeature::Revisions) => {}
             Some(existing) => backfill::begin(draft, &existing, schema)?,
             None => draft.put(Key::Columnar(schema.id), Record::Marker),
         }
@@ -362,7 +366,7 @@ fn check_selection(
             let join_keys = format_keys(&view.join_keys);
             format!("`{join_key}` is no join key of view `{name}`, which has {join_keys}")
         })?;
-        if draft.version < ClusterVersion::V3 || !covey_state::catalog::is_lookup_key(alias) {
+        if draft.version.lacks(ClusterFeature::Streams) || !covey_state::catalog::is_lookup_key(alias) {
             check_column_name(&field, alias)?;
         } else {
             check_text(&field, alias)?;
@@ -419,7 +423,7 @@ fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> 
 
 /// The rejection of a view that no longer fits a service.
 fn breaks_service(draft: &Draft<'_>, reason: String) -> Rejection {
-    if draft.version >= ClusterVersion::V3 {
+    if draft.version.supports(ClusterFeature::Revisions) {
         invalid(
             "features",
             format!("{reason}; change the service first, or both with `covey apply --atomic`"),

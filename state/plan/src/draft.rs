@@ -17,7 +17,7 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::state_reader::{Fault, StateReader};
 use covey_state::machine::validation::{check_name, wrong_state};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::{Record, WrongKind};
 use covey_state::topology::namespace::Namespace;
 use covey_state::topology::{Cluster, Placement};
@@ -103,13 +103,13 @@ impl<'a> Draft<'a> {
     /// Takes the sender from a request's origin. Nodes before cluster version 3 only check that it has one.
     pub(crate) fn set_sender(&mut self, origin: Option<&'a Origin>) {
         self.is_from_client = origin.is_some();
-        if let Some(origin) = origin.filter(|_| self.version >= ClusterVersion::V3) {
+        if let Some(origin) = origin.filter(|_| self.version.supports(ClusterFeature::AuditOperations)) {
             self.is_from_client = origin.on_behalf_of.is_none();
             self.creators = &origin.creators;
             self.owner = origin
                 .owner
                 .as_ref()
-                .filter(|_| self.version >= ClusterVersion::V4);
+                .filter(|_| self.version.supports(ClusterFeature::Owners));
         }
     }
 
@@ -233,7 +233,7 @@ impl<'a> Draft<'a> {
 
     /// Schedules a deletion after `micros` microseconds. A group at cluster version 1 schedules none.
     pub(crate) fn schedule_deletion(&mut self, micros: i64, target: Expiry) {
-        if self.version >= ClusterVersion::V2 {
+        if self.version.supports(ClusterFeature::Expiry) {
             let at = self.now.plus_micros(micros);
             self.next_due = self.next_due.min(at);
             self.put(Key::Due(at, target), Record::Marker);

@@ -17,7 +17,7 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::{RETENTION_MICROS, Request, RequestId};
 use covey_state::machine::state_reader::{Fault, StateReader};
-use covey_state::machine::version::{ClusterVersion, TooNew};
+use covey_state::machine::version::{ClusterFeature, ClusterVersion, TooNew};
 use covey_state::record::{Answered, Record, WrongKind};
 
 use crate::draft::{Draft, read};
@@ -69,7 +69,7 @@ fn cached_outcome(
     id: &RequestId,
 ) -> Result<Option<Outcome>, Fault> {
     let legacy_key = Key::Request(id.clone());
-    if clock.version < ClusterVersion::V2 {
+    if clock.version.lacks(ClusterFeature::ResponseBuckets) {
         return view.get(&legacy_key)?.map(outcome).transpose();
     }
     // These buckets cover the retention period and at most one extra bucket.
@@ -106,11 +106,11 @@ pub(crate) fn record_outcome(
         version: draft.version,
         ..before
     };
-    if clock.version < ClusterVersion::V2 {
+    if clock.version.lacks(ClusterFeature::ResponseBuckets) {
         legacy::record_outcome(draft, id, outcome)?;
         return Ok(clock);
     }
-    let was_upgraded = before.version < ClusterVersion::V2;
+    let was_upgraded = before.version.lacks(ClusterFeature::ResponseBuckets);
     if was_upgraded {
         clock.raised_at = clock.now;
     }

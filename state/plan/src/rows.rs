@@ -38,7 +38,7 @@ use covey_state::machine::output::{CommandOutput, RefusedRow};
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::RequestId;
 use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure, invalid};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{IncomingRow, Row, RowVersion};
 use covey_state::rows::checks::RowChecker;
 use covey_state::rows::columnar_push::ColumnarPush;
@@ -181,7 +181,7 @@ fn store(
     }
     let stored = (current.as_slice(), incoming.copies);
     dedup::remove_duplicates(draft, schemas, (&mut batch, &mut event_changes), stored)?;
-    if draft.version < ClusterVersion::V3 {
+    if draft.version.lacks(ClusterFeature::DeadLetterDetails) {
         event_changes.warnings.clear();
     }
     draft.reserve(3 * batch.entities.len());
@@ -211,7 +211,7 @@ fn put_history(
     (batch, newest): (Batch, &[Option<RowVersion>]),
     events: &EventChanges,
 ) -> Result<(), PlanError> {
-    if draft.version < ClusterVersion::V3 {
+    if draft.version.lacks(ClusterFeature::ColumnarHistory) {
         dense_tiles::put(draft, head, &batch, events)?;
         for ValidRow { entity, row } in batch.rows {
             let key = Key::History(batch.entities[entity].clone(), head.id, Reverse(row.version()));
@@ -274,7 +274,7 @@ fn partition_rows(
     let producer = incoming
         .request
         .producer()
-        .filter(|_| draft.version >= ClusterVersion::V3);
+        .filter(|_| draft.version.supports(ClusterFeature::ProducerRows));
     let mut batch = Batch {
         entities: Vec::new(),
         rows: Vec::with_capacity(incoming.rows.len()),

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{Action, Grant, Limits, Object, ObjectKind, Role};
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 
 /// The role with all permissions.
 pub const ADMIN: &str = "admin";
@@ -25,7 +25,7 @@ pub fn built_in() -> &'static [Role] {
 
 /// Whether a cluster at this version has a built-in role with this name.
 pub fn is_built_in(name: &str, version: ClusterVersion) -> bool {
-    is_reserved(name) || version >= ClusterVersion::V4 && matches!(name, AUDITOR | ERASER)
+    is_reserved(name) || version.supports(ClusterFeature::ProjectRoles) && matches!(name, AUDITOR | ERASER)
 }
 
 /// Whether no custom role can have this name. One with the name of a newer built-in role replaces that role.

@@ -34,6 +34,7 @@ use crate::time_span::MINUTE;
 pub use self::change::DefinitionChange;
 pub use self::definition::Definition;
 pub use self::effect::Effect;
+pub(crate) use self::effect::{alter, write};
 
 /// The period over which high-volume requests are aggregated into one record, in microseconds.
 pub const AGGREGATION_WINDOW_MICROS: i64 = 10 * MINUTE;

@@ -5,17 +5,13 @@
 use crate::access::project::{DEFAULT_PROJECT, SEPARATOR, project_of, split};
 use crate::access::{ObjectKind, Rules};
 use crate::catalog::{FeatureService, FeatureView};
-use crate::command::Command;
-use crate::governance::lifecycle::LifecycleCommand;
 use crate::jobs::dataset::{DatasetSpec, Spine};
 use crate::jobs::job::JobSpec;
 use crate::jobs::pipeline::{Pipeline, PredictInput};
 use crate::machine::rejection::Rejection;
 use crate::machine::validation::{abbreviate, check_object_name};
 use crate::machine::version::ClusterVersion;
-use crate::monitoring::alerting::AlertCommand;
 use crate::registry::VersionSpec;
-use crate::rows::source::SourceCommand;
 use crate::serving::deployment::Deployment;
 
 /// An object that a command creates or changes, with the objects that it refers to.
@@ -41,49 +37,6 @@ enum Form {
     Input,
     /// A free-form name, whose prefix need not be a project.
     Label,
-}
-
-impl Command {
-    /// Those of the command's definitions that have a dot in some name. The others stay within the default project.
-    pub fn qualified_definitions(&self) -> Vec<Definition<'_>> {
-        let mut found = match self {
-            Self::PutEntity(entity) => vec![Definition::named("name", &entity.name)],
-            Self::PutView(it) => vec![view(it)],
-            Self::PutService(it) => vec![service(it)],
-            Self::Lifecycle(LifecycleCommand::Apply(declared)) => {
-                let entities = declared.entities.iter();
-                entities
-                    .map(|entity| Definition::named("name", &entity.name))
-                    .chain(declared.views.iter().map(view))
-                    .chain(declared.services.iter().map(service))
-                    .collect()
-            }
-            Self::PutDeployment(it) => vec![deployment(it)],
-            Self::PutMonitor(it) => vec![
-                Definition::named("name", &it.name)
-                    .uses("deployment", [&it.deployment])
-                    .uses("pipeline", &it.pipeline),
-            ],
-            Self::PutPipeline(it) => vec![pipeline(it)],
-            Self::Alert(AlertCommand::Put(rule)) => vec![Definition::named("name", &rule.name)],
-            Self::Source(SourceCommand::Put(it)) => {
-                vec![Definition::named("name", &it.name).uses("view", [&it.view])]
-            }
-            Self::CreateModel { name, .. } => vec![Definition::named("name", name)],
-            Self::CreateVersion { model, spec } => vec![version(model, spec)],
-            Self::PutDataset(manifest) => vec![dataset(&manifest.spec)],
-            Self::SubmitJob { id, spec } => match &spec.build {
-                Some(build) => vec![dataset(&build.spec)],
-                None => vec![job(id, spec)],
-            },
-            _ => Vec::new(),
-        };
-        found.retain(|definition| {
-            let mut names = definition.references.iter().chain([&definition.object]);
-            names.any(|it| it.name.contains(SEPARATOR))
-        });
-        found
-    }
 }
 
 impl<'a> Definition<'a> {
@@ -112,6 +65,12 @@ impl<'a> Definition<'a> {
         self
     }
 
+    /// Whether some name has a dot. The other definitions stay within the default project.
+    pub(crate) fn is_qualified(&self) -> bool {
+        let mut names = self.references.iter().chain([&self.object]);
+        names.any(|it| it.name.contains(SEPARATOR))
+    }
+
     fn new(field: &'static str, name: &'a str, form: Form) -> Self {
         Self {
             object: Reference { field, name, form },
@@ -119,7 +78,7 @@ impl<'a> Definition<'a> {
         }
     }
 
-    fn named(field: &'static str, name: &'a str) -> Self {
+    pub(crate) fn named(field: &'static str, name: &'a str) -> Self {
         Self::new(field, name, Form::Name)
     }
 
@@ -137,7 +96,7 @@ impl<'a> Definition<'a> {
         self
     }
 
-    fn uses(self, field: &'static str, names: impl IntoIterator<Item = &'a String>) -> Self {
+    pub(crate) fn uses(self, field: &'static str, names: impl IntoIterator<Item = &'a String>) -> Self {
         self.with(Form::Name, field, names)
     }
 
@@ -181,18 +140,18 @@ fn invalid(field: &str, reason: String) -> Rejection {
     Rejection::Invalid { field, reason }
 }
 
-fn view(view: &FeatureView) -> Definition<'_> {
+pub(crate) fn view(view: &FeatureView) -> Definition<'_> {
     Definition::named("name", &view.name)
         .uses("entity", [&view.entity])
         .uses("stream", &view.stream)
 }
 
-fn service(service: &FeatureService) -> Definition<'_> {
+pub(crate) fn service(service: &FeatureService) -> Definition<'_> {
     let views = service.views.iter().map(|selection| &selection.view);
     Definition::named("name", &service.name).with(Form::Input, "views", views)
 }
 
-fn deployment(spec: &Deployment) -> Definition<'_> {
+pub(crate) fn deployment(spec: &Deployment) -> Definition<'_> {
     let searches = spec.retrieval.iter().flat_map(|retrieval| retrieval.searches());
     let definition = Definition::named("name", &spec.name)
         .uses("model", [&spec.model])
@@ -213,7 +172,7 @@ fn deployment(spec: &Deployment) -> Definition<'_> {
         .uses("ensemble.service", &ensemble.service)
 }
 
-fn pipeline(pipeline: &Pipeline) -> Definition<'_> {
+pub(crate) fn pipeline(pipeline: &Pipeline) -> Definition<'_> {
     let predict = pipeline.predict.as_deref();
     Definition::named("name", &pipeline.name)
         .uses("model", [&pipeline.model])
@@ -223,7 +182,7 @@ fn pipeline(pipeline: &Pipeline) -> Definition<'_> {
         .reads("predict", predict.map(|it| &it.input))
 }
 
-fn version<'a>(model: &'a str, spec: &'a VersionSpec) -> Definition<'a> {
+pub(crate) fn version<'a>(model: &'a str, spec: &'a VersionSpec) -> Definition<'a> {
     let dataset = spec.lineage.dataset.as_ref().map(|(name, _)| name);
     // A copied version has the dataset `CLUSTER/NAME`, which is not an object of this cluster.
     let dataset = dataset.filter(|name| !name.contains('/'));
@@ -233,7 +192,7 @@ fn version<'a>(model: &'a str, spec: &'a VersionSpec) -> Definition<'a> {
         .with(Form::Label, "spec.lineage.job", spec.lineage.job.as_ref())
 }
 
-fn dataset(spec: &DatasetSpec) -> Definition<'_> {
+pub(crate) fn dataset(spec: &DatasetSpec) -> Definition<'_> {
     let deployment = match &spec.spine {
         Spine::Served { deployment, .. } => Some(deployment),
         Spine::View { .. } | Spine::File { .. } | Spine::Grid(_) => None,
@@ -244,7 +203,7 @@ fn dataset(spec: &DatasetSpec) -> Definition<'_> {
         .with(Form::Input, "spec.spine", spec.spine.view())
 }
 
-fn job<'a>(id: &'a str, spec: &'a JobSpec) -> Definition<'a> {
+pub(crate) fn job<'a>(id: &'a str, spec: &'a JobSpec) -> Definition<'a> {
     let batch = spec.batch.as_ref();
     Definition::new("id", id, Form::Label)
         .uses("batch.deployment", batch.map(|it| &it.deployment))

@@ -1,6 +1,6 @@
 //! Data residency (ADR 0071): the rule that keeps derived data in the regions of its origin.
 
-mod flow;
+pub(crate) mod flow;
 mod rule;
 
 pub use self::flow::Flow;

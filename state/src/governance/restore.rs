@@ -14,7 +14,7 @@ use crate::key::Key;
 use crate::machine::change::Change;
 use crate::machine::clock::GroupClock;
 use crate::machine::state_reader::{Fault, StateReader};
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::ClusterFeature;
 use crate::record::Record;
 use crate::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
 
@@ -77,14 +77,14 @@ pub fn plan_restore(
 
 /// The record of the cluster that continues `former` under a new id.
 fn successor(mut cluster: Cluster, id: u128, as_of: Option<Timestamp>) -> Cluster {
-    match as_of.filter(|_| cluster.version >= ClusterVersion::V3) {
+    match as_of.filter(|_| cluster.version.supports(ClusterFeature::BackupSchedules)) {
         Some(as_of) => cluster.end_history(as_of),
         None => cluster.restored_from = None,
     }
-    if cluster.restored_from.is_none() || cluster.version < ClusterVersion::V4 {
+    if cluster.restored_from.is_none() || cluster.version.lacks(ClusterFeature::GroupRecovery) {
         cluster.recoveries.earlier.clear();
     }
-    let origin = as_of.filter(|_| cluster.version >= ClusterVersion::V4);
+    let origin = as_of.filter(|_| cluster.version.supports(ClusterFeature::GroupRecovery));
     (cluster.recoveries.history, cluster.recoveries.origin) = (None, origin.map(|at| (cluster.id, at)));
     Cluster {
         id,

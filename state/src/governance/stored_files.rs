@@ -1,14 +1,11 @@
-//! The artifacts that a record or command references.
+//! The artifacts that a record references.
 //!
 //! Invariant: every kind of record is in the match below, so that a backup omits no file that a record needs.
 
-use crate::command::Command;
-use crate::governance::erasure::Erasure;
 use crate::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use crate::jobs::job::{Job, JobSpec};
 use crate::record::Record;
 use crate::registry::Artifact;
-use crate::registry::tracking::{RunChange, TrackingCommand};
 
 impl Record {
     /// The files that the record references. Formatted manually as a table.
@@ -41,26 +38,6 @@ impl Record {
     }
 }
 
-impl Command {
-    /// The files that the command may add references to.
-    pub fn files(&self) -> Vec<&Artifact> {
-        match self {
-            Self::CreateVersion { spec, .. } => spec.artifacts.iter().collect(),
-            Self::PutDataset(manifest) => dataset_files(manifest),
-            Self::SubmitJob { spec, .. } => job_inputs(spec),
-            Self::RegisterBuild(build) => dataset_files(&build.manifest),
-            Self::Erase(Erasure::Rewrite { versions, .. }) => {
-                versions.iter().flat_map(dataset_files).collect()
-            }
-            Self::FinishPrediction(prediction) => vec![&prediction.output],
-            Self::FinishJob { output, .. } => output.iter().collect(),
-            Self::Track(TrackingCommand::ChangeRun(_, RunChange::PutFile(_, file))) => vec![file],
-            // A property test catches commands missing from this match.
-            _ => Vec::new(),
-        }
-    }
-}
-
 const fn spine_file(spec: &DatasetSpec) -> Option<&Artifact> {
     match &spec.spine {
         Spine::File { artifact, .. } => Some(artifact),
@@ -68,12 +45,12 @@ const fn spine_file(spec: &DatasetSpec) -> Option<&Artifact> {
     }
 }
 
-fn dataset_files(manifest: &DatasetManifest) -> Vec<&Artifact> {
+pub(crate) fn dataset_files(manifest: &DatasetManifest) -> Vec<&Artifact> {
     let spine = spine_file(&manifest.spec);
     std::iter::once(&manifest.artifact).chain(spine).collect()
 }
 
-fn job_inputs(spec: &JobSpec) -> Vec<&Artifact> {
+pub(crate) fn job_inputs(spec: &JobSpec) -> Vec<&Artifact> {
     let spine = spec.build.as_ref().and_then(|build| spine_file(&build.spec));
     let rows = spec.batch.iter().flat_map(|batch| &batch.file);
     rows.chain(spine).collect()

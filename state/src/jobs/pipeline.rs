@@ -158,19 +158,6 @@ impl Pipeline {
             None => &mut self.owner,
         }
     }
-
-    /// Whether its owner is stored in a format of cluster version 4.
-    pub(crate) fn has_v4_owner(&self) -> bool {
-        self.owner.is_some() || self.owner().is_some_and(|owner| owner.secret().is_some())
-    }
-
-    /// Whether it uses a field or metric of cluster version 3.
-    pub(crate) fn needs_v3(&self) -> bool {
-        self.predict.is_some()
-            || self.paused
-            || self.label_maturity_micros.is_some()
-            || !LEGACY_GATE_METRICS.contains(&self.gate_metric.as_str())
-    }
 }
 
 /// How a candidate compared with the champion on the holdout set.

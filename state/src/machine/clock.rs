@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::record::{Record, WrongKind};
 
 /// The record stored under [`crate::Key::Clock`].
@@ -94,7 +94,7 @@ impl GroupClock {
 
 impl From<GroupClock> for Record {
     fn from(clock: GroupClock) -> Self {
-        if clock.version < ClusterVersion::V2 {
+        if clock.version.lacks(ClusterFeature::NumberedFields) {
             Self::Time(clock.now)
         } else {
             Self::Clock(clock)

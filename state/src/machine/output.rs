@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, ViewId};
 use crate::machine::rejection::Rejection;
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::topology::split::Shard;
 
 /// A rejected row in an otherwise successful push.
@@ -136,7 +136,7 @@ pub struct DecodeOutcomeError(String);
 
 /// Encodes an outcome for the proposer of the request, whose node supports `version`.
 pub fn encode_outcome(outcome: &Result<CommandOutput, Rejection>, version: ClusterVersion) -> Vec<u8> {
-    if version < ClusterVersion::V2 {
+    if version.lacks(ClusterFeature::NumberedFields) {
         return postcard::to_extend(outcome, Vec::new())
             .expect("a response contains only types that postcard can serialize");
     }

@@ -14,7 +14,7 @@ use crate::governance::audit::Origin;
 use crate::id::Timestamp;
 use crate::machine::output::CommandOutput;
 use crate::machine::rejection::Rejection;
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::producer::ProducerId;
 use crate::time_span::DAY;
 
@@ -166,7 +166,7 @@ impl Request {
 
     /// Replaces audited objects of a kind that the cluster version does not have yet with the cluster.
     pub fn replace_newer_objects(&mut self) {
-        if self.version >= ClusterVersion::V3 {
+        if self.version.supports(ClusterFeature::Projects) {
             return;
         }
         let replace = |origin: &mut Origin| {
@@ -183,7 +183,7 @@ impl Request {
     /// The bytes of a log entry: a format byte, then the request. Every node that supports the cluster version
     /// [`Self::version`] can decode them.
     pub fn encode(&self) -> Vec<u8> {
-        if self.version < ClusterVersion::V2 {
+        if self.version.lacks(ClusterFeature::NumberedFields) {
             return postcard::to_extend(self, vec![POSITIONAL])
                 .expect("a request contains only types that postcard can serialize");
         }

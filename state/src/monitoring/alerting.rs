@@ -385,16 +385,4 @@ impl AlertCommand {
             Self::RecoveryPoint(..) => None,
         }
     }
-
-    /// Whether it needs cluster version 3.
-    pub(crate) fn needs_v3(&self) -> bool {
-        match self {
-            Self::Put(rule) => {
-                rule.watch > AlertSignal::Settings || rule.quality.is_some() || !rule.labels.is_empty()
-            }
-            Self::Raise { details, .. } => !details.is_empty(),
-            Self::RecoveryPoint(..) => true,
-            Self::Remove(_) | Self::Silence(..) | Self::End(..) | Self::Forget(..) => false,
-        }
-    }
 }

@@ -15,7 +15,7 @@ pub use self::details::{
     ScoreEvidence, UNSEEN_HASHES_MAX, WINDOW_SEGMENTS_MAX, WindowDetails, segment_column,
 };
 use crate::id::{NodeId, Timestamp};
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::monitoring::prediction_log::{EarlyLabels, LogSpread, ServedPrediction};
 use crate::registry::VersionId;
 
@@ -85,14 +85,9 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Whether it has drift settings that need cluster version 3.
-    pub(crate) const fn has_v3_drift_settings(&self) -> bool {
-        !self.segments.is_empty() || self.reference.is_some() || !self.defaults.is_empty()
-    }
-
     /// The monitor as a cluster at `version` stores it. Before version 3, the numeric defaults apply.
     pub fn for_cluster(mut self, version: ClusterVersion) -> Self {
-        if version < ClusterVersion::V3 {
+        if version.lacks(ClusterFeature::DriftDetails) {
             self.defaults = MonitorDefaults::default();
         }
         self

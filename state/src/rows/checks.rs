@@ -5,7 +5,7 @@ use crate::catalog::{Column, FeatureView, InstalledView, Rule};
 use crate::entity::{EntityKey, JoinKey, KeyPart};
 use crate::id::Timestamp;
 use crate::machine::validation::abbreviate;
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::row::IncomingRow;
 use crate::rows::tile::SQUARED_MAGNITUDE_MAX;
 use crate::value::{DataType, Value};
@@ -240,7 +240,7 @@ impl Limits {
         Self {
             magnitude,
             unruled: column.rules.is_empty().then_some(column.data_type),
-            rounds_bounds: version >= ClusterVersion::V3,
+            rounds_bounds: version.supports(ClusterFeature::Float32Comparisons),
             unchecked: if column.data_type == DataType::Float64 && column.rules.is_empty() {
                 magnitude.unwrap_or(f64::MAX)
             } else {

@@ -185,7 +185,7 @@ impl Source {
     }
 
     /// Whether `rename` selects Kafka message metadata.
-    fn renames_metadata(&self) -> bool {
+    pub(crate) fn renames_metadata(&self) -> bool {
         let is_metadata = |field: &String| {
             let root = field.split_once('.').map_or(field.as_str(), |(root, _)| root);
             ["$key", "$headers", "$timestamp", "$partition", "$offset"].contains(&root)
@@ -213,15 +213,6 @@ impl SourceCommand {
         match self {
             Self::Put(source) => &source.name,
             Self::Remove(name) | Self::Report(name, ..) | Self::Advance(name, _) => name,
-        }
-    }
-
-    /// Whether it needs cluster version 3.
-    pub(crate) fn needs_v3(&self) -> bool {
-        match self {
-            Self::Put(source) => !source.options.is_empty() || source.renames_metadata(),
-            Self::Remove(_) | Self::Report(..) => false,
-            Self::Advance(..) => true,
         }
     }
 }

@@ -8,7 +8,7 @@
 
 use std::io::{self, Read as _};
 
-use covey_state::ClusterVersion;
+use covey_state::{ClusterFeature, ClusterVersion};
 
 use crate::encryption::{Keys, MacRemoved};
 use crate::{Backup, BackupError, Manifest, stored_file};
@@ -93,7 +93,7 @@ impl Backup {
 
     /// Whether an encrypted backup was written with a MAC. This reads one chunk; [`Self::read`] checks each of the others.
     fn had_mac(&self, keys: &Keys) -> bool {
-        if ClusterVersion::new(self.manifest.cluster_version) >= ClusterVersion::V3 {
+        if ClusterVersion::new(self.manifest.cluster_version).supports(ClusterFeature::BackupSchedules) {
             return true;
         }
         let files = self.manifest.groups.values().flat_map(|group| &group.files);

@@ -14,7 +14,7 @@ use std::path::Path;
 use bytes::Bytes;
 use covey_files::format_timestamp;
 use covey_proto::v1;
-use covey_state::{ClusterVersion, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, Timestamp};
 use futures::stream::BoxStream;
 use tonic::Status;
 
@@ -231,7 +231,7 @@ async fn copy(source: &impl Source, request: &Request<'_>, store: &Store) -> Res
     }
     let downloaded = writer.artifacts.download(source, &blobs, &current).await?;
     Ok(Manifest {
-        format: if ClusterVersion::new(catalog.cluster_version) >= ClusterVersion::V4 {
+        format: if ClusterVersion::new(catalog.cluster_version).supports(ClusterFeature::GroupRecovery) {
             FORMAT
         } else {
             FORMAT_BEFORE_V4

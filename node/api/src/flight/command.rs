@@ -6,7 +6,7 @@ use covey_proto::flight::TicketRows;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::project::Scope;
-use covey_state::{ClusterVersion, GroupId, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId, Rejection};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
@@ -193,7 +193,7 @@ impl Plan {
 
 /// Nodes of earlier releases would ignore a ticket's snapshot, and return all rows of a view for each endpoint.
 fn check_version(version: ClusterVersion) -> Result<(), Failure> {
-    if version >= ClusterVersion::V3 {
+    if version.supports(ClusterFeature::BulkReads) {
         return Ok(());
     }
     Err(Failure::Rejected(Rejection::WrongState {

@@ -11,7 +11,7 @@ use covey_runtime::error::Failure;
 use covey_state::access::project::{ProjectCommand, Share, project_of};
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::governance::graph::{Graph, Kind};
-use covey_state::{ClusterVersion, Command, Rejection};
+use covey_state::{ClusterFeature, Command, Rejection};
 use tokio::time::timeout;
 
 use crate::dependencies::Dependencies;
@@ -50,11 +50,12 @@ pub(super) async fn set(
         projects: projects.iter().cloned().collect(),
         dependents,
     };
-    let command = if force && (catalog.version() >= ClusterVersion::V4 || dependents != Some(0)) {
-        ProjectCommand::Revoke(view, projects)
-    } else {
-        ProjectCommand::Share(view, projects)
-    };
+    let command =
+        if force && (catalog.version().supports(ClusterFeature::ColumnGrants) || dependents != Some(0)) {
+            ProjectCommand::Revoke(view, projects)
+        } else {
+            ProjectCommand::Share(view, projects)
+        };
     commit(context, caller, Command::Project(command)).await?;
     Ok(reply)
 }

@@ -8,7 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::access::project::project_of;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::revision::ServiceRef;
@@ -151,7 +151,7 @@ impl<'a> ChangeAccess<'a> {
             let control = self.context.control.current();
             let stored = control.deployments.get(&spec.name);
             // When a missing version appears, its service is checked for the owner, but not for other editors.
-            let is_owner = control.version() >= ClusterVersion::V4
+            let is_owner = control.version().supports(ClusterFeature::Owners)
                 && stored.is_none_or(|it| it.owner == self.caller.work_owner(&control));
             let known = stored.map(|it| it.spec.declared_members()).unwrap_or_default();
             for member in spec.declared_members() {
@@ -247,7 +247,7 @@ impl<'a> ChangeAccess<'a> {
         // Without an owner, nothing limits a promotion, and the first version of the dataset decides what a run reads.
         let is_unlimited = if pipeline.owner().is_some() {
             false
-        } else if control.version() >= ClusterVersion::V4 {
+        } else if control.version().supports(ClusterFeature::Owners) {
             has_new_code || records::template(context, self.caller, pipeline).await?.is_none()
         } else {
             // No pipeline can have an owner yet, so this applies only to code whose models are served.

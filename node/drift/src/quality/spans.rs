@@ -11,7 +11,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::monitoring::prediction_log::LogChanges;
 use covey_state::time_span::DAY;
-use covey_state::{ClusterVersion, GroupId, Key, Record, Rejection, Timestamp};
+use covey_state::{ClusterFeature, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 
 use super::settings::Plan;
@@ -62,7 +62,11 @@ impl LogState {
     pub(super) async fn read(context: &Context, caller: &Caller, deployment: &str) -> Result<Self, Failure> {
         let mut keys = vec![Key::Clock];
         // Older nodes cannot decode this key.
-        let is_supported = context.control.current().version() >= ClusterVersion::V3;
+        let is_supported = context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::LabelPolicies);
         if is_supported {
             keys.push(Key::LogChanges(deployment.to_owned()));
         }
@@ -86,7 +90,10 @@ impl LogState {
             for record in records.into_iter().flatten() {
                 match record {
                     Record::Clock(clock) => {
-                        (is_tracked, erased) = (clock.version >= ClusterVersion::V3, clock.erased)
+                        (is_tracked, erased) = (
+                            clock.version.supports(ClusterFeature::LabelPolicies),
+                            clock.erased,
+                        )
                     }
                     Record::LogChanges(stored) => changes = Some(stored),
                     _ => {}

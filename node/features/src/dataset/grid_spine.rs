@@ -19,7 +19,7 @@ use covey_state::jobs::dataset::{
     TARGET_TIME_COLUMN,
 };
 use covey_state::topology::split::SlotTable;
-use covey_state::{ClusterVersion, DataType, GroupId, Timestamp, Value};
+use covey_state::{ClusterFeature, ClusterVersion, DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
 
 use super::examples::{Census, ExampleColumn, ExampleSchema, ends};
@@ -95,7 +95,7 @@ pub(super) fn prepare(
     let Spine::Grid(grid) = &mut spec.spine else {
         return Ok(());
     };
-    if version < ClusterVersion::V3 {
+    if version.lacks(ClusterFeature::DatasetBuilds) {
         let reason = "it needs cluster version 3: finalize the upgrade first";
         return Err(Failure::invalid("spine.grid", reason));
     }

@@ -14,7 +14,7 @@ use covey_state::governance::lineage::{Owner, Provenance};
 use covey_state::jobs::dataset::{DatasetSpec, PinnedInputs, Spine};
 use covey_state::rows::read::Cutoff;
 use covey_state::serving::labels::LabelRule;
-use covey_state::{ClusterVersion, GroupId, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId, Rejection};
 
 use super::{MaskPredicate, grid_spine, with_step_deadline};
 use crate::group::{self, Bounds, Query, Reply};
@@ -43,7 +43,11 @@ pub(super) struct Build<'a> {
 impl Build<'_> {
     /// Whether all nodes support bulk queries.
     pub(super) fn is_bulk(self) -> bool {
-        self.ctx.control.current().version() >= ClusterVersion::V3
+        self.ctx
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::BulkReads)
     }
 
     /// The number of examples between the positions at which a spine can be split: `default`, or less for small parts.
@@ -195,7 +199,9 @@ pub(super) async fn definitions(
 fn check_sampling(spec: &DatasetSpec, version: ClusterVersion) -> Result<(), Failure> {
     let reason = match spec.sampling {
         Some(_) if spec.label.is_none() => "it needs a binary label, but `label` is not set",
-        Some(_) if version < ClusterVersion::V3 => "it needs cluster version 3: finalize the upgrade first",
+        Some(_) if version.lacks(ClusterFeature::DatasetBuilds) => {
+            "it needs cluster version 3: finalize the upgrade first"
+        }
         _ => return Ok(()),
     };
     Err(Failure::invalid("negative_sampling", reason))

@@ -14,7 +14,7 @@ use covey_state::governance::residency::Flow;
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec};
 use covey_state::jobs::job::{DatasetBuild, Job, JobSpec, JobState};
 use covey_state::slot::slot_of;
-use covey_state::{ClusterVersion, Command, Digest, Key, Record, Rejection};
+use covey_state::{ClusterFeature, Command, Digest, Key, Record, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,7 +36,10 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 
 /// Whether every node supports build jobs.
 pub fn is_supported(ctx: &Context) -> bool {
-    ctx.control.current().version() >= ClusterVersion::V3
+    ctx.control
+        .current()
+        .version()
+        .supports(ClusterFeature::DatasetBuilds)
 }
 
 /// Validates a build, pins its inputs and submits it, and returns the job's id. Without `part_rows`, the planner chooses the part size.

@@ -10,7 +10,7 @@ use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, PinnedInputs};
 use covey_state::machine::output::CommandOutput;
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::OutputFiles;
-use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, Timestamp};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 
 use super::assembly::BuildSummary;
@@ -80,7 +80,7 @@ pub(super) async fn check_views_exist(
     caller: &Caller,
     pinned: &PinnedInputs,
 ) -> Result<(), Failure> {
-    if ctx.control.current().version() < ClusterVersion::V3 {
+    if ctx.control.current().version().lacks(ClusterFeature::Revisions) {
         return Ok(());
     }
     let keys: Vec<Key> = pinned.view_ids.keys().cloned().map(Key::View).collect();

@@ -7,7 +7,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::entity::EntityKey;
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
-use covey_state::{ClusterVersion, GroupId, Key, Timestamp, ViewId};
+use covey_state::{ClusterFeature, GroupId, Key, Timestamp, ViewId};
 use tokio::time::timeout;
 
 use crate::group::{NewRowsQuery, Pages, Query, Reply};
@@ -50,7 +50,7 @@ pub fn definition_warning(ctx: &Context, dataset: &DatasetManifest) -> Option<St
             .is_ok_and(|it| !it.service.transformations.is_empty())
     };
     if dataset.service_revision.is_none()
-        && catalog.version() >= ClusterVersion::V3
+        && catalog.version().supports(ClusterFeature::Float32Comparisons)
         && changed.is_empty()
         && has_expressions()
     {
@@ -76,7 +76,9 @@ pub async fn row_warnings(
 ) -> Result<Vec<String>, Failure> {
     let catalog = ctx.control.current();
     let label = format!("dataset `{}@{}`", dataset.spec.name, dataset.version);
-    if catalog.version() < ClusterVersion::V3 || matches!(dataset.spec.spine, Spine::Served { .. }) {
+    if catalog.version().lacks(ClusterFeature::DatasetBuilds)
+        || matches!(dataset.spec.spine, Spine::Served { .. })
+    {
         return Ok(Vec::new());
     }
     catalog.check_shared(&dataset.spec.name, dataset.view_versions.keys())?;

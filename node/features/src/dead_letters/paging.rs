@@ -10,7 +10,7 @@ use covey_runtime::error::Failure;
 use covey_state::catalog::InstalledView;
 use covey_state::machine::output::CommandOutput;
 use covey_state::rows::dead_letter::{LetterOrigin, LetterPosition, LetterUpdate};
-use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
+use covey_state::{ClusterFeature, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
 
 use crate::group::{DeadLetterEntry, LetterQuery, Query};
@@ -87,7 +87,7 @@ impl Page {
     /// Reads the next page that is not empty before the source filter applies.
     pub(super) async fn read(ctx: &Context, caller: &Caller, selection: &Selection) -> Result<Self, Failure> {
         let version = ctx.control.current().version();
-        if version < ClusterVersion::V3 {
+        if version.lacks(ClusterFeature::DeadLetterDetails) {
             return Err(Failure::Rejected(Rejection::WrongState {
                 kind: "cluster version".to_owned(),
                 name: version.to_string(),

@@ -14,7 +14,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::peers::MESSAGE_BYTES_MAX;
 use covey_state::catalog::InstalledView;
-use covey_state::{ClusterVersion, NodeId};
+use covey_state::{ClusterFeature, NodeId};
 use futures::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
@@ -30,7 +30,12 @@ pub(super) async fn query_nodes(
     caller: &Caller,
     queries: Vec<&GroupQuery>,
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
-    let can_batch = queries.len() > 1 && ctx.control.current().version() >= ClusterVersion::V3;
+    let can_batch = queries.len() > 1
+        && ctx
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::BulkReads);
     // The positions of the queries for each nearest node. Those under `None` are sent separately.
     let mut by_node: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
     for (position, (group, bounds, query)) in queries.iter().enumerate() {

@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::last_cut;
-use covey_state::{ClusterVersion, GroupId, Rejection};
+use covey_state::{ClusterFeature, GroupId, Rejection};
 
 use super::bulk::{BulkQuery, BulkReply, ExampleOutput};
 use super::{Bounds, Query, Reply, SpinePage, SpineRows, run_query};
@@ -44,7 +44,12 @@ impl Pages {
     /// A scan of a view's history. Before cluster version 3, ties are neither kept nor counted.
     pub fn history(ctx: &Context, pinned: (GroupId, u64), page: SpinePage) -> Self {
         let keep_ties = page.keep_ties;
-        let query = if ctx.control.current().version() >= ClusterVersion::V3 {
+        let query = if ctx
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::BulkReads)
+        {
             Query::History(page, keep_ties)
         } else {
             Query::Spine(page)

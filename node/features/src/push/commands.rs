@@ -9,7 +9,7 @@ use covey_state::row::IncomingRow;
 use covey_state::rows::columnar_push::{ColumnarPush, PackedRows};
 use covey_state::rows::dead_letter::{Provenance, TracedPush};
 use covey_state::slot::slot_of;
-use covey_state::{ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
+use covey_state::{ClusterFeature, ClusterVersion, Command, DataType, GroupId, Timestamp, Value};
 
 use super::mapping::{self, InputColumns, MappedRows};
 use super::routing::{self, Part};
@@ -105,7 +105,7 @@ fn split(
     let skipped = push.skipped.filter(|skipped| skipped.contains(&true));
     let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
     let keyless = view.span.root_of_slot(slot_of(view.definition.name.as_bytes()));
-    let is_v1 = version < ClusterVersion::V2;
+    let is_v1 = version.lacks(ClusterFeature::Events);
     let mut metadata = RowMetadata {
         copies: if is_v1 { Vec::new() } else { push.copies.to_vec() },
         omitted: omitted_columns(version, view, table),
@@ -115,7 +115,7 @@ fn split(
     if push.bulk
         && trace.is_none()
         && skipped.is_none()
-        && version >= ClusterVersion::V3
+        && version.supports(ClusterFeature::ColumnarHistory)
         && table.len() > routing::COMMAND_ROWS_MAX
     {
         let input = InputColumns::of(view, table)?;
@@ -168,7 +168,7 @@ fn split(
 
 /// The stored columns that a request to a changed view does not have.
 fn omitted_columns(version: ClusterVersion, view: &InstalledView, table: &TableRows) -> BTreeSet<usize> {
-    if version >= ClusterVersion::V3 && view.schema_version > 1 {
+    if version.supports(ClusterFeature::Revisions) && view.schema_version > 1 {
         partial::omitted(view, table)
     } else {
         BTreeSet::new()
@@ -185,7 +185,8 @@ pub(super) fn command((view, metadata): (&InstalledView, &RowMetadata), part: &m
     let copies: Vec<u32> = part.origins.iter().filter_map(copy).collect();
     let (rows, omitted) = (std::mem::take(&mut part.rows), metadata.omitted.clone());
     let (view, schema_version) = (view.id, view.schema_version);
-    let is_columnar = metadata.version >= ClusterVersion::V3 && rows.len() >= COLUMNAR_ROWS_MIN;
+    let is_columnar =
+        metadata.version.supports(ClusterFeature::ColumnarHistory) && rows.len() >= COLUMNAR_ROWS_MIN;
     let pack = || (is_columnar && part.provenance.is_none()).then(|| PackedRows::new(&rows, &copies))?;
     if let Some(rows) = part.packed.take().or_else(pack) {
         return Command::PushColumns(Box::new(ColumnarPush {

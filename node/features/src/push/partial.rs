@@ -6,7 +6,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::InstalledView;
 use covey_state::row::DELETED;
-use covey_state::{ClusterVersion, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, Rejection};
 
 use super::{Push, mapping};
 
@@ -34,7 +34,7 @@ pub(super) fn check<'a>(
     mut views: impl Iterator<Item = &'a InstalledView> + Clone,
     version: ClusterVersion,
 ) -> Result<(), Failure> {
-    if version < ClusterVersion::V4 {
+    if version.lacks(ClusterFeature::PartialUpdates) {
         return Err(Failure::Rejected(Rejection::WrongState {
             kind: "cluster version".to_owned(),
             name: version.to_string(),

@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::catalog::InstalledView;
 use futures::stream::{self, StreamExt};
@@ -208,8 +208,8 @@ impl ViewWrite {
         );
         let mut summary = PushSummary {
             compared: !metadata.copies.is_empty(),
-            supports_bulk: metadata.version >= ClusterVersion::V3,
-            supports_partial: metadata.version >= ClusterVersion::V4,
+            supports_bulk: metadata.version.supports(ClusterFeature::ColumnarHistory),
+            supports_partial: metadata.version.supports(ClusterFeature::PartialUpdates),
             ..PushSummary::default()
         };
         summary

@@ -12,7 +12,7 @@ use covey_runtime::group_client::same_kind;
 use covey_sources::Address;
 use covey_state::access::WorkOwner;
 use covey_state::rows::source::{Source, SourceRecord};
-use covey_state::{ClusterVersion, GroupId, Key};
+use covey_state::{ClusterFeature, GroupId, Key};
 use futures::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -80,8 +80,8 @@ async fn refresh_sources(context: &Context, known: &mut BTreeMap<GroupId, Vec<So
     let caller = Caller::internal(READER).with_deadline(Instant::now() + POLL_INTERVAL);
     let (catalog, mut relevant) = (context.control.current(), Vec::new());
     for home in catalog.homes() {
-        let may_share =
-            catalog.version() >= ClusterVersion::V3 && home.span.roots().any(|group| groups.leads(group));
+        let may_share = catalog.version().supports(ClusterFeature::SourceOptions)
+            && home.span.roots().any(|group| groups.leads(group));
         if catalog.is_inside(groups.node(), &home.regions) {
             relevant.extend(
                 home.span

@@ -23,7 +23,7 @@ use covey_state::rows::source::{
     SourceReport,
 };
 use covey_state::topology::Cluster;
-use covey_state::{ClusterVersion, Command, Digest, Key, Rejection, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, Command, Digest, Key, Rejection, Timestamp};
 
 pub(super) use self::rows::{Delivery, Origin, Written};
 pub(super) use self::stream::{is_same_batch, project};
@@ -127,7 +127,7 @@ impl IngestSession {
 
     /// Whether marks keep their `data`, `issue` and `end`, and unreadable rows become dead letters. This needs cluster version 3.
     pub(super) fn has_details(&self) -> bool {
-        self.version >= ClusterVersion::V3
+        self.version.supports(ClusterFeature::DeadLetterDetails)
     }
 
     /// Whether the source feeds a stream.
@@ -137,7 +137,7 @@ impl IngestSession {
 
     /// Whether the marks of files say when and how they were read. This needs cluster version 4.
     pub(super) fn has_provenance(&self) -> bool {
-        self.version >= ClusterVersion::V4
+        self.version.supports(ClusterFeature::GroupRecovery)
     }
 
     /// Whether the views, the cluster version and its history are unchanged. A long poll should end if they are not.
@@ -313,12 +313,12 @@ impl IngestSession {
                 error: error.clone(),
                 lag,
                 unreadable,
-                warnings: if self.version >= ClusterVersion::V4 {
+                warnings: if self.version.supports(ClusterFeature::ValueConversion) {
                     self.warnings.take()
                 } else {
                     Vec::new()
                 },
-                units: if self.version >= ClusterVersion::V4 {
+                units: if self.version.supports(ClusterFeature::ValueConversion) {
                     self.units.get()
                 } else {
                     BTreeMap::new()

@@ -4,7 +4,7 @@
 //! leader of the next group. So partitions move with leaders, and need no assignment of their own.
 
 use covey_state::rows::source::{LANES_MAX, Source};
-use covey_state::{ClusterVersion, GroupId};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId};
 
 /// The lanes of a source that one node reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(super) struct Share {
 
 /// A source's number of lanes in a cluster with this many data groups.
 pub(super) fn lane_count(source: &Source, version: ClusterVersion, groups: usize) -> u32 {
-    if source.is_topic() && version >= ClusterVersion::V3 {
+    if source.is_topic() && version.supports(ClusterFeature::SourceOptions) {
         u32::try_from(groups).unwrap_or(LANES_MAX).clamp(1, LANES_MAX)
     } else {
         1

@@ -8,7 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::rows::source::{Source, SourceCommand, SourceOptions, SourceRecord};
-use covey_state::{ClusterVersion, Command, GroupId, Key, Rejection};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Rejection};
 
 use super::{IngestError, READER};
 
@@ -17,7 +17,12 @@ const COPY_MICROS_MAX: i64 = 10_000_000;
 
 /// Records a declaration that its group has accepted.
 pub(super) async fn declare(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
-    if context.control.current().version() < ClusterVersion::V4 {
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::GroupRecovery)
+    {
         return Ok(());
     }
     let propose = async |command| {

@@ -12,7 +12,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Timestamp};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Timestamp};
 use futures::future::{BoxFuture, try_join_all};
 use uuid::Uuid;
 
@@ -126,7 +126,7 @@ pub async fn fence(context: &Context, caller: &Caller, request: v1::SetFenceRequ
     let can_split = catalog
         .cluster
         .as_ref()
-        .is_some_and(|it| it.version >= ClusterVersion::V3);
+        .is_some_and(|it| it.version.supports(ClusterFeature::Splits));
     let mut known: BTreeSet<GroupId> = catalog.created_groups().collect();
     let mut next: Vec<GroupId> = known
         .iter()

@@ -4,13 +4,13 @@ use covey_runtime::artifacts::BatchCheckpoint;
 use covey_runtime::error::Failure;
 use covey_state::governance::erasure::files;
 use covey_state::registry::Artifact;
-use covey_state::{ClusterVersion, Key, Record};
+use covey_state::{ClusterFeature, ClusterVersion, Key, Record};
 
 /// The first key of each kind of record that references files.
 pub(super) fn scan_starts(version: ClusterVersion) -> Vec<Key> {
     let mut starts = files::scan_start_keys();
     // Release 0.1 has no runs, and its nodes reject a scan for them.
-    starts.retain(|start| version >= ClusterVersion::V2 || !matches!(start, Key::RunFile(..)));
+    starts.retain(|start| version.supports(ClusterFeature::Tracking) || !matches!(start, Key::RunFile(..)));
     starts
 }
 

@@ -12,7 +12,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_state::governance::restore::group_time;
 use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, GroupId, Key, NodeId, Timestamp};
+use covey_state::{ClusterFeature, GroupId, Key, NodeId, Timestamp};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout};
 
@@ -67,7 +67,7 @@ impl Survey {
     /// Surveys the cluster. Below version 4, it finds nothing.
     pub(super) async fn take(context: &Context, catalog: &ControlState, probe: Duration) -> Self {
         let (mut survey, started) = (Self::default(), context.clock.now());
-        if catalog.version() < ClusterVersion::V4 {
+        if catalog.version().lacks(ClusterFeature::GroupRecovery) {
             return survey;
         }
         let nodes = catalog

@@ -9,7 +9,7 @@ use covey_proto::v1::Severity;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use tokio::time::Instant;
 
@@ -182,7 +182,11 @@ async fn signal_violations(
         all.retain(|observation| observation.value > limit);
         all
     };
-    let has_details = context.control.current().version() >= ClusterVersion::V3;
+    let has_details = context
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::AlertDetails);
     let violations = observations.into_iter().map(|found| RuleViolation {
         subject: found.subject,
         description: found.description,

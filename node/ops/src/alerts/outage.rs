@@ -15,7 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::monitoring::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId, NodeId, Timestamp};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -116,7 +116,7 @@ impl Survivors {
         for node in catalog.nodes.values().filter(|it| it.state != NodeState::Removed) {
             if !reports.has_responded(node.id) {
                 unreachable.push(node.id.to_string());
-            } else if ClusterVersion::of_binary(&node.binary) >= ClusterVersion::V3 {
+            } else if ClusterVersion::of_binary(&node.binary).supports(ClusterFeature::DegradedMode) {
                 let names = super::diagnosis::receivers_of(&reports, node.id);
                 receivers.insert(node.id, names.unwrap_or_default());
             }

@@ -13,7 +13,7 @@ use covey_state::monitoring::alerting::{
     AlertCommand, AlertRule, AlertRuleState, AlertSignal, OWNER_RULE, RECEIVERS_MAX, Urgency,
 };
 use covey_state::time_span::HOUR;
-use covey_state::{ClusterVersion, Timestamp};
+use covey_state::{ClusterFeature, Timestamp};
 use tokio::time::Instant;
 
 use super::evaluator::RuleViolation;
@@ -43,7 +43,7 @@ impl BuiltInRule {
         let (catalog, started) = (context.control.current(), Instant::now());
         let stored = rules.iter().find(|it| it.rule.name == OWNER_RULE);
         if catalog.is_fenced
-            || catalog.version() < ClusterVersion::V4
+            || catalog.version().lacks(ClusterFeature::Owners)
             || self.next_check.is_some_and(|at| started < at)
             || stored.is_some_and(|it| !it.rule.is_built_in())
         {

@@ -11,7 +11,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::project::ProjectCommand;
 use covey_state::access::usage::{Counters, FLUSHED_OBJECTS_MAX, UsageFlush, UsedObject};
-use covey_state::{ClusterVersion, Command, GroupId, RequestId, ViewId};
+use covey_state::{ClusterFeature, Command, GroupId, RequestId, ViewId};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -53,7 +53,7 @@ pub(super) async fn flush(context: &Context) -> bool {
 /// May be cancelled at any point, because a flush stays in the queue until it has a response.
 async fn send_all(context: &Context) -> bool {
     let catalog = context.control.current();
-    if catalog.version() < ClusterVersion::V3 || catalog.is_fenced {
+    if catalog.version().lacks(ClusterFeature::Projects) || catalog.is_fenced {
         return false;
     }
     let mut queue = context.metrics.usage.unconfirmed.lock().await;

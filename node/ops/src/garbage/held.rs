@@ -12,7 +12,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::governance::erasure::files;
 use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, Digest, NodeId, Record};
+use covey_state::{ClusterFeature, ClusterVersion, Digest, NodeId, Record};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -58,7 +58,11 @@ pub(super) async fn run(ctx: &Context) {
 
 /// Finds and records this node's held chunks that no record references.
 async fn survey(ctx: &Context, caller: &Caller) -> Result<ChunkTimes, Failure> {
-    let is_final = ctx.control.current().version() >= ClusterVersion::V4;
+    let is_final = ctx
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::HeldUploads);
     let mut held = ctx.artifacts.list_local().await?;
     held.retain(|digest, _| ctx.artifacts.ledger().is_held(digest));
     if !held.is_empty() {
@@ -197,7 +201,8 @@ fn members(ctx: &Context) -> (Vec<NodeId>, Vec<String>) {
     let (catalog, mut nodes, mut warnings) = (ctx.control.current(), Vec::new(), Vec::new());
     for node in catalog.nodes.values().filter(|it| it.state != NodeState::Removed) {
         let (id, release) = (node.id, &node.binary);
-        if id == ctx.groups.node() || ClusterVersion::of_binary(release) >= ClusterVersion::V4 {
+        if id == ctx.groups.node() || ClusterVersion::of_binary(release).supports(ClusterFeature::HeldUploads)
+        {
             nodes.push(id);
         } else {
             warnings.push(format!("node {id} was skipped: it runs release {release}"));

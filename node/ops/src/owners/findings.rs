@@ -9,7 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::SHARE_REVOKED;
 use covey_runtime::owners::TRANSFER_HINT;
 use covey_state::time_span::DAY;
-use covey_state::{ClusterVersion, Timestamp};
+use covey_state::{ClusterFeature, Timestamp};
 use futures::future::BoxFuture;
 
 use super::{OwnerStatus, Work, statuses, survey};
@@ -40,7 +40,11 @@ pub fn findings<'a>(
 fn finding(context: &Context, visibility: &Visibility, work: &Work, status: OwnerStatus) -> Option<Finding> {
     let owner = work.owner_name();
     let transfer = |selection: &str| {
-        let is_finalized = context.control.current().version() >= ClusterVersion::V4;
+        let is_finalized = context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::Owners);
         let first = if is_finalized { "" } else { "`covey upgrade finalize`, then " };
         format!("run {first}`covey owner transfer {selection} --to token:NAME`")
     };

@@ -16,7 +16,7 @@ use covey_runtime::owners::TRANSFER_HINT;
 use covey_state::access::project::SEPARATOR;
 use covey_state::access::{Action, Method, Object, ObjectKind, OwnerCommand, Principal, WorkKind, WorkOwner};
 use covey_state::machine::validation::{abbreviate, wrong_state};
-use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
+use covey_state::{ClusterFeature, Command, GroupId, Rejection, RequestId};
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
@@ -59,7 +59,7 @@ pub fn transfer<'a>(
 
 fn check_cluster(context: &Context) -> Result<(), Failure> {
     let catalog = context.control.current();
-    let (state, hint) = if catalog.version() < ClusterVersion::V4 {
+    let (state, hint) = if catalog.version().lacks(ClusterFeature::Owners) {
         (
             "too old for owners",
             "finish the upgrade with `covey upgrade finalize`",

@@ -6,7 +6,7 @@ use covey_files::format_timestamp;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::SignalGauge;
-use covey_state::{ClusterVersion, Timestamp};
+use covey_state::{ClusterFeature, Timestamp};
 
 use super::{Observation, Readings, Scope, age, caller, flag};
 
@@ -32,7 +32,7 @@ pub(super) async fn freshness(context: &Context, scope: Scope<'_>) -> Result<Rea
 pub(super) async fn dead_letters(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
     let (catalog, mut readings) = (context.control.current(), Readings::default());
     // Earlier versions do not count them, and a gauge of 0 would be wrong.
-    if catalog.version() < ClusterVersion::V3 {
+    if catalog.version().lacks(ClusterFeature::DeadLetterDetails) {
         return Ok(readings);
     }
     let counts = sources::measure(context, &caller()).await?.dead_letters;

@@ -20,7 +20,7 @@ use covey_state::registry::{AliasMove, ModelVersion, VersionSpec};
 use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::serving::ensemble::{Ensemble, Member};
 use covey_state::serving::retrieval::Retrieval;
-use covey_state::{ClusterVersion, Key, Record};
+use covey_state::{ClusterFeature, Key, Record};
 use futures::future::BoxFuture;
 
 use super::reads::{declared_reads, possible_reads};
@@ -49,7 +49,7 @@ pub fn exclusively<'a, T: Send + 'a>(
     change: BoxFuture<'a, Result<T, Failure>>,
 ) -> BoxFuture<'a, Result<T, Failure>> {
     let catalog = context.control.current();
-    if catalog.version() < ClusterVersion::V4 || !is_enforced(context, &catalog) {
+    if catalog.version().lacks(ClusterFeature::ColumnGrants) || !is_enforced(context, &catalog) {
         return change;
     }
     let check = Check::new(context, caller, &catalog);

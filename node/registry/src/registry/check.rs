@@ -9,7 +9,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::registry::{SignatureField, VersionSpec, component};
 use covey_state::value::FeatureKind;
-use covey_state::{ClusterVersion, DataType, Rejection};
+use covey_state::{ClusterFeature, DataType, Rejection};
 
 use super::external;
 use crate::scorer::Scorer;
@@ -61,7 +61,13 @@ pub(crate) fn check_format(
 ) -> Result<(), Failure> {
     let format = scorer.algorithm();
     let is_new = scorer.is_python() || format == Format::Pipeline.name();
-    if is_new && context.control.current().version() < ClusterVersion::V3 {
+    if is_new
+        && context
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::ModelImports)
+    {
         let reason = format!(
             "a {format} model requires cluster version 3; finish the upgrade with `covey upgrade finalize`"
         );
@@ -93,7 +99,12 @@ pub(crate) fn check_typed(context: &Context, scorer: &Scorer, spec: &VersionSpec
             .any(|it| it.name == **name && it.kind == kind)
     };
     let needs_python = !typed.columns.is_empty() || !typed.parameters.is_empty() || !spec.has_score();
-    let reason = if context.control.current().version() < ClusterVersion::V4 {
+    let reason = if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::TypedModels)
+    {
         "it requires cluster version 4; finish the upgrade with `covey upgrade finalize`".to_owned()
     } else if let Some((name, data_type)) = typed.inputs.iter().find(|input| !fits(input)) {
         format!("the model has no input `{name}` that can be {data_type}")
@@ -120,7 +131,7 @@ pub(super) fn service(context: &Context, spec: &VersionSpec) -> Result<(), Failu
 /// Release 0.1 nodes cannot read imported models.
 pub fn check_cluster(context: &Context) -> Result<(), Failure> {
     let version = context.control.current().version();
-    if version >= ClusterVersion::V2 {
+    if version.supports(ClusterFeature::ExtendedTraining) {
         return Ok(());
     }
     Err(Failure::Rejected(Rejection::WrongState {

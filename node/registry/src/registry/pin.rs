@@ -4,18 +4,20 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::revisions;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::catalog::revision::ServiceRef;
 use covey_state::registry::VersionSpec;
 
 /// Completes the pin of a version: its given revision, or one that matches its digest, or else the current definitions.
 pub(crate) async fn pin(context: &Context, caller: &Caller, spec: &mut VersionSpec) -> Result<(), Failure> {
     let (given, expected) = (spec.service_revision.take(), spec.inputs_digest.take());
-    let Some(name) = spec
-        .service
-        .clone()
-        .filter(|_| context.control.current().version() >= ClusterVersion::V3)
-    else {
+    let Some(name) = spec.service.clone().filter(|_| {
+        context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::Revisions)
+    }) else {
         return Ok(());
     };
     let number = match given {

@@ -9,7 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::registry::{ProtectionCommand, ProtectionStep};
 use covey_state::serving::approval::ApprovalCommand;
-use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Rejection};
 
 use super::AliasChange;
 
@@ -38,7 +38,12 @@ pub async fn publish_protection(
     model: &str,
     alias: &str,
 ) -> Result<(), Failure> {
-    if context.control.current().version() < ClusterVersion::V3 {
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::Approvals)
+    {
         return Ok(());
     }
     // A retry of the caller's request may skip this command, so it must not take one of its part numbers.
@@ -95,7 +100,7 @@ async fn protected_follower(
     alias: &str,
 ) -> Result<Option<(String, String)>, Failure> {
     let catalog = context.control.current();
-    if catalog.version() < ClusterVersion::V3 {
+    if catalog.version().lacks(ClusterFeature::Approvals) {
         return Ok(None);
     }
     for record in catalog.deployments.values() {

@@ -17,7 +17,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::lineage;
 use covey_runtime::memory::{LeaseOwner, Purpose};
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::governance::lineage::Owner;
 use covey_state::jobs::dataset::DatasetManifest;
 use covey_state::registry::{ModelVersion, component};
@@ -45,12 +45,16 @@ pub async fn complete(
     mut profile: ReferenceProfile,
 ) -> Result<ReferenceProfile, Failure> {
     // Workers of earlier releases count the predictions for training rows.
-    let is_upgraded = context.control.current().version() >= ClusterVersion::V3;
+    let is_upgraded = context
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::DriftDetails);
     profile.held_out = is_upgraded && spec.has_held_out_rows(dataset.rows as usize);
     // The hash would confirm a guess at a PII column that the model does not use, also at one that is marked later. Earlier
     // releases need it to find the training set.
     let control = context.control.current();
-    let omits_hash = control.version() >= ClusterVersion::V4 || {
+    let omits_hash = control.version().supports(ClusterFeature::ColumnGrants) || {
         let caller = Caller::internal("lineage");
         let provenance =
             lineage::of_dataset(context, &caller, &dataset.spec, dataset.service_revision).await?;

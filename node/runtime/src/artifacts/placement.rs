@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::topology::regions::Regions;
-use covey_state::{ClusterVersion, Digest, GroupId, NodeId};
+use covey_state::{ClusterFeature, Digest, GroupId, NodeId};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use super::{Artifacts, WriteKind};
@@ -76,7 +76,7 @@ impl Artifacts {
         }
         let mut nodes = starting_at(self.node, &nodes);
         // Leaders of earlier releases do not copy files to their group, and rely on a majority of all nodes.
-        if catalog.version() < ClusterVersion::V3 {
+        if catalog.version().lacks(ClusterFeature::ArtifactCopies) {
             return (nodes, Vec::new());
         }
         if let Some(placement) = group.and_then(|group| catalog.placements.get(&group))

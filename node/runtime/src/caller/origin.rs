@@ -5,7 +5,7 @@ use std::sync::Arc;
 use covey_state::access::{Action, Method, Object, ObjectKind, Principal, WorkOwner};
 use covey_state::governance::audit::{Effect, Operation, Origin, recordable};
 use covey_state::jobs::job::Job;
-use covey_state::{ClusterVersion, Command};
+use covey_state::{ClusterFeature, Command};
 
 use super::{Caller, Sender};
 use crate::control::{AccessState, ControlState};
@@ -86,7 +86,9 @@ impl Caller {
         match sender.token.and_then(|secret| control.access.tokens.get(&secret)) {
             // A job token ends with its job.
             Some(token) if token.spec.job.is_some() => token.owner.clone(),
-            Some(token) if control.version() >= ClusterVersion::V4 => Some(WorkOwner::of_token(token)),
+            Some(token) if control.version().supports(ClusterFeature::Owners) => {
+                Some(WorkOwner::of_token(token))
+            }
             token => WorkOwner::of(&Principal {
                 name: self.by.to_string(),
                 method: sender.method,
@@ -119,8 +121,8 @@ impl Caller {
     /// What the audit log records about a command of this caller; `None` if nothing. Rows and labels are high-volume, so they are
     /// counted only for authenticated callers.
     pub fn origin(&self, command: &Command, control: &ControlState) -> Option<Origin> {
-        let is_v3 = control.version() >= ClusterVersion::V3;
-        let owner = if command.records_owner() && control.version() >= ClusterVersion::V4 {
+        let is_v3 = control.version().supports(ClusterFeature::AuditOperations);
+        let owner = if command.records_owner() && control.version().supports(ClusterFeature::Owners) {
             self.work_owner(control)
         } else {
             None

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_state::access::project::{SEPARATOR, qualify};
+use covey_state::command::Stores;
 use covey_state::governance::residency::{Flow, Rule, Violation};
 use covey_state::rows::source::SourceCommand;
 use covey_state::slot::{Span, slot_of};
 use covey_state::topology::regions::Regions;
-use covey_state::{ClusterVersion, Command, GroupId, Key, Rejection};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Rejection};
 use covey_storage::GroupView;
 use futures::future::BoxFuture;
 
@@ -122,7 +123,7 @@ impl GroupClient {
     ) -> BoxFuture<'a, Result<Arc<ControlState>, Failure>> {
         Box::pin(async move {
             let control = &self.parts.control;
-            if control.current().version() < ClusterVersion::V3 {
+            if control.current().version().lacks(ClusterFeature::Projects) {
                 return Ok(control.current());
             }
             let fresh = self
@@ -189,14 +190,18 @@ impl GroupClient {
         })
     }
 
-    /// Checks that a command creates the object `name` in the group of that name, from inputs that its project may use, within
-    /// their regions, and within its quota.
+    /// Checks that a command creates its object in the group of its name, from inputs that its project may use, within their
+    /// regions, and within its quota. Other commands need a record that is in the right group already, or a deployment or pipeline,
+    /// which a node knows only together with its project.
     pub(super) async fn check_creation(
         &self,
         caller: &Caller,
-        (group, name): (GroupId, &str),
+        group: GroupId,
         command: &Command,
     ) -> Result<(), Failure> {
+        let Stores::Object { name, flows, .. } = command.stores() else {
+            return Ok(());
+        };
         let mut catalog = self.await_qualifier(caller, name).await?;
         if check_references(&catalog, command).is_err() {
             // This node may not know of a new share yet.
@@ -213,30 +218,17 @@ impl GroupClient {
         if catalog.restricted().next().is_none() {
             return Ok(());
         }
-        self.check_flows(caller, Flow::of_command(command)).await
+        self.check_flows(caller, flows).await
     }
 }
 
 /// Rejects a definition whose project does not exist, or that refers to an object that its project may not use.
 fn check_references(catalog: &ControlState, command: &Command) -> Result<(), Rejection> {
-    if catalog.version() < ClusterVersion::V3 {
+    if catalog.version().lacks(ClusterFeature::Projects) {
         return Ok(());
     }
-    let definitions = command.qualified_definitions();
+    let definitions = command.stores().qualified_definitions();
     definitions
         .iter()
         .try_for_each(|it| it.check(&catalog.access.rules))
-}
-
-/// The object that a command creates in a data group. Other commands need a record that is in the right group already, or a
-/// deployment or pipeline, which a node knows only together with its project.
-pub(super) fn created_object(command: &Command) -> Option<&str> {
-    match command {
-        Command::CreateModel { name, .. } => Some(name),
-        Command::CreateVersion { model, .. } => Some(model),
-        Command::PutDataset(manifest) => Some(&manifest.spec.name),
-        Command::SubmitJob { id, .. } => Some(id),
-        Command::Source(SourceCommand::Put(source)) => Some(&source.name),
-        _ => None,
-    }
 }

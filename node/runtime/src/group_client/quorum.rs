@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use covey_cluster::ReadPoint;
 use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, GroupId, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -193,8 +193,9 @@ impl GroupClient {
             .nodes
             .values()
             .filter(|node| node.state != NodeState::Removed && node.id != self.parts.node);
-        catalog.version() >= ClusterVersion::V3
-            || peers.all(|node| ClusterVersion::of_binary(&node.binary) >= ClusterVersion::V3)
+        catalog.version().supports(ClusterFeature::DegradedMode)
+            || peers
+                .all(|node| ClusterVersion::of_binary(&node.binary).supports(ClusterFeature::DegradedMode))
     }
 
     async fn wait_for_start(&self) {

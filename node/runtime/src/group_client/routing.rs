@@ -10,7 +10,7 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_state::slot::Span;
 use covey_state::topology::split::{Cut, ShardState, SlotTable, SplitCommand};
-use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection};
+use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Rejection};
 use futures::future::{BoxFuture, try_join_all};
 use tokio::time::Instant;
 
@@ -59,7 +59,7 @@ impl GroupClient {
     /// This node's catalog, once its slot table has every cut that was published before the call.
     pub async fn fresh_catalog(&self, caller: &Caller) -> Result<Arc<ControlState>, Failure> {
         let catalog = self.parts.control.current();
-        if catalog.version() < ClusterVersion::V3 {
+        if catalog.version().lacks(ClusterFeature::Splits) {
             return Ok(catalog);
         }
         let stored = self.get(
@@ -132,7 +132,13 @@ impl GroupClient {
 
     /// All cuts of a group that committed before the call. Their children can be reached when it returns.
     pub async fn cuts(&self, caller: &Caller, group: GroupId) -> Result<Vec<Cut>, Failure> {
-        if self.parts.control.current().version() < ClusterVersion::V3 {
+        if self
+            .parts
+            .control
+            .current()
+            .version()
+            .lacks(ClusterFeature::Splits)
+        {
             return Ok(Vec::new());
         }
         if caller.skips(group) {
@@ -178,7 +184,13 @@ impl GroupClient {
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Vec<Option<Record>>, Failure>> {
         Box::pin(async move {
-            if self.parts.control.current().version() < ClusterVersion::V3 {
+            if self
+                .parts
+                .control
+                .current()
+                .version()
+                .lacks(ClusterFeature::Splits)
+            {
                 return self.get_many(caller, group, keys, consistency).await;
             }
             let with_shard: Vec<Key> = keys.iter().cloned().chain([Key::Shard]).collect();

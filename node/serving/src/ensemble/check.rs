@@ -6,7 +6,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::checks::check_deployment;
 use covey_state::serving::deployment::{DefaultService, Deployment, DeploymentRecord};
@@ -22,7 +22,12 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
         return Ok(());
     };
     check_deployment(spec)?;
-    if context.control.current().version() < ClusterVersion::V2 {
+    if context
+        .control
+        .current()
+        .version()
+        .lacks(ClusterFeature::Ensembles)
+    {
         // The command itself is rejected with a hint.
         return Ok(());
     }

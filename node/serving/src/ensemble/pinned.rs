@@ -18,7 +18,7 @@ use covey_state::registry::{ModelVersion, VersionId, embedding};
 use covey_state::serving::deployment::{DefaultService, Deployment, Target};
 use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy, Member};
 use covey_state::serving::outputs::OutputColumn;
-use covey_state::{ClusterVersion, Value};
+use covey_state::{ClusterFeature, Value};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -82,7 +82,7 @@ pub fn select_models<'a>(
         let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
         let spec = record.effective_spec();
         let is_ensemble = spec.ensemble.as_ref().is_some_and(|it| !it.members().is_empty());
-        if !is_ensemble || catalog.version() < ClusterVersion::V3 {
+        if !is_ensemble || catalog.version().lacks(ClusterFeature::Revisions) {
             let (primary, service) = version_of(context, caller, name).await?;
             let deployment = (!spec.outputs.is_empty()).then(|| Box::new(spec));
             return Ok(ModelSelection {

@@ -13,7 +13,7 @@ use covey_state::serving::checks::check_deployment;
 use covey_state::serving::deployment::{Deployment, DeploymentRecord};
 use covey_state::serving::ensemble::{Ensemble, Member};
 use covey_state::serving::outputs::VERSION_COLUMN;
-use covey_state::{ClusterVersion, DataType};
+use covey_state::{ClusterFeature, DataType};
 
 use super::{ModelResults, OutputPlan};
 use crate::ensemble::{self, deployment_of, member_entry};
@@ -29,7 +29,7 @@ pub(crate) async fn check_declaration(
 ) -> Result<(), Failure> {
     let catalog = context.control.current();
     // Before cluster version 3, the command itself is rejected with a hint.
-    if spec.outputs.is_empty() || catalog.version() < ClusterVersion::V3 {
+    if spec.outputs.is_empty() || catalog.version().lacks(ClusterFeature::DeploymentOutputs) {
         return Ok(());
     }
     check_deployment(spec)?;

@@ -15,7 +15,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::serving::comparison::ScorePair;
 use covey_state::serving::rollout::PPM_SCALE;
 use tokio::time::Instant;
@@ -127,7 +127,11 @@ impl ShadowComparison {
                     pairs.push((id, pair));
                 }
             }
-            let is_supported = context.control.current().version() >= ClusterVersion::V3;
+            let is_supported = context
+                .control
+                .current()
+                .version()
+                .supports(ClusterFeature::Comparisons);
             if self.stores_pairs && is_supported && local.logs_predictions() {
                 // Only logged predictions get a label.
                 if let Some(sample) = covey_state::monitoring::prediction_log::LogSample::of(&local.spec()) {

@@ -12,7 +12,7 @@ use covey_state::serving::deployment::{DeploymentRecord, Target};
 use covey_state::serving::rollout::{
     ActiveRollout, Evidence, ManualAction, Progress, RolloutChange, Verdict, evaluate, legacy,
 };
-use covey_state::{ClusterVersion, Command, GroupId, Rejection, Timestamp};
+use covey_state::{ClusterFeature, ClusterVersion, Command, GroupId, Rejection, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
 
@@ -159,7 +159,7 @@ fn decide(
     let verdict = evaluate(current, &evidence, now);
     let evidence = storable(evidence, version);
     // The state machine of cluster version 2 ignores quality in shadow and blue/green steps.
-    let is_ignored = version < ClusterVersion::V3
+    let is_ignored = version.lacks(ClusterFeature::Comparisons)
         && !matches!(legacy::evaluate(current, &evidence, now), Verdict::RollBack(_));
     match verdict {
         Verdict::Wait(_) => None,

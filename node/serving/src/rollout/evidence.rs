@@ -5,11 +5,11 @@ use covey_proto::node::v1::deployment_replicas::Tried;
 use covey_proto::v1;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::ClusterVersion;
 use covey_state::registry::tracking::MetricValue;
 use covey_state::serving::comparison::Comparison;
 use covey_state::serving::deployment::DeploymentRecord;
 use covey_state::serving::rollout::{Evidence, PPM_SCALE, Quality, Verdict, evaluate};
+use covey_state::{ClusterFeature, ClusterVersion};
 
 use crate::Reports;
 
@@ -77,7 +77,7 @@ pub(super) async fn gather(
 
 /// The evidence without the fields that this cluster version cannot store.
 pub(super) fn storable(mut evidence: Evidence, version: ClusterVersion) -> Evidence {
-    if version < ClusterVersion::V3 {
+    if version.lacks(ClusterFeature::Comparisons) {
         evidence.comparisons.clear();
     }
     evidence

@@ -8,10 +8,10 @@ use covey_ml::quality::Metric;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::ClusterVersion;
 use covey_state::monitoring::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
 use covey_state::serving::deployment::Deployment;
 use covey_state::serving::rollout::PPM_SCALE;
+use covey_state::{ClusterFeature, ClusterVersion};
 
 use crate::pinned::resolve;
 
@@ -57,7 +57,7 @@ pub fn ineffective_limits(
             "predictions expire before their labels are mature; raise `log_retention`",
         ),
         (
-            version < ClusterVersion::V3 && plan.steps.iter().any(|step| !step.is_split()),
+            version.lacks(ClusterFeature::Comparisons) && plan.steps.iter().any(|step| !step.is_split()),
             "shadow and blue/green steps need cluster version 3 for them; run `covey upgrade finalize`",
         ),
     ];

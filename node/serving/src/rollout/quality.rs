@@ -7,7 +7,7 @@ use covey_registry::comparison::record;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::registry::VersionId;
 use covey_state::serving::comparison::{Comparison, Outcome, PAIRS_MAX};
 use covey_state::serving::deployment::Deployment;
@@ -44,7 +44,11 @@ pub(super) async fn assess(
         return Ok((unavailable(&limits, "the new version was deleted"), 0));
     };
     let encoding = LabelEncoding::new(task.output, &task.classes);
-    let has_pairs = context.control.current().version() >= ClusterVersion::V3;
+    let has_pairs = context
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::Comparisons);
     let labeled = if has_pairs {
         labeled::paired(context, caller, subject, &encoding).await?
     } else {

@@ -16,7 +16,7 @@ use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::jobs::job::{Job, JobSpec, JobState};
 use covey_state::jobs::pipeline::{FinishGate, GateResult, Pipeline, PipelineRun, Stage};
 use covey_state::registry::ModelVersion;
-use covey_state::{ClusterVersion, Command, Rejection};
+use covey_state::{ClusterFeature, Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
 
@@ -353,7 +353,12 @@ impl RunnerState {
         let continues = !stage.is_final();
         let (name, number, from) = (self.pipeline.clone(), self.number, run.stage.rank());
         let groups = &self.context.groups;
-        let is_storable = self.context.control.current().version() >= ClusterVersion::V3;
+        let is_storable = self
+            .context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::Comparisons);
         let command = match result.filter(|_| is_storable) {
             Some(result) => Command::FinishGate(FinishGate {
                 name,

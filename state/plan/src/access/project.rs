@@ -15,15 +15,14 @@ use covey_state::access::project::{
 };
 use covey_state::access::{ObjectKind, Rules};
 use covey_state::catalog::InstalledView;
-use covey_state::command::Command;
+use covey_state::command::{Command, Stores};
 use covey_state::governance::graph::{Graph, Kind, used_by};
-use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{abbreviate, check_limit, check_name, check_text, ensure, invalid};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::registry::tracking::Experiment;
 
@@ -86,21 +85,11 @@ pub(crate) fn ancestry_of(
 
 /// Rejects a definition in this group whose project does not exist, or that refers to an object that its project may not use.
 pub(crate) fn check_references(draft: &Draft<'_>, command: &Command) -> Result<(), PlanError> {
-    let is_for_control_group = matches!(
-        command,
-        Command::PutEntity(_)
-            | Command::PutView(_)
-            | Command::PutService(_)
-            | Command::Lifecycle(LifecycleCommand::Apply(_))
-            | Command::PutDeployment(_)
-            | Command::PutMonitor(_)
-            | Command::PutPipeline(_)
-            | Command::Alert(_)
-    );
-    if !is_for_control_group || draft.version < ClusterVersion::V3 {
+    let stores = command.stores();
+    if !matches!(stores, Stores::Definitions(_)) || draft.version.lacks(ClusterFeature::Projects) {
         return Ok(());
     }
-    let definitions = command.qualified_definitions();
+    let definitions = stores.qualified_definitions();
     if !definitions.is_empty() {
         let rules = Rules::read(draft.view())?;
         definitions.iter().try_for_each(|it| it.check(&rules))?;
@@ -110,7 +99,9 @@ pub(crate) fn check_references(draft: &Draft<'_>, command: &Command) -> Result<(
 
 /// Rejects an experiment name in a deleted project, or in another project than the experiment's current name.
 pub(crate) fn check_experiment(draft: &Draft<'_>, current: &str, name: &str) -> Result<(), PlanError> {
-    if draft.version < ClusterVersion::V3 || !(current.contains(SEPARATOR) || name.contains(SEPARATOR)) {
+    if draft.version.lacks(ClusterFeature::Projects)
+        || !(current.contains(SEPARATOR) || name.contains(SEPARATOR))
+    {
         return Ok(());
     }
     let rules = Rules::read(draft.view())?;
@@ -191,7 +182,7 @@ fn reserve_name(draft: &mut Draft<'_>, project: &Project) -> Result<Option<Times
     let tombstone = Key::DeletedProject(name.clone());
     if draft.view().get(&tombstone)?.is_some() {
         draft.delete(tombstone);
-        return if draft.version >= ClusterVersion::V4 {
+        return if draft.version.supports(ClusterFeature::ProjectSuccession) {
             succession::separate(draft, name).map(Some)
         } else {
             Ok(None)

@@ -13,7 +13,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{
     abbreviate, check_column_name, check_finite, check_limit, check_text, ensure, invalid,
 };
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::row::DELETED;
 use covey_state::rows::tile::Layout;
 use covey_state::time_span::{DAY, format_time_span};
@@ -347,7 +347,7 @@ fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> 
         format!("{offset} must be from 0s to {longest}, and a multiple of the window's step, {step}")
     })?;
     let field = format!("{field}.window_micros");
-    let longest = if version < ClusterVersion::V3 {
+    let longest = if version.lacks(ClusterFeature::ExtendedWindows) {
         WINDOW_MICROS_MAX
     } else {
         LONG_WINDOW_MICROS_MAX

@@ -5,7 +5,7 @@
 use covey_state::catalog::FeatureService;
 use covey_state::governance::lineage::{History, Provenance};
 use covey_state::key::Key;
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::registry::ModelVersion;
 use covey_state::serving::deployment::DeploymentRecord;
@@ -54,7 +54,7 @@ fn extend<'a>(
     (history, object): (History, &str),
     names: impl IntoIterator<Item = &'a str>,
 ) -> Result<(), PlanError> {
-    if draft.version < ClusterVersion::V3 {
+    if draft.version.lacks(ClusterFeature::Lineage) {
         return Ok(());
     }
     for name in names {

@@ -6,7 +6,7 @@ use covey_state::entity::JoinKey;
 use covey_state::key::Key;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_limit, check_object_name, ensure};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 
 use crate::draft::{Draft, PlanError};
 
@@ -16,7 +16,7 @@ pub(super) fn check(
     (keys, view): (&[JoinKey], &FeatureView),
     previous: Option<&FeatureView>,
 ) -> Result<(), PlanError> {
-    if draft.version < ClusterVersion::V3 || view.stream.is_none() && previous.is_some() {
+    if draft.version.lacks(ClusterFeature::Streams) || view.stream.is_none() && previous.is_some() {
         return Ok(());
     }
     let records = draft.list(&Key::View(String::new()))?.into_iter();

@@ -10,7 +10,7 @@ use covey_state::catalog::transformation::{Float32Features, Formula, TRANSFORMAT
 use covey_state::catalog::{FeatureService, FeatureView, InstalledView};
 use covey_state::key::Key;
 use covey_state::machine::validation::{check_column_name, check_limit, check_text, ensure, invalid};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::value::DataType;
 
@@ -25,7 +25,7 @@ pub(super) fn round_constants(
     service: &FeatureService,
 ) -> Result<FeatureService, PlanError> {
     let mut resolved = service.clone();
-    if draft.version < ClusterVersion::V3 || service.transformations.is_empty() {
+    if draft.version.lacks(ClusterFeature::Float32Comparisons) || service.transformations.is_empty() {
         return Ok(resolved);
     }
     let mut features = Float32Features::default();

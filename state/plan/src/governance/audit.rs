@@ -21,7 +21,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::{Request, RequestId};
 use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{OBSERVATIONS_MAX, check_label, check_limit, ensure};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::time_span::DAY;
 use covey_state::topology::backup::BackupCommand;
@@ -237,7 +237,7 @@ impl AuditWriter {
 
 /// The record of one successful request. Nodes before cluster version 3 do not know the newer fields of the origin.
 fn new_record(draft: &Draft<'_>, by: &str, origin: &Origin, request: &RequestId) -> AuditRecord {
-    let newer = Some(origin).filter(|_| draft.version >= ClusterVersion::V3);
+    let newer = Some(origin).filter(|_| draft.version.supports(ClusterFeature::AuditOperations));
     let user = newer.and_then(|origin| origin.on_behalf_of.as_deref());
     AuditRecord {
         at: draft.now,
@@ -274,7 +274,7 @@ fn compare(draft: &Draft<'_>, command: &Command, key: &Key, record: &mut AuditRe
         return Ok(());
     };
     record.after = after.map(digest);
-    if draft.version >= ClusterVersion::V4 {
+    if draft.version.supports(ClusterFeature::AuditChanges) {
         record.change =
             DefinitionChange::new(definition(command, before), definition(command, after.cloned()));
     }

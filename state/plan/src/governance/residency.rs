@@ -7,7 +7,7 @@ use covey_state::governance::residency::{Flow, Rule};
 use covey_state::key::Key;
 use covey_state::machine::change::Change;
 use covey_state::machine::dry_run::DryRunState;
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 
 use crate::draft::{Draft, PlanError};
@@ -24,7 +24,7 @@ pub(crate) fn check_definitions(draft: &Draft<'_>) -> Result<(), PlanError> {
         )
     };
     let written: Vec<&Change> = draft.changes().iter().filter(is_definition).collect();
-    if draft.version < ClusterVersion::V3 || written.is_empty() {
+    if draft.version.lacks(ClusterFeature::Residency) || written.is_empty() {
         return Ok(());
     }
     let mut after = DryRunState::new(draft.view(), draft.position);

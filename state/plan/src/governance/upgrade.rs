@@ -6,7 +6,7 @@ use covey_state::id::NodeId;
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::wrong_state;
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
 use covey_state::topology::NodeState;
 
@@ -31,7 +31,7 @@ pub(crate) fn raise_version(draft: &mut Draft<'_>) -> PlanResult {
         let hint = "start the new release there, or remove the node";
         return Err(wrong_state("node", &node.id.to_string(), state, hint).into());
     }
-    if cluster.version < ClusterVersion::V3 && draft.version >= ClusterVersion::V3 {
+    if cluster.version.lacks(ClusterFeature::Revisions) && draft.version.supports(ClusterFeature::Revisions) {
         crate::catalog::revisions::pin_all(draft)?;
     }
     if cluster.version < draft.version {

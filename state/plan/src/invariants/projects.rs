@@ -5,7 +5,7 @@ use covey_state::access::project::DEFAULT_PROJECT;
 use covey_state::command::Command;
 use covey_state::key::Key;
 use covey_state::machine::state_reader::{MemoryState, StateReader as _};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 
 use crate::invariants::ensure;
@@ -14,8 +14,7 @@ use crate::invariants::ensure;
 /// version 4, they may read a view whose share was revoked.
 pub(super) fn references_stay_in_their_project(view: &MemoryState) -> Result<(), String> {
     let rules = Rules::read(view).map_err(|fault| fault.to_string())?;
-    let may_revoke =
-        matches!(view.get(&Key::Cluster), Ok(Some(Record::Cluster(it))) if it.version >= ClusterVersion::V4);
+    let may_revoke = matches!(view.get(&Key::Cluster), Ok(Some(Record::Cluster(it))) if it.version.supports(ClusterFeature::ColumnGrants));
     for (key, record) in view.entries() {
         let command = match (key, record) {
             (Key::Entity(_), Record::Entity(it)) => Command::PutEntity(it.clone()),
@@ -26,7 +25,7 @@ pub(super) fn references_stay_in_their_project(view: &MemoryState) -> Result<(),
             (_, Record::Pipeline(it)) => Command::PutPipeline((**it).clone()),
             _ => continue,
         };
-        for definition in command.qualified_definitions() {
+        for definition in command.stores().qualified_definitions() {
             let checked = if may_revoke {
                 definition.without_inputs().check(&rules)
             } else {

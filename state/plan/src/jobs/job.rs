@@ -20,7 +20,7 @@ use covey_state::machine::validation::{
     CHECKPOINT_BYTES_MAX, check_finite, check_limit, check_name, check_object_name, check_text, check_token,
     conflict, ensure, wrong_state,
 };
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::OutputFiles;
@@ -225,7 +225,7 @@ fn put(draft: &mut Draft<'_>, mut job: Job) {
     if job.state.is_final() {
         draft.delete(Key::OpenJob(job.id.clone()));
         draft.schedule_deletion(FINISHED_WORK_RETENTION_MICROS, Expiry::Job(job.id.clone()));
-        if draft.version >= ClusterVersion::V2 && job.spec.is_training() {
+        if draft.version.supports(ClusterFeature::Expiry) && job.spec.is_training() {
             // A finished training job is never resumed, and its checkpoint can dwarf the rest of the record. Other checkpoints
             // are still needed: a batch prediction's lists the chunks to delete, and a custom job's is its log.
             job.checkpoint = Vec::new();

@@ -19,7 +19,7 @@ use covey_state::machine::validation::{
     check_finite, check_limit, check_name, check_object_name, check_text, check_token, conflict, ensure,
     invalid, wrong_state,
 };
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
 use covey_state::serving::comparison::Outcome;
 use covey_state::topology::schedule::Cron;
@@ -107,7 +107,7 @@ pub(crate) fn start(
         started_at: draft.now,
         updated_at: draft.now,
         gate: None,
-        started_by: (draft.is_from_client && draft.version >= ClusterVersion::V3)
+        started_by: (draft.is_from_client && draft.version.supports(ClusterFeature::Approvals))
             .then(|| draft.by.to_owned()),
     };
     draft.put(Key::PipelineRun(name.clone(), number), run);
@@ -202,7 +202,7 @@ fn newest_run(draft: &Draft<'_>, name: &str) -> Result<Option<PipelineRun>, Plan
 /// The run that starts the cooldown: since cluster version 2, the newest that did not fail. `None` if the last
 /// [`SKIPPED_FAILURES_MAX`] failed, or no older run is stored.
 fn cooldown_run(draft: &Draft<'_>, newest: &PipelineRun) -> Result<Option<PipelineRun>, PlanError> {
-    if draft.version < ClusterVersion::V2 {
+    if draft.version.lacks(ClusterFeature::Schedules) {
         return Ok(Some(newest.clone()));
     }
     let mut run = Some(newest.clone());
@@ -338,7 +338,7 @@ fn check_retraining(pipeline: &Pipeline, version: ClusterVersion) -> Result<(), 
         format!("{maturity} is below zero")
     })?;
     let metric = pipeline.gate_metric.as_str();
-    if version >= ClusterVersion::V3 {
+    if version.supports(ClusterFeature::ScheduledPredictions) {
         ensure(!metric.is_empty(), "gate_metric", || "it is missing".to_owned())?;
         return check_text("gate_metric", metric);
     }

@@ -19,7 +19,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{
     PREDICTIONS_MAX, check_limit, check_object_name, check_text, ensure, invalid,
 };
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::monitoring::monitor::{
     Alert, DriftBook, DriftReference, DriftReport, DriftWindow, FlushMark, FlushSource, LoggedPrediction,
     Monitor, SEGMENT_COLUMNS_MAX, STATISTICS, WINDOW_SEGMENTS_MAX, WindowCounts, WindowDetails,
@@ -135,7 +135,7 @@ fn put_windows(
         summary.newest = summary.newest.max(start);
         let mut window = existing.unwrap_or_default();
         window.counts.merge(delta);
-        if draft.version >= ClusterVersion::V3 {
+        if draft.version.supports(ClusterFeature::DriftDetails) {
             window.counts.trim_names();
         }
         if let Some(details) = details {
@@ -318,7 +318,7 @@ fn put_alert(
     let existing = draft.get::<Alert>(&key)?;
     let Some(alert) = alert else {
         let is_refuted = existing.is_some() && !report.is_preliminary();
-        if is_refuted && draft.version >= ClusterVersion::V2 {
+        if is_refuted && draft.version.supports(ClusterFeature::PreliminaryReports) {
             draft.delete(key);
         }
         return Ok(());

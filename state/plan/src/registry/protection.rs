@@ -7,7 +7,7 @@ use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::{check_limit, check_name, wrong_state};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::registry::{Approval, Model, ModelVersion, Protection, ProtectionCommand, ProtectionStep};
 
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -76,7 +76,9 @@ pub(crate) fn consume_approval(
             draft.approver = Some(approval.by.clone());
             return Ok(Some(approval.by));
         }
-        Some(Approval { by, .. }) if draft.is_from_client && draft.version >= ClusterVersion::V3 => {
+        Some(Approval { by, .. })
+            if draft.is_from_client && draft.version.supports(ClusterFeature::Approvals) =>
+        {
             if by == draft.by {
                 format!("`{by}` has approved this move, so another person must make it")
             } else {

@@ -15,7 +15,7 @@ use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::machine::output::RowWarning;
 use covey_state::machine::state_reader::{Fault, StateReader};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{Columns, Row, RowVersion};
 use covey_state::rows::dead_letter::LetterPosition;
 use covey_state::rows::event::{Event, EventVersion, Replacement};
@@ -51,7 +51,7 @@ impl EventChanges {
 
 /// The event time before which stored rows and events count as absent, because some replicas may have deleted them.
 pub(super) fn oldest(draft: &Draft<'_>, head: &InstalledView) -> Timestamp {
-    if draft.version >= ClusterVersion::V3 {
+    if draft.version.supports(ClusterFeature::ColumnarHistory) {
         head.stored_since(draft.now)
     } else {
         Timestamp::MIN

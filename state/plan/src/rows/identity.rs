@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use covey_state::catalog::InstalledView;
 use covey_state::key::Key;
 use covey_state::machine::state_reader::Fault;
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::record::Record;
 use covey_state::row::Row;
 use covey_state::value::{DataType, Value};
@@ -107,7 +107,7 @@ impl RowIdentity {
         if old.same_bits(new) || self.absent.contains(&position) {
             return Relation::Same;
         }
-        if self.version < ClusterVersion::V3 {
+        if self.version.lacks(ClusterFeature::Revisions) {
             return Relation::Different;
         }
         let was_omitted = old.is_null()

@@ -13,7 +13,7 @@ use covey_state::machine::expiry::Expiry;
 use covey_state::machine::output::{CommandOutput, RefusedRow};
 use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{check_limit, check_text};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::{DeadLetter, Record};
 use covey_state::rows::dead_letter::{
     Arrival, LETTER_BYTES_MAX, LETTERS_MAX, LetterCounts, LetterDetail, LetterOrigin, LetterPosition,
@@ -160,7 +160,7 @@ pub(crate) fn remove_letters(
 pub(crate) fn expire_letters(draft: &mut Draft<'_>, view: ViewId, index: u64) -> Result<(), Fault> {
     let key = Key::LetterCounts(view);
     let is_cleared = matches!(draft.pending_change(&key), Some(None));
-    if draft.version >= ClusterVersion::V3 && !is_cleared {
+    if draft.version.supports(ClusterFeature::DeadLetterDetails) && !is_cleared {
         let pending = draft.take_pending(&key).map(LetterCounts::try_from).transpose()?;
         let before = stored_counts(draft, view)?;
         let mut counts = pending.unwrap_or(before);
@@ -224,7 +224,9 @@ fn new_letter(
         row: incoming.rows[*ordinal as usize].clone(),
         reason: reason.clone(),
         at: draft.now,
-        detail: (draft.version >= ClusterVersion::V3).then(detail).map(Box::new),
+        detail: (draft.version.supports(ClusterFeature::DeadLetterDetails))
+            .then(detail)
+            .map(Box::new),
     }
 }
 
@@ -234,7 +236,7 @@ fn put_letters(draft: &mut Draft<'_>, view: ViewId, letters: Vec<(u32, DeadLette
         return Ok(false);
     }
     let index = draft.position.index;
-    if draft.version >= ClusterVersion::V3 {
+    if draft.version.supports(ClusterFeature::DeadLetterDetails) {
         let mut counts = stored_counts(draft, view)?;
         if counts.stored == 0 {
             counts.first = (index, 0);

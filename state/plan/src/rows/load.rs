@@ -10,7 +10,7 @@ use covey_state::id::{GroupId, Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::{check_limit, wrong_state};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::history::{self, HistoryEntry};
 
@@ -169,7 +169,7 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
         }
         Some(RetiredState::Cleared) => {}
     }
-    if draft.version >= ClusterVersion::V4 && !entities.is_empty() {
+    if draft.version.supports(ClusterFeature::Reclaim) && !entities.is_empty() {
         let bytes = estimate_bytes(draft, id, entities)?;
         draft.mark_deletion(bytes);
     }

@@ -11,7 +11,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{
     check_limit, check_name, check_object_name, check_text, conflict, ensure,
 };
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::rows::source::{MARKS_MAX, Source, SourceCommand, SourceRecord, SourceReport, SourceStatus};
 use covey_state::time_span::DAY;
 
@@ -56,7 +56,7 @@ fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
             owner: draft.owner.cloned(),
         },
     };
-    if draft.version >= ClusterVersion::V3 {
+    if draft.version.supports(ClusterFeature::SourceOptions) {
         (state.status.declared_index, state.status.declared_at) = (index, Some(draft.now));
         state.status.warnings.clear();
     }
@@ -82,7 +82,7 @@ fn check(source: &Source, version: ClusterVersion) -> Result<(), Rejection> {
 
 /// Rejects changes that would invalidate the stored offsets.
 fn check_compatible(existing: &Source, next: &Source, version: ClusterVersion) -> Result<(), Rejection> {
-    let is_v3 = version >= ClusterVersion::V3;
+    let is_v3 = version.supports(ClusterFeature::SourceOptions);
     let (old, new) = (&existing.options, &next.options);
     let [old_table, new_table] = [old, new].map(|it| it.catalog.as_ref().map(|catalog| &catalog.table));
     let fixed = [

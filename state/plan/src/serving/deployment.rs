@@ -12,7 +12,7 @@ use covey_state::id::NodeId;
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::{check_limit, conflict, wrong_state};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::monitoring::prediction_log::LogSample;
 use covey_state::record::Record;
 use covey_state::serving::approval::DeploymentChange;
@@ -59,7 +59,7 @@ pub(crate) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         record.revision += existing.revision;
         record.progress = rollout::carry_over(&existing, spec);
         record.earlier_log_sample = LogSample::earlier_share(&existing, spec, draft.now);
-        if draft.version >= ClusterVersion::V3 && existing.spec.model == spec.model {
+        if draft.version.supports(ClusterFeature::Revisions) && existing.spec.model == spec.model {
             rollout::keep_rollback(&existing, &mut record);
         }
         record.scaled = existing.scaled.filter(|_| spec.scaling.is_some());
@@ -87,7 +87,7 @@ fn pin_service(
         .and_then(|ensemble| ensemble.service.as_ref())
     {
         Some(name)
-            if draft.version >= ClusterVersion::V3
+            if draft.version.supports(ClusterFeature::Revisions)
                 && draft.view().get(&Key::Service(name.clone()))?.is_some() =>
         {
             crate::catalog::revisions::pin(draft, name).map(Some)

@@ -11,7 +11,7 @@ use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{conflict, ensure, invalid, wrong_state};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::topology::namespace::Policy;
 use covey_state::topology::placement::score;
@@ -129,7 +129,7 @@ fn check_pinned(
             },
         )?;
         // Every node follows the control group regardless of its state, so these learners are not moves.
-        let is_control = group == GroupId::CONTROL && draft.version >= ClusterVersion::V2;
+        let is_control = group == GroupId::CONTROL && draft.version.supports(ClusterFeature::ReplicaRoles);
         let followers = placement.learners.iter().filter(|_| !is_control);
         let moved = placement.voters.iter().chain(followers).copied();
         for node in moved.filter(|node| !current.contains(*node)) {

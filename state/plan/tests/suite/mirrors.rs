@@ -14,7 +14,7 @@ proptest! {
     fn every_file_in_a_record_was_listed_by_a_command(log in generated::log(80)) {
         let (mut world, mut named) = (TestGroup::default(), BTreeSet::new());
         for request in &log {
-            named.extend(request.command.files().into_iter().map(|file| file.digest));
+            named.extend(request.command.stores().files().into_iter().map(|file| file.digest));
             for change in world.apply(request).changes {
                 if let Change::Put(_, record) = change {
                     prop_assert!(record.files().iter().all(|file| named.contains(&file.digest)), "{record:?}");

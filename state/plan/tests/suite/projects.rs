@@ -173,7 +173,7 @@ fn references_to_other_projects_are_rejected_whether_or_not_the_object_exists() 
 fn commands_for_data_groups_are_checked_against_the_rules() {
     let mut world = cluster();
     let check = |world: &TestGroup, command: &Command| {
-        let (rules, definitions) = (rules(world), command.qualified_definitions());
+        let (rules, definitions) = (rules(world), command.stores().qualified_definitions());
         definitions
             .iter()
             .all(|definition| definition.check(&rules).is_ok())

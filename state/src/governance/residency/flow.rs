@@ -2,14 +2,13 @@
 //!
 //! Services, columns and aliases store no data, so they are never the target of a flow.
 
-use crate::command::Command;
 use crate::governance::graph::{Kind, Vertex};
 use crate::jobs::dataset::{DatasetSpec, Spine};
 use crate::jobs::job::JobSpec;
 use crate::jobs::pipeline::{Pipeline, PredictInput};
 use crate::record::Record;
 use crate::registry::VersionSpec;
-use crate::rows::source::{Source, SourceCommand};
+use crate::rows::source::Source;
 use crate::serving::deployment::DeploymentRecord;
 
 /// Data of one object that another object stores or processes. A view's name may also be that of a stream.
@@ -40,17 +39,6 @@ impl Flow {
             Record::ModelVersion(it) => of_version(&it.model, &it.spec),
             Record::Deployment(it) => of_deployment(it),
             Record::Pipeline(it) => of_pipeline(it),
-            _ => Vec::new(),
-        }
-    }
-
-    /// The flows that a command to a data group would add.
-    pub fn of_command(command: &Command) -> Vec<Self> {
-        match command {
-            Command::Source(SourceCommand::Put(source)) => of_source(source),
-            Command::PutDataset(manifest) => Self::of_dataset(&manifest.spec, manifest.service_revision),
-            Command::SubmitJob { id, spec } => Self::of_job(id, spec),
-            Command::CreateVersion { model, spec } => of_version(model, spec),
             _ => Vec::new(),
         }
     }
@@ -103,12 +91,12 @@ fn through(object: &Vertex, inputs: Vec<Vertex>, outputs: Vec<Vertex>) -> Vec<Fl
 }
 
 /// A source's reader handles the rows of its view, and spills them when it compares tables.
-fn of_source(source: &Source) -> Vec<Flow> {
+pub(crate) fn of_source(source: &Source) -> Vec<Flow> {
     let view = Kind::View.named(&source.view);
     through(&Kind::Source.named(&source.name), vec![view], Vec::new())
 }
 
-fn of_version(model: &str, spec: &VersionSpec) -> Vec<Flow> {
+pub(crate) fn of_version(model: &str, spec: &VersionSpec) -> Vec<Flow> {
     let datasets = spec.lineage.dataset.iter();
     let mut inputs: Vec<Vertex> = datasets.map(|(name, _)| Kind::Dataset.named(name)).collect();
     inputs.extend(spec.pinned_service().map(Vertex::from));

@@ -8,7 +8,7 @@ use crate::machine::change::Change;
 use crate::machine::clock::GroupClock;
 use crate::machine::request::RequestId;
 use crate::machine::state_reader::{Fault, StateReader};
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 
 /// How a cluster was created from the data of another one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub fn audit_restore(
 ) -> Result<Vec<Change>, Fault> {
     let clock = control.get(&Key::Clock)?.map(GroupClock::try_from).transpose()?;
     let version = clock.map_or(ClusterVersion::V1, |clock| clock.version);
-    if version < ClusterVersion::V2 {
+    if version.lacks(ClusterFeature::AccessControl) {
         return Ok(Vec::new());
     }
     let bounds = control
@@ -41,7 +41,7 @@ pub fn audit_restore(
         .transpose()?;
     let mut bounds = bounds.unwrap_or_else(AuditBook::new);
     // Records have no operation before cluster version 3, so the object names it.
-    let is_named = version >= ClusterVersion::V3;
+    let is_named = version.supports(ClusterFeature::AuditOperations);
     let (number, sealed) = bounds.append(AuditRecord {
         at: event.at,
         by: event.by.clone(),

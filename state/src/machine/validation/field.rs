@@ -2,7 +2,7 @@
 
 use crate::access::project::{DEFAULT_PROJECT, SEPARATOR};
 use crate::machine::rejection::Rejection;
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 
 /// Maximum name length.
 pub const NAME_LENGTH_MAX: usize = 63;
@@ -87,7 +87,7 @@ pub fn check_name(field: &str, name: &str) -> Result<(), Rejection> {
 pub fn check_object_name(version: ClusterVersion, field: &str, name: &str) -> Result<(), Rejection> {
     let is_project = |prefix: &str| prefix != DEFAULT_PROJECT && check_name(field, prefix).is_ok();
     match name.split_once(SEPARATOR) {
-        Some((project, local)) if version >= ClusterVersion::V3 && is_project(project) => {
+        Some((project, local)) if version.supports(ClusterFeature::Projects) && is_project(project) => {
             check_name(field, local)
         }
         Some(_) | None => check_name(field, name),

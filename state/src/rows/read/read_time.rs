@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::row::Row;
 
 /// Whether a read sees events at exactly the read time, and rows that became known after it.
@@ -30,7 +30,11 @@ impl Cutoff {
 
     /// The cutoff of new reads in a cluster at `version`.
     pub fn of(version: ClusterVersion) -> Self {
-        if version < ClusterVersion::V2 { Self::UpTo } else { Self::Before }
+        if version.lacks(ClusterFeature::StrictAsOf) {
+            Self::UpTo
+        } else {
+            Self::Before
+        }
     }
 
     /// The read time for a read as of `at`.

@@ -9,7 +9,7 @@ use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::machine::state_reader::{Fault, StateReader};
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::ClusterFeature;
 use crate::record::Record;
 use crate::rows::read::cover::Segment;
 use crate::rows::read::history::typed;
@@ -56,7 +56,7 @@ impl Tiling {
         }
         Ok(Self {
             usable: Hop::WIDEST_FIRST.map(|hop| hops.contains(&hop)),
-            is_dense: matches!(view.get(&Key::Clock)?, Some(Record::Clock(clock)) if clock.version < ClusterVersion::V3),
+            is_dense: matches!(view.get(&Key::Clock)?, Some(Record::Clock(clock)) if clock.version.lacks(ClusterFeature::ColumnarHistory)),
         })
     }
 

@@ -14,7 +14,7 @@ use crate::id::Timestamp;
 use crate::key::Key;
 use crate::machine::clock::GroupClock;
 use crate::machine::state_reader::{Fault, StateReader};
-use crate::machine::version::ClusterVersion;
+use crate::machine::version::ClusterFeature;
 use crate::row::{Columns, Row};
 use crate::rows::read::cover::{Cover, Segment};
 use crate::rows::read::history::{History, typed};
@@ -259,7 +259,7 @@ impl<'a> Windows<'a> {
             return Ok(known);
         }
         let clock: Option<GroupClock> = self.view.get(&Key::Clock)?.map(typed).transpose()?;
-        let upgraded = clock.filter(|clock| clock.version >= ClusterVersion::V2);
+        let upgraded = clock.filter(|clock| clock.version.supports(ClusterFeature::StrictAsOf));
         let known = upgraded.map_or(Timestamp::MAX, |clock| clock.raised_at);
         self.legacy_known_at.set(Some(known));
         Ok(known)

@@ -10,7 +10,7 @@ use covey_sources::kafka::{
     BatchDecoder, DecodedRows, Decoder, DecoderConfig, Draft, InferredUnits, Lookup, Oversized,
     PartitionState,
 };
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::catalog::InstalledView;
 use covey_state::rows::dead_letter::RawMessage;
 use covey_state::rows::source::Source;
@@ -46,8 +46,12 @@ pub(super) fn decoder(
 ) -> Result<Box<dyn Decoder>, IngestError> {
     let (definition, options) = (&view.definition, &source.options);
     // A node of release 0.2 ignores tombstones, and must be able to rebuild a batch in flight.
-    let can_delete =
-        !definition.event_key.is_empty() && context.control.current().version() >= ClusterVersion::V3;
+    let can_delete = !definition.event_key.is_empty()
+        && context
+            .control
+            .current()
+            .version()
+            .supports(ClusterFeature::SourceOptions);
     let identity = view
         .join_keys
         .iter()

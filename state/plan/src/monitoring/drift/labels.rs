@@ -17,7 +17,7 @@ use covey_state::machine::expiry::Expiry;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{LABELS_MAX, TEXT_BYTES_MAX, check_limit, check_text, ensure};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::monitoring::monitor::{DriftBook, Outcome, PredictionRecord};
 use covey_state::monitoring::prediction_log::{EARLY_LABEL_BUCKET_MICROS, EarlyLabel, EarlyLabels};
 use covey_state::serving::labels::{LabelBatch, SubmittedLabel};
@@ -79,7 +79,7 @@ pub(crate) fn submit_labels(draft: &mut Draft<'_>, batch: &LabelBatch) -> PlanRe
     let repeated = join.repeated + found - joined;
     let count = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
     let unless_zero = |number: u64| Some(count(number)).filter(|number| *number > 0);
-    let output = if draft.version < ClusterVersion::V2 {
+    let output = if draft.version.lacks(ClusterFeature::PredictionLog) {
         CommandOutput::Labels {
             joined: count(joined),
             unmatched: count(batch.labels.len() as u64 - joined),

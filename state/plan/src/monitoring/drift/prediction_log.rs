@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::machine::expiry::Expiry;
@@ -192,7 +192,7 @@ fn put_flush(
     let (mut days, mut outcomes) = (BTreeSet::new(), Vec::new());
     let mut changed = ChangedDays::default();
     // A model with typed columns may return no score.
-    let keeps_unscored = draft.version >= ClusterVersion::V4;
+    let keeps_unscored = draft.version.supports(ClusterFeature::TypedModels);
     for &(ordinal, rows) in &batch.tables {
         let fresh = rows.ids.iter().zip(&rows.scores).map(|(id, score)| {
             let is_taken = existing.next().is_some_and(|existing| existing.is_some());

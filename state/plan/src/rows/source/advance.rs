@@ -1,6 +1,6 @@
 //! Advances a source's marks by compare-and-set, so that readers of different partitions do not conflict.
 
-use covey_state::ClusterVersion;
+use covey_state::ClusterFeature;
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
@@ -49,7 +49,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, name: &str, progress: &Advance) -> 
         record.read_at = Some(draft.now);
     }
     record.status.counts.merge(counts);
-    if draft.version >= ClusterVersion::V4 {
+    if draft.version.supports(ClusterFeature::ValueConversion) {
         for warning in &progress.warnings {
             check_text("warnings", warning)?;
             record.status.warn(warning);

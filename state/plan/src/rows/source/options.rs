@@ -1,9 +1,9 @@
 //! Validates the options of a source.
 
-use covey_state::ClusterVersion;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_label, check_limit, check_name, check_text, ensure};
 use covey_state::rows::source::Source;
+use covey_state::{ClusterFeature, ClusterVersion};
 
 /// Maximum number of file options.
 const FILE_OPTIONS_MAX: usize = 32;
@@ -55,7 +55,7 @@ fn check_kind(source: &Source, version: ClusterVersion) -> Result<(), Rejection>
     let for_files = [
         (
             "file_options",
-            version < ClusterVersion::V4 && !options.file_options.is_empty(),
+            version.lacks(ClusterFeature::ValueConversion) && !options.file_options.is_empty(),
         ),
         ("mode", options.mode.is_some()),
         ("catalog", options.catalog.is_some()),

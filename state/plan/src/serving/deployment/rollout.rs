@@ -5,7 +5,7 @@ use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_limit, check_text, conflict, ensure, wrong_state};
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::serving::comparison::Comparison;
 use covey_state::serving::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::serving::rollout::{
@@ -34,7 +34,7 @@ pub(crate) fn update_rollout(draft: &mut Draft<'_>, name: &str, change: &Rollout
         progress: previous.clone(),
         at: draft.now,
         by: draft.by,
-        is_legacy: draft.version < ClusterVersion::V3,
+        is_legacy: draft.version.lacks(ClusterFeature::Comparisons),
     };
     match change {
         RolloutChange::Aim { model, .. } | RolloutChange::Revert { model, .. }
@@ -70,7 +70,7 @@ pub(crate) fn update_rollout(draft: &mut Draft<'_>, name: &str, change: &Rollout
         } => update.apply_action((name, plan), *order, (reason, evidence))?,
     }
     let number = update.progress.number;
-    if draft.version >= ClusterVersion::V3
+    if draft.version.supports(ClusterFeature::Revisions)
         && !is_revert
         && ![0, update.progress.stable].contains(&previous.stable)
     {

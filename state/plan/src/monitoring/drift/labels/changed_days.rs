@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
-use covey_state::machine::version::ClusterVersion;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::monitoring::prediction_log::LogChanges;
 use covey_state::time_span::DAY;
 
@@ -31,7 +31,7 @@ impl ChangedDays {
         draft: &mut Draft<'_>,
         deployment: &str,
     ) -> Result<(), PlanError> {
-        if self.0.is_empty() || draft.version < ClusterVersion::V3 {
+        if self.0.is_empty() || draft.version.lacks(ClusterFeature::LabelPolicies) {
             return Ok(());
         }
         let key = Key::LogChanges(deployment.to_owned());

@@ -1,0 +1,166 @@
+//! The features that each cluster version has added. Code checks for a feature, and only this table names a version.
+
+use super::ClusterVersion;
+
+macro_rules! features {
+    ($($version:ident: { $($(#[$doc:meta])* $name:ident,)* })*) => {
+        /// A format or behavior that every node must support before any node uses it.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum ClusterFeature {
+            $($($(#[$doc])* $name,)*)*
+        }
+
+        impl ClusterFeature {
+            /// The first cluster version that supports it.
+            #[inline]
+            pub const fn since(self) -> ClusterVersion {
+                match self {
+                    $($(Self::$name)|* => ClusterVersion::$version,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    V2: {
+        /// Roles, tokens, node certificates and the audit log.
+        AccessControl,
+        /// Alert rules and their state.
+        Alerts,
+        /// Owners and tags of definitions, and notes on models.
+        Annotations,
+        /// Replica counts that follow the load.
+        Autoscaling,
+        /// Jobs that score a file.
+        BatchPrediction,
+        /// Replacing all rows of a view.
+        BulkLoads,
+        /// Jobs and pipelines that run a script or container.
+        CustomJobs,
+        /// Deployments of several models.
+        Ensembles,
+        /// Erasing entities, and masking PII columns.
+        Erasure,
+        /// Event keys, deletions, rejected positions and deduplicated uploads.
+        Events,
+        /// The deletion of finished work and dead letters, and the retention of views.
+        Expiry,
+        /// More algorithms, text parameters, searches, classes and incremental checkpoints.
+        ExtendedTraining,
+        /// More column types and aggregates, PII marks, roles and transformations.
+        ExtendedViews,
+        /// Fencing a cluster whose mirror has taken over.
+        Mirrors,
+        /// Entries, responses and records that can gain fields.
+        NumberedFields,
+        /// Logged features, and labels that arrive before their predictions.
+        PredictionLog,
+        /// Drift reports on open windows.
+        PreliminaryReports,
+        /// Aliases that need an approval to move.
+        ProtectedAliases,
+        /// A changeable replication factor, and nodes that only serve.
+        ReplicaRoles,
+        /// Cached responses that expire in 12-hour buckets.
+        ResponseBuckets,
+        /// Gradual changes of a deployment's version.
+        Rollouts,
+        /// Pipelines with a schedule, more gate metrics, and a cooldown that ignores failed runs.
+        Schedules,
+        /// Reading directories, tables and topics.
+        Sources,
+        /// Reads that exclude rows at their own time.
+        StrictAsOf,
+        /// Experiments and runs.
+        Tracking,
+    }
+    V3: {
+        /// More alert signals, labels and details, and recovery points.
+        AlertDetails,
+        /// Approvals of deployment changes, by a second user.
+        Approvals,
+        /// Artifact copies that follow the voters, and their trimming.
+        ArtifactCopies,
+        /// Operation names and delegation in audit records.
+        AuditOperations,
+        /// Scheduled and authenticated backups, and cluster histories.
+        BackupSchedules,
+        /// Batched queries, history pages, and Flight's joins.
+        BulkReads,
+        /// History in blocks with sparse tiles, and pushes encoded by column.
+        ColumnarHistory,
+        /// Score pairs, and sequential tests in rollouts and gates.
+        Comparisons,
+        /// Training sets that a job builds in parts, with grids and sampling.
+        DatasetBuilds,
+        /// The origin, counts and replay of dead letters.
+        DeadLetterDetails,
+        /// Staleness limits, and nodes that report their quorum.
+        DegradedMode,
+        /// Decision rules, retrieval, and score-and-record.
+        DeploymentOutputs,
+        /// Segments, references and category tails in drift windows.
+        DriftDetails,
+        /// Offsets, lifetime windows and more functions.
+        ExtendedWindows,
+        /// Constants that are rounded to their column's precision.
+        Float32Comparisons,
+        /// Label maturity, corrections and live quality.
+        LabelPolicies,
+        /// The PII lineage of models, training sets and prediction logs.
+        Lineage,
+        /// Verified imports, more formats and the Python runtime.
+        ModelImports,
+        /// Results in several files, and exports.
+        OutputFiles,
+        /// Rows that record their producer, so that equal rows of two producers are separate events.
+        ProducerRows,
+        /// Projects, shares, quotas and usage.
+        Projects,
+        /// Namespaces that are restricted to regions.
+        Residency,
+        /// Service revisions, schema evolution, deletions and rollbacks.
+        Revisions,
+        /// Pipelines that predict or are paused, and more gate metrics.
+        ScheduledPredictions,
+        /// Source formats, lanes, follow mode and progress.
+        SourceOptions,
+        /// Online shard splits.
+        Splits,
+        /// Prediction logs that are spread over groups, or sampled.
+        SpreadLogs,
+        /// Pushes to several views, and lookups by another feature.
+        Streams,
+        /// The suppression list, dry runs of erasures, and rewritten training sets.
+        Suppression,
+        /// Vector indexes, and vectors as request features and model inputs.
+        Vectors,
+    }
+    V4: {
+        /// Changed fields in audit records.
+        AuditChanges,
+        /// PII columns that are granted to models, and revoked shares.
+        ColumnGrants,
+        /// Recovery of single groups, and source checkpoints that name their history.
+        GroupRecovery,
+        /// Keeping the unreferenced uploads of earlier releases.
+        HeldUploads,
+        /// Owners of background work.
+        Owners,
+        /// Pushes that write only some columns.
+        PartialUpdates,
+        /// Role bindings that a project manages, the `erase` action and more built-in roles.
+        ProjectRoles,
+        /// Projects that reuse a name or were restored, and producer sequences per view.
+        ProjectSuccession,
+        /// Clearing dropped features, and prompt compaction after deletions.
+        Reclaim,
+        /// Typed signatures, and logged predictions without a score.
+        TypedModels,
+        /// Conversion on the nodes, with time conventions and warnings.
+        ValueConversion,
+        /// Declarations that expect a schema version.
+        ViewPreconditions,
+    }
+}
