@@ -180,38 +180,79 @@ def test_a_project_returns_with_its_services_and_models(shell: Shell, client: co
     )
 
 
-def test_a_restored_project_suppresses_what_the_original_has_erased(
+def totals(shell: Shell, project: str) -> list[int]:
+    """The totals of three cards, after pushing their old rows again."""
+    with covey.connect(shell.environment["COVEY_ENDPOINT"], project=project, timeout=60) as client:
+        client.apply(CARD, PAYMENTS)
+        client.push("payments", [row(card, 1, amount=card, note="a") for card in (1, 2, 3)])
+        return [read(client, "payments", card, 2)[0][2] for card in (1, 2, 3)]
+
+
+def erase(shell: Shell, project: str, card: int) -> str:
+    return shell.run(f"covey feature erase --suppress-pushes --entity card_id={card} --project {project}")
+
+
+def delete_project(shell: Shell, project: str) -> None:
+    with covey.connect(shell.environment["COVEY_ENDPOINT"], project=project, timeout=60) as client:
+        for kind, name in ("service", "payments"), ("view", "payments"), ("entity", "card"):
+            client.delete(kind, name)
+    shell.run(f"covey project delete {project}")
+
+
+@pytest.mark.filterwarnings("ignore:suppressed")
+def test_a_restored_project_suppresses_what_the_original_had_erased(
     shell: Shell, client: covey.Client
 ) -> None:
-    def totals(project: str) -> list[int]:
-        """The total of each card, after pushing its old row again."""
-        with covey.connect(shell.environment["COVEY_ENDPOINT"], project=project, timeout=60) as own:
-            own.apply(CARD, PAYMENTS)
-            own.push("payments", [row(card, 1, amount=card, note="a") for card in (1, 2, 3)])
-            return [read(own, "payments", card, 2)[0][2] for card in (1, 2, 3)]
-
-    erase = "covey feature erase --suppress-pushes --entity card_id={} --project {}"
     client.apply(covey.Project(name="risk"), covey.Project(name="other"))
-    assert totals("risk") == [1, 2, 3]
-    shell.run(erase.format(1, "risk"))
+    assert totals(shell, "risk") == [1, 2, 3]
+    erase(shell, "risk", 1)
     back_up(shell)
-    shell.run(erase.format(2, "risk"))
-    assert "lacks" not in shell.run("covey restore backups --only project/risk --as again")
+    erase(shell, "risk", 2)
+    shell.run("covey restore backups --only project/risk --as again")
     client.apply(covey.Project(name="again", description="changed"))
-    assert (totals("again"), totals("other")) == ([0, 0, 3], [1, 2, 3])
+    assert (totals(shell, "again"), totals(shell, "other")) == ([0, 0, 3], [1, 2, 3])
 
+    # From here on, the projects are independent.
+    assert "project `again`" in erase(shell, "risk", 3)
     shell.run("covey feature suppression remove --entity card_id=1 --project again")
-    assert (totals("again"), totals("risk")) == ([1, 0, 3], [0, 0, 3])
+    shell.run("covey feature suppression remove --entity card_id=2 --project risk")
+    assert (totals(shell, "again"), totals(shell, "risk")) == ([1, 0, 3], [0, 2, 0])
 
     back_up(shell)
+    delete_project(shell, "again")
     shell.run("covey restore backups --only project/again --as third")
-    assert totals("third") == [1, 0, 3]
+    assert totals(shell, "third") == [1, 0, 3]
+    shell.run("covey restore backups --only project/again --as fourth")
+    back_up(shell)
+    shell.run("covey restore backups --only project/fourth --as fifth")
+    shell.run("covey feature suppression remove --entity card_id=2 --project fourth")
+    assert (totals(shell, "fourth"), totals(shell, "fifth")) == ([1, 2, 3], [1, 0, 3])
 
-    for kind, name in ("service", "payments"), ("view", "payments"), ("entity", "card"):
-        with covey.connect(shell.environment["COVEY_ENDPOINT"], project="risk", timeout=60) as risk:
-            risk.delete(kind, name)
-    shell.run("covey project delete risk && covey restore backups --only project/risk --as risk")
-    assert totals("risk") == [0, 0, 3]
+    delete_project(shell, "risk")
+    shell.run("covey restore backups --only project/risk --as risk")
+    assert totals(shell, "risk") == [0, 2, 0]
+
+
+@pytest.mark.filterwarnings("ignore:suppressed")
+def test_a_project_takes_its_suppression_entries_to_another_cluster(
+    shell: Shell, client: covey.Client
+) -> None:
+    for card in (1, 2):
+        if card == 2:
+            delete_project(shell, "risk")
+        client.apply(covey.Project(name="risk"))
+        assert totals(shell, "risk") == [1, 2, 3]
+        erase(shell, "risk", card)
+    back_up(shell)
+
+    listen = "--api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411"
+    shell.run(f"covey start --data-dir far --init far --init-groups 1 {listen} --memory 1GiB &")
+    shell.run(f"export COVEY_ENDPOINT={shell.localize('http://127.0.0.1:7410')}")
+    with covey.connect(shell.environment["COVEY_ENDPOINT"], timeout=60) as far:
+        far.apply(covey.Project(name="risk"))
+    assert totals(shell, "risk") == [1, 2, 3]
+    shell.run("covey restore backups --only project/risk --as again")
+    assert (totals(shell, "again"), totals(shell, "risk")) == ([1, 0, 3], [1, 2, 3])
 
 
 def test_an_incremental_backup_holds_only_the_changes_until_an_erasure(

@@ -358,11 +358,6 @@ impl FeatureView {
         self.ttl_micros.map(|ttl| windows.fold(ttl, i64::max))
     }
 
-    /// Whether it needs cluster version 3.
-    pub(crate) fn has_renames(&self) -> bool {
-        self.columns.iter().any(|column| column.renamed_from.is_some())
-    }
-
     /// The positions of the [`Self::event_key`] columns in a row.
     pub fn event_positions(&self) -> Vec<usize> {
         let names = self.event_key.iter();

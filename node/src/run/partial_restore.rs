@@ -7,22 +7,25 @@
 mod interrupt;
 mod models;
 mod rows;
+mod suppression;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, anyhow, ensure};
 use covey_backup::RestorePoint;
+use covey_cli_core::output::warn;
 use covey_client::Client;
 use covey_proto::v1;
 use covey_runtime::control::ControlState;
-use covey_state::access::project::{DEFAULT_PROJECT, ProjectOrigin, Scope, project_of};
+use covey_state::access::project::{DEFAULT_PROJECT, Scope, project_of};
 use covey_state::catalog::InstalledView;
 use covey_state::rows::suppression::ListFile;
 use covey_state::{GroupId, Key, ViewId};
 use covey_storage::GroupState;
 
 use self::interrupt::Interrupt;
+use self::suppression::Inheritance;
 use self::target::Target;
 use super::scratch::{Scratch, erase_listed, scan_kind, unapplied};
 use super::{Erasures, RegionCheck, recover_groups, restore_suppression};
@@ -70,6 +73,7 @@ struct Origin<'a> {
     scope: Scope,
     /// The erasures that the backup lacks.
     list: ListFile,
+    inheritance: Inheritance,
 }
 
 /// Restores a part of a backup. The first client covers all projects, and the second is in that of the new objects.
@@ -89,7 +93,14 @@ pub(crate) async fn restore(
     if selection.erasures.follows_newer_backups {
         report.notices = restore_suppression::add_newer_backup(point, &mut list);
     }
-    report.notices.extend(missing_entries(&live, [&applied, &list]));
+    list.merge(applied.clone());
+    let inheritance = Inheritance::new(&list, &live);
+    if matches!(selection.object, Object::View(_)) && inheritance.is_incomplete() {
+        warn(
+            "this cluster's suppression list lacks erasures of the backup's cluster: before you declare a source for the view, add \
+             them with `covey feature suppression import`",
+        );
+    }
     let project = match &selection.object {
         Object::View(name) => project_of(name),
         Object::Project(name) => name,
@@ -99,6 +110,7 @@ pub(crate) async fn restore(
         scope: Scope::new(project),
         list: unapplied(list, &applied),
         catalog,
+        inheritance,
     };
     let mut target = Target::open((cluster, client), selection.regions, &interrupt).await?;
     let new_name = &selection.new_name;
@@ -119,22 +131,6 @@ pub(crate) async fn restore(
         target.undo().await;
     }
     result.map(|()| report)
-}
-
-/// A warning if the running cluster lacks entries of the other lists, as one that did not write the backup does.
-fn missing_entries(live: &ListFile, others: [&ListFile; 2]) -> Option<String> {
-    let entries = others.into_iter().flat_map(|list| &list.entries);
-    let missing: BTreeSet<_> = entries
-        .filter(|(hash, entry)| entry.is_active() && entry.supersedes(live.entries.get(hash)))
-        .map(|(hash, _)| hash)
-        .collect();
-    (!missing.is_empty()).then(|| {
-        format!(
-            "this cluster's suppression list lacks {} of the applied erasures, so a source can bring their rows back: add them with \
-             `covey feature suppression import`",
-            missing.len()
-        )
-    })
 }
 
 impl Origin<'_> {
@@ -174,7 +170,11 @@ impl Origin<'_> {
             name: new_name.to_owned(),
             ..project
         };
-        target.create_project(project.clone(), self.origins(name)).await?;
+        let origins = self
+            .inheritance
+            .origins(name, self.catalog.access.rules.project(name));
+        target.create_project(project.clone(), origins.clone()).await?;
+        self.inheritance.import(target.cluster, &origins).await?;
         let is_own = |stored: &str| project_of(stored) == name;
         for entity in self.catalog.entities.keys().filter(|it| is_own(it)) {
             self.ensure_entity(target, entity).await?;
@@ -219,22 +219,6 @@ impl Origin<'_> {
                 .to_owned(),
         );
         target.finish_project(project).await
-    }
-
-    /// The origins of a project that is restored from the one with this name.
-    fn origins(&self, name: &str) -> Vec<ProjectOrigin> {
-        let stored = self.catalog.access.rules.project(name);
-        let mut origins = vec![ProjectOrigin {
-            project: name.to_owned(),
-            floor: stored.and_then(|it| it.suppression_floor),
-        }];
-        for earlier in stored.iter().flat_map(|it| &it.origins) {
-            match origins.iter_mut().find(|it| it.project == earlier.project) {
-                Some(same) => same.floor = same.floor.min(earlier.floor),
-                None => origins.push(earlier.clone()),
-            }
-        }
-        origins
     }
 
     /// Creates views under these local names, and copies their rows one group at a time.
@@ -374,7 +358,10 @@ impl Origin<'_> {
             &self.point.base.name,
             covey_files::format_timestamp(self.point.complete_until().micros()),
         );
-        anyhow!("backup `{backup}` has no {kind} `{name}` as of {at}; choose another backup or --as-of")
+        let project = if kind == "view" { ", --project" } else { "" };
+        anyhow!(
+            "backup `{backup}` has no {kind} `{name}` as of {at}; choose another backup{project} or --as-of"
+        )
     }
 }
 

@@ -41,6 +41,7 @@ impl From<v1::ProjectOrigin> for ProjectOrigin {
         Self {
             project: origin.project,
             floor: origin.suppression_floor.map(Timestamp::from_micros),
+            restored_at: Timestamp::from_micros(origin.restored_at_micros),
         }
     }
 }
@@ -50,6 +51,7 @@ impl From<ProjectOrigin> for v1::ProjectOrigin {
         Self {
             project: origin.project,
             suppression_floor: origin.floor.map(Timestamp::micros),
+            restored_at_micros: origin.restored_at.micros(),
         }
     }
 }

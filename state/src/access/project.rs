@@ -24,7 +24,7 @@ pub const PROJECTS_MAX: usize = 10_000;
 /// Maximum number of locations per project.
 pub const LOCATIONS_MAX: usize = 100;
 /// Maximum number of [origins](Project::origins) per project.
-pub const ORIGINS_MAX: usize = 16;
+pub const ORIGINS_MAX: usize = 64;
 
 /// A project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -55,8 +55,8 @@ pub struct Project {
     #[n(6)]
     #[serde(skip)]
     pub suppression_floor: Option<Timestamp>,
-    /// If it was restored from a backup: the original project, followed by that one's origins. Their suppression entries apply to
-    /// its writes. They cannot be changed.
+    /// If it was restored from a backup: the original project, followed by that one's origins. Snapshots of their suppression
+    /// entries apply to its writes. They cannot be changed.
     #[n(7)]
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
@@ -72,6 +72,9 @@ pub struct ProjectOrigin {
     /// Its [`Project::suppression_floor`].
     #[n(1)]
     pub floor: Option<Timestamp>,
+    /// The time of the restore, which identifies the snapshot of its entries.
+    #[n(2)]
+    pub restored_at: Timestamp,
 }
 
 /// Which project a view belongs to, if several have had the same name. Recorded since cluster version 4.

@@ -6,6 +6,7 @@
 
 mod file;
 mod hash;
+mod scope;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -13,7 +14,7 @@ use std::ops::ControlFlow;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::access::project::{ProjectOrigin, Succession, project_of};
+use crate::access::project::{Succession, project_of};
 use crate::catalog::InstalledView;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
@@ -25,6 +26,7 @@ use crate::value::Value;
 
 pub use self::file::{ListFile, ParseListError};
 pub use self::hash::HashKey;
+pub use self::scope::{SNAPSHOTS_MAX, SuppressionScope, snapshot_hash};
 
 /// Maximum number of entries in one command.
 pub const SUPPRESSION_BATCH_MAX: usize = 10_000;
@@ -78,6 +80,12 @@ pub struct SuppressionList {
     /// Likewise, of the entries that suppress pushes.
     #[n(3)]
     pub newest_for_pushes: Option<Timestamp>,
+    /// In the control group, the times of the [snapshots](SuppressionScope) that restored projects read. A deleted project can be
+    /// restored again, so they are kept.
+    #[n(4)]
+    #[cbor(skip_if = "BTreeSet::is_empty")]
+    #[serde(skip)]
+    pub snapshots: BTreeSet<Timestamp>,
 }
 
 /// A change to the suppression list. Each returns the number of entries that it changed.
@@ -110,51 +118,9 @@ pub enum SuppressionCommand {
         #[n(1)] SuppressionLevel,
         #[n(2)] Timestamp,
     ),
-    /// Control: sets removed entries for a restored project, which override those of its origins up to these erasure times.
-    /// Requires cluster version 4.
+    /// Control: sets removed entries for a restored project, which override those of its origins. Requires cluster version 4.
     #[n(6)]
-    Override(#[n(0)] BTreeMap<Digest, Timestamp>),
-}
-
-/// The projects whose entries apply to a project's writes: itself, and then its [origins](crate::access::project::Project::origins).
-#[derive(Debug, Clone)]
-pub struct SuppressionScope<'a>(Vec<(&'a str, Option<Timestamp>)>);
-
-impl<'a> SuppressionScope<'a> {
-    /// The scope of a project with this floor and these origins.
-    pub fn new(project: &'a str, floor: Option<Timestamp>, origins: &'a [ProjectOrigin]) -> Self {
-        let origins = origins.iter().map(|it| (it.project.as_str(), it.floor));
-        Self([(project, floor)].into_iter().chain(origins).collect())
-    }
-
-    /// The keys of the entries that may apply to an entity.
-    pub fn entry_keys(&self, list: &SuppressionList, names: &[String], values: &[Value]) -> Vec<Key> {
-        let projects = self.0.iter();
-        projects
-            .flat_map(|(project, _)| list.entry_keys(project, names, values))
-            .collect()
-    }
-
-    /// The entries that suppress an entity's writes, given the records under its [`Self::entry_keys`].
-    pub fn active_entries(&self, records: &[Option<Record>]) -> Result<Vec<Suppression>, Fault> {
-        let (mut active, mut removed_at) = (Vec::new(), None);
-        let by_project = records.chunks((records.len() / self.0.len()).max(1));
-        for ((_, floor), records) in self.0.iter().zip(by_project) {
-            let overridden_until = removed_at;
-            for record in records.iter().flatten() {
-                let entry = Suppression::try_from(record.clone())?;
-                if !entry.is_after(*floor) {
-                    continue;
-                }
-                if !entry.is_active() {
-                    removed_at = removed_at.max(Some(entry.at));
-                } else if Some(entry.at) >= overridden_until {
-                    active.push(entry);
-                }
-            }
-        }
-        Ok(active)
-    }
+    Override(#[n(0)] BTreeSet<Digest>),
 }
 
 impl SuppressionLevel {
@@ -251,10 +217,7 @@ pub fn suppressed_rows(
         start += u32::try_from(run.len()).unwrap_or(u32::MAX);
     }
     let found = group.get_many(&keys)?;
-    for ((start, run), records) in runs
-        .into_iter()
-        .zip(found.chunks(list.keys.len() * scope.0.len()))
-    {
+    for ((start, run), records) in runs.into_iter().zip(found.chunks(scope.key_count(&list))) {
         for entry in scope.active_entries(records)? {
             if entry.level >= level {
                 let old = (start..).zip(run).filter(|(_, row)| row.event_time <= entry.at);

@@ -162,20 +162,20 @@ pub async fn remove(
     Ok(removed)
 }
 
-/// For each of these entities that an origin of the project still suppresses, its hash in the project and the latest erasure time.
+/// For each of these entities that an origin of the project still suppresses, its hash in the project.
 async fn inherited(
     ctx: &Context,
     caller: &Caller,
     list: &SuppressionList,
     project: &Project,
     (names, entities): (&[String], &[Vec<Value>]),
-) -> Result<BTreeMap<Digest, Timestamp>, Failure> {
+) -> Result<BTreeSet<Digest>, Failure> {
     let fresh = ctx
         .groups
         .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
     let (control, _) = fresh.await?;
     let scope = SuppressionScope::new(&project.name, project.suppression_floor, &project.origins);
-    let mut found = BTreeMap::new();
+    let mut found = BTreeSet::new();
     for values in entities {
         let records = control.get_many(&scope.entry_keys(list, names, values));
         let entries = records.and_then(|records| scope.active_entries(&records));
@@ -184,7 +184,7 @@ async fn inherited(
             .keys
             .first()
             .map(|key| key.hash(&project.name, names, values));
-        found.extend(hash.zip(entries.iter().map(|entry| entry.at).max()));
+        found.extend(hash.filter(|_| !entries.is_empty()));
     }
     Ok(found)
 }
@@ -364,37 +364,33 @@ async fn set(
     Ok(changed)
 }
 
-/// Updates the list in the groups with views of these projects, or of projects that were restored from them.
+/// Updates the list in the groups with views of these projects.
 async fn update_groups(ctx: &Context, caller: &Caller, hashes: &ProjectHashes<'_>) -> Result<(), Failure> {
     // The installer of a view that this catalog lacks reads the list after the change.
     let (catalog, mut roots) = (fresh_catalog(ctx, caller).await?, BTreeSet::new());
     for view in catalog.views.values() {
-        let mut origins = view.origins.iter();
-        if hashes.contains_key(project_of(&view.definition.entity))
-            || origins.any(|it| hashes.contains_key(it.project.as_str()))
-        {
+        if hashes.contains_key(project_of(&view.definition.entity)) {
             roots.extend(view.span.roots());
         }
     }
     replicate(ctx, &internal(caller), created(&catalog, roots)).await
 }
 
-/// The suppression floor of each project that has one. A project that was restored under its own name has the original's.
+/// The suppression floor of each project that has one.
 fn floors(catalog: &ControlState) -> BTreeMap<String, Timestamp> {
     let projects = catalog.access.rules.projects();
-    let floor = |project: &Project| {
-        let original = project.origins.iter().find(|it| it.project == project.name);
-        original.map_or(project.suppression_floor, |it| it.floor)
-    };
     projects
-        .filter_map(|it| Some((it.name.clone(), floor(it)?)))
+        .filter_map(|it| Some((it.name.clone(), it.suppression_floor?)))
         .collect()
 }
 
 /// The key for new entries, which the first erasure creates.
 async fn own_key(ctx: &Context, caller: &Caller) -> Result<HashKey, Failure> {
     let what = "creating the suppression list's key";
-    if header(ctx, caller, GroupId::CONTROL).await?.is_none() {
+    if header(ctx, caller, GroupId::CONTROL)
+        .await?
+        .is_none_or(|list| list.keys.is_empty())
+    {
         let mut bytes = [0; 32];
         let filled = SystemRandom::new().fill(&mut bytes);
         filled.map_err(|_| Failure::internal(what, "the system has no random numbers"))?;

@@ -6,7 +6,7 @@ use covey_cluster::Consistency;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::ObjectKind;
-use covey_state::access::project::project_of;
+use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::registry::tracking::{Experiment, RunPart};
 use covey_state::{GroupId, Key, Record};
 
@@ -16,6 +16,7 @@ use super::{Report, Run};
 pub(super) async fn report(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
     report_deployments(run, report).await?;
     report_experiments(run, report).await?;
+    report_restored_projects(run, report);
     let until = if run.ctx.config.artifact_grace.is_zero() {
         "which are never deleted, because `--artifact-grace` is 0s"
     } else {
@@ -28,6 +29,41 @@ pub(super) async fn report(run: &Run<'_>, report: &mut Report) -> Result<(), Fai
         report.unsearched.add_general(line);
     }
     Ok(())
+}
+
+/// Reports the projects that were restored from those of the entities, or from which those were restored. They hold separate copies.
+fn report_restored_projects(run: &Run<'_>, report: &mut Report) {
+    let erased: BTreeSet<&str> = run
+        .target
+        .entities
+        .iter()
+        .map(|(it, _)| project_of(&it.name))
+        .collect();
+    let rules = &run.catalog.access.rules;
+    let mut copies = BTreeSet::new();
+    for project in rules.projects() {
+        for origin in &project.origins {
+            let pair = [project.name.as_str(), origin.project.as_str()];
+            if pair.iter().any(|name| erased.contains(name)) {
+                copies.extend(
+                    pair.into_iter()
+                        .filter(|name| *name == DEFAULT_PROJECT || rules.project(name).is_some()),
+                );
+            }
+        }
+    }
+    for name in copies.difference(&erased) {
+        if run
+            .visibility
+            .is_none_or(|it| it.knows(ObjectKind::Project, name))
+        {
+            report.unsearched.add_general(format!(
+                "project `{name}`, which has the same rows since a restore: erase the entities there too"
+            ));
+        } else {
+            report.unsearched.add_general("another project, which has the same rows since a restore: ask a cluster admin to erase the entities there too".to_owned());
+        }
+    }
 }
 
 /// Reports the current and removed deployments that have served predictions, possibly for the entities.

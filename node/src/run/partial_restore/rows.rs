@@ -316,6 +316,12 @@ impl Pusher<'_> {
                 reply.present == 0,
                 "the cluster took a version of an event for a repetition of an earlier one"
             );
+            if reply.suppressed > 0 {
+                covey_cli_core::output::warn(&format!(
+                    "the suppression list keeps {} rows out of view `{}`",
+                    reply.suppressed, self.name
+                ));
+            }
             self.pushed += reply.accepted;
         }
         Ok(())

@@ -31,7 +31,7 @@ pub(super) enum Created {
 /// The project that receives the objects.
 pub(super) struct Target<'a> {
     /// Covers all projects.
-    cluster: &'a Client,
+    pub(super) cluster: &'a Client,
     pub(super) client: &'a Client,
     pub(super) interrupt: &'a Interrupt,
     regions: RegionCheck,

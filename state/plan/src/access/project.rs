@@ -25,6 +25,7 @@ use covey_state::machine::validation::{abbreviate, check_limit, check_name, chec
 use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::registry::tracking::Experiment;
+use covey_state::rows::suppression::{SNAPSHOTS_MAX, SuppressionList};
 
 use crate::access;
 use crate::access::usage;
@@ -147,6 +148,9 @@ fn put(draft: &mut Draft<'_>, project: &Project) -> Result<(), PlanError> {
         }
         None => reserve_name(draft, project)?,
     };
+    if existing.is_none() && !project.origins.is_empty() {
+        add_snapshots(draft, &project.origins)?;
+    }
     let project = Project {
         suppression_floor,
         origins: existing.as_ref().unwrap_or(project).origins.clone(),
@@ -156,6 +160,16 @@ fn put(draft: &mut Draft<'_>, project: &Project) -> Result<(), PlanError> {
     if existing.as_ref() != Some(&project) {
         draft.put(key, project);
     }
+    Ok(())
+}
+
+/// Records the snapshots that a new project reads.
+fn add_snapshots(draft: &mut Draft<'_>, origins: &[ProjectOrigin]) -> Result<(), PlanError> {
+    let mut list = SuppressionList::read(draft.view())?.unwrap_or_default();
+    list.snapshots
+        .extend(origins.iter().map(|origin| origin.restored_at));
+    check_limit(list.snapshots.len(), SNAPSHOTS_MAX, "restores of projects")?;
+    draft.put(Key::SuppressionList, list);
     Ok(())
 }
 

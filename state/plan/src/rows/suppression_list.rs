@@ -9,7 +9,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{check_limit, ensure};
 use covey_state::rows::suppression::{
     HASH_KEYS_MAX, HashKey, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionLevel,
-    SuppressionList,
+    SuppressionList, snapshot_hash,
 };
 
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -33,17 +33,17 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
             let set = |_: &Digest, stored| set_entry(seen_after(stored, *floor), *level, now, revision);
             (update(draft, hashes, set)?, revision)
         }
-        SuppressionCommand::Override(times) => {
-            let remove = |hash: &Digest, stored: Option<Suppression>| {
-                let erased_at = stored.map_or(times[hash], |stored| stored.at.max(times[hash]));
+        SuppressionCommand::Override(hashes) => {
+            let remove = |_: &Digest, stored: Option<Suppression>| {
                 Some(Suppression {
-                    at: erased_at.plus_micros(1),
+                    // An import erases the rows up to this time.
+                    at: stored.map_or(Timestamp::default(), |stored| stored.at.plus_micros(1)),
                     level: SuppressionLevel::Removed,
                     is_pending: false,
                     revision,
                 })
             };
-            (update(draft, &hashes_of(times), remove)?, revision)
+            (update(draft, hashes, remove)?, revision)
         }
         SuppressionCommand::Import(keys, entries) => {
             add_keys(&mut list, keys)?;
@@ -82,7 +82,8 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
     })?;
     list.revision = list.revision.max(reached);
     let count = changed.len() as u64;
-    for (hash, entry) in changed {
+    let saved = saved_entries(draft, &list.snapshots, &changed)?;
+    for (hash, entry) in saved.into_iter().chain(changed) {
         if entry.is_active() {
             list.newest = list.newest.max(Some(entry.at));
         }
@@ -94,6 +95,36 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SuppressionCommand) -> Pla
     draft.has_suppressions = list.newest.is_some();
     draft.put(Key::SuppressionList, list);
     Ok(CommandOutput::Number(count))
+}
+
+/// The copies of the stored entries that these changes replace, for each snapshot that has not saved them yet.
+fn saved_entries(
+    draft: &Draft<'_>,
+    snapshots: &BTreeSet<Timestamp>,
+    changed: &[(Digest, Suppression)],
+) -> Result<Vec<(Digest, Suppression)>, PlanError> {
+    let mut saved = Vec::new();
+    for (hash, entry) in changed.iter().filter(|_| !snapshots.is_empty()) {
+        let stored = draft.get::<Suppression>(&Key::Suppression(*hash))?;
+        let Some(stored) = stored.filter(|it| (it.at, it.level) != (entry.at, entry.level)) else {
+            continue;
+        };
+        for time in snapshots.range(stored.at..) {
+            let hash = snapshot_hash(hash, *time);
+            if draft.view().get(&Key::Suppression(hash))?.is_none() {
+                let revision = entry.revision;
+                saved.push((
+                    hash,
+                    Suppression {
+                        is_pending: false,
+                        revision,
+                        ..stored
+                    },
+                ));
+            }
+        }
+    }
+    Ok(saved)
 }
 
 /// An entry as a project with this floor sees it: that of its predecessor suppresses nothing.
@@ -154,7 +185,7 @@ fn update(
         .collect())
 }
 
-fn hashes_of<T>(entries: &BTreeMap<Digest, T>) -> BTreeSet<Digest> {
+fn hashes_of(entries: &BTreeMap<Digest, Suppression>) -> BTreeSet<Digest> {
     entries.keys().copied().collect()
 }
 

@@ -10,11 +10,11 @@ use covey_state::machine::output::{CommandOutput, RowWarning};
 use covey_state::row::IncomingRow;
 use covey_state::rows::dead_letter::{Provenance, SourcePositions, SourceUnit, TracedPush};
 use covey_state::rows::suppression::{
-    HASH_KEYS_MAX, HashKey, ListFile, SuppressionCommand, SuppressionLevel,
+    HASH_KEYS_MAX, HashKey, ListFile, SuppressionCommand, SuppressionLevel, SuppressionList,
 };
 use covey_state::time_span::SECOND;
 use covey_state::topology::split::Shard;
-use covey_state::{Command, Digest, Key, Timestamp, Value};
+use covey_state::{Change, Command, Digest, Key, Timestamp, Value};
 
 use crate::suite::samples::{self, VIEW, payment};
 use crate::suite::world::{START, TestGroup};
@@ -135,15 +135,20 @@ fn pushes_are_suppressed_only_on_request() {
 }
 
 #[test]
-fn restored_project_follows_its_origin_until_it_overrides_the_entry() {
+fn restored_project_keeps_a_snapshot_of_its_origin_until_it_overrides_the_entry() {
     let key = Command::Suppress(SuppressionCommand::CreateKey(KEY));
     let mut control = TestGroup::after([key, set("risk", "c1", SuppressionLevel::Sources)]);
     let erased = list(&control).entries[&hash("risk", "c1")];
+    let origin = ProjectOrigin {
+        project: "risk".to_owned(),
+        floor: None,
+        restored_at: erased.at,
+    };
     let written = |control: &TestGroup, floor: Option<Timestamp>| {
         let mut view = samples::installed(samples::payments(), 1);
         view.origins = vec![ProjectOrigin {
-            project: "risk".to_owned(),
             floor,
+            ..origin.clone()
         }];
         let mut group = TestGroup::after([Command::InstallSchema(view), replicate(control)]);
         write(&mut group, read(rows()))
@@ -155,21 +160,23 @@ fn restored_project_follows_its_origin_until_it_overrides_the_entry() {
         "the entry is that of the origin's predecessor"
     );
 
-    let times = [(hash("default", "c1"), erased.at)].into();
+    let mut header = SuppressionList::read(&control.map).unwrap().unwrap();
+    header.snapshots.insert(origin.restored_at);
     control
-        .execute(Command::Suppress(SuppressionCommand::Override(times)))
-        .unwrap();
-    assert_eq!(written(&control, None), (3, 1, 0));
-    assert_eq!(list(&control).entries[&hash("risk", "c1")], erased);
+        .map
+        .apply(Change::Put(Key::SuppressionList, header.into()));
+    for (card, level) in [
+        ("c1", SuppressionLevel::Pushes),
+        ("c1", SuppressionLevel::Removed),
+        ("c2", SuppressionLevel::Pushes),
+    ] {
+        control.execute(set("risk", card, level)).unwrap();
+        assert_eq!(written(&control, None), (2, 0, 2), "{card} {level:?}");
+    }
 
-    control
-        .execute(set("risk", "c1", SuppressionLevel::Sources))
-        .unwrap();
-    assert_eq!(
-        written(&control, None),
-        (1, 0, 3),
-        "a later erasure applies again"
-    );
+    let own = SuppressionCommand::Override([hash("default", "c1")].into());
+    control.execute(Command::Suppress(own)).unwrap();
+    assert_eq!(written(&control, None), (3, 1, 0));
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn commands() -> Vec<(String, Command)> {
         ("InstallSchema.Successor", install(|it| it.succession = Some(Succession::Successor(START)))),
         ("InstallSchema.origins", install(|it| it.origins = vec![project_origin()])),
         ("Project.Put.origins", Command::Project(ProjectCommand::Put(Box::new(restored)))),
-        ("Suppress.Override", Command::Suppress(SuppressionCommand::Override([(Digest::of(b"card"), START)].into()))),
+        ("Suppress.Override", Command::Suppress(SuppressionCommand::Override([Digest::of(b"card")].into()))),
         ("InstallSchema.first_id", install(|it| it.first_id = Some(samples::VIEW))),
         ("Project.Revoke", Command::Project(ProjectCommand::Revoke("payments".to_owned(), ["ads".to_owned()].into()))),
         ("PushRows.partial", partial_push()),
@@ -140,6 +140,7 @@ fn project_origin() -> ProjectOrigin {
     ProjectOrigin {
         project: "ads".to_owned(),
         floor: Some(START),
+        restored_at: START,
     }
 }
 

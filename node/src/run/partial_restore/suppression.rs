@@ -1,0 +1,76 @@
+//! Gives a restored project a snapshot of the original's suppression entries.
+//!
+//! Invariant: entries that the running cluster lacks are added only to the snapshot, so they affect no other project.
+
+use anyhow::Context as _;
+use covey_client::{Client, with_long_timeout};
+use covey_proto::v1;
+use covey_state::Timestamp;
+use covey_state::access::project::{Project, ProjectOrigin};
+use covey_state::rows::suppression::{ListFile, snapshot_hash};
+
+/// What a restored project inherits.
+pub(super) struct Inheritance {
+    /// The time of the snapshot, which is after every known erasure.
+    restored_at: Timestamp,
+    /// The entries that the running cluster lacks, as one that did not write the backup does.
+    missing: ListFile,
+}
+
+impl Inheritance {
+    /// Compares all known entries with those of the running cluster.
+    pub(super) fn new(known: &ListFile, live: &ListFile) -> Self {
+        let times = known.entries.values().map(|entry| entry.at.plus_micros(1));
+        let mut missing = known.clone();
+        missing
+            .entries
+            .retain(|hash, entry| entry.supersedes(live.entries.get(hash)));
+        Self {
+            restored_at: times.fold(covey_cli_core::clock::now(), Ord::max),
+            missing,
+        }
+    }
+
+    /// Whether the running cluster lacks an entry that suppresses writes.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.missing.entries.values().any(|entry| entry.is_active())
+    }
+
+    /// The origins of a project that is restored from the one with this name and record.
+    pub(super) fn origins(&self, name: &str, original: Option<&Project>) -> Vec<ProjectOrigin> {
+        let nearest = ProjectOrigin {
+            project: name.to_owned(),
+            floor: original.and_then(|it| it.suppression_floor),
+            restored_at: self.restored_at,
+        };
+        let earlier = original.into_iter().flat_map(|it| it.origins.clone());
+        [nearest].into_iter().chain(earlier).collect()
+    }
+
+    /// Adds the missing entries to the snapshots of these origins.
+    pub(super) async fn import(&self, cluster: &Client, origins: &[ProjectOrigin]) -> anyhow::Result<()> {
+        let mut saved = ListFile {
+            keys: self.missing.keys.clone(),
+            ..ListFile::default()
+        };
+        for time in origins.iter().map(|origin| origin.restored_at) {
+            for (hash, entry) in &self.missing.entries {
+                let hash = snapshot_hash(hash, time);
+                let entry = self
+                    .missing
+                    .entries
+                    .get(&hash)
+                    .or((entry.at <= time).then_some(entry));
+                saved.entries.extend(entry.map(|entry| (hash, *entry)));
+            }
+        }
+        if !saved.entries.is_empty() {
+            let request = with_long_timeout(v1::ImportSuppressionListRequest {
+                content: saved.encode(),
+            });
+            let imported = cluster.features().import_suppression_list(request).await;
+            imported.context("adding the original's suppression entries")?;
+        }
+        Ok(())
+    }
+}
