@@ -108,7 +108,7 @@ impl<T> Outcome<T> {
 /// A request that only the leader of a group can execute.
 pub(crate) trait LeaderCall: Sync {
     /// The leader's response.
-    type Answer: Send;
+    type Response: Send;
 
     /// The name of the request in errors.
     const NAME: &'static str;
@@ -121,7 +121,7 @@ pub(crate) trait LeaderCall: Sync {
         &self,
         replica: Arc<Replica>,
         until: Instant,
-    ) -> impl Future<Output = Outcome<Self::Answer>> + Send;
+    ) -> impl Future<Output = Outcome<Self::Response>> + Send;
 
     /// Sends the request to another node.
     fn there(
@@ -129,7 +129,7 @@ pub(crate) trait LeaderCall: Sync {
         transport: &Transport,
         to: NodeId,
         until: Instant,
-    ) -> impl Future<Output = Outcome<Self::Answer>> + Send;
+    ) -> impl Future<Output = Outcome<Self::Response>> + Send;
 }
 
 /// Executes `call` on the leader of `group` before `deadline`.
@@ -138,7 +138,7 @@ pub(crate) async fn call_leader<C: LeaderCall>(
     group: GroupId,
     call: &C,
     deadline: Instant,
-) -> Result<C::Answer, Error> {
+) -> Result<C::Response, Error> {
     let mut search = LeaderSearch::new(inner, group);
     loop {
         let target = search.next();
@@ -220,7 +220,7 @@ async fn call_node<C: LeaderCall>(
     call: &C,
     target: NodeId,
     until: Instant,
-) -> Outcome<C::Answer> {
+) -> Outcome<C::Response> {
     if target == inner.identity.node {
         return match inner.replica(group) {
             Some(replica) => call.here(replica, until).await,

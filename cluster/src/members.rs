@@ -56,7 +56,7 @@ pub(crate) struct ChangeCall {
 }
 
 impl LeaderCall for ChangeCall {
-    type Answer = ();
+    type Response = ();
 
     const NAME: &'static str = "membership change";
 

@@ -188,7 +188,7 @@ struct ReadIndex {
 }
 
 impl LeaderCall for ReadIndex {
-    type Answer = u64;
+    type Response = u64;
 
     const NAME: &'static str = "linearizable read";
 

@@ -11,12 +11,12 @@
 //!
 //! ```
 //! use covey_jepsen::checker::{Limits, Operation, Verdict, check};
-//! use covey_jepsen::model::{CasRegister, RegisterAnswer, RegisterCall};
+//! use covey_jepsen::model::{CasRegister, RegisterOutput, RegisterCall};
 //!
 //! let history = [
-//!     Operation::answered(RegisterCall::Write(1), 0, RegisterAnswer::Done, 10),
+//!     Operation::answered(RegisterCall::Write(1), 0, RegisterOutput::Done, 10),
 //!     // Begins after the write has ended and does not see it.
-//!     Operation::answered(RegisterCall::Read, 20, RegisterAnswer::Value(0), 30),
+//!     Operation::answered(RegisterCall::Read, 20, RegisterOutput::Value(0), 30),
 //! ];
 //! let verdict = check(&CasRegister, &history, Limits::default());
 //! assert!(matches!(verdict, Verdict::Violation(violation) if violation.stuck_at == 1));
@@ -37,7 +37,7 @@ pub trait Model {
     /// The request of a client.
     type Call;
     /// The response to a request.
-    type Answer;
+    type Output;
 
     /// The state before the first operation.
     fn initial(&self) -> Self::State;
@@ -49,7 +49,7 @@ pub trait Model {
         &self,
         state: &Self::State,
         call: &Self::Call,
-        answer: Option<&Self::Answer>,
+        answer: Option<&Self::Output>,
     ) -> Option<Self::State>;
 }
 
@@ -95,7 +95,7 @@ impl<C, A> Operation<C, A> {
 }
 
 /// The operations on one object, in any order.
-pub type History<M> = Vec<Operation<<M as Model>::Call, <M as Model>::Answer>>;
+pub type History<M> = Vec<Operation<<M as Model>::Call, <M as Model>::Output>>;
 
 /// Limits of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,7 +154,7 @@ pub enum Exhausted {
 }
 
 /// Checks the history of one object.
-pub fn check<M: Model>(model: &M, history: &[Operation<M::Call, M::Answer>], limits: Limits) -> Verdict {
+pub fn check<M: Model>(model: &M, history: &[Operation<M::Call, M::Output>], limits: Limits) -> Verdict {
     check_until(model, history, (deadline(limits), limits.states))
 }
 
@@ -184,7 +184,7 @@ fn deadline(limits: Limits) -> Instant {
 
 fn check_until<M: Model>(
     model: &M,
-    history: &[Operation<M::Call, M::Answer>],
+    history: &[Operation<M::Call, M::Output>],
     (deadline, states): (Instant, usize),
 ) -> Verdict {
     search::Search::new(model, history, states).run(deadline)

@@ -4,6 +4,6 @@ mod counter;
 mod list;
 mod register;
 
-pub use counter::{Counter, CounterAnswer, CounterCall};
-pub use list::{AppendList, ListAnswer, ListCall};
-pub use register::{CasRegister, RegisterAnswer, RegisterCall};
+pub use counter::{Counter, CounterCall, CounterOutput};
+pub use list::{AppendList, ListCall, ListOutput};
+pub use register::{CasRegister, RegisterCall, RegisterOutput};

@@ -99,7 +99,7 @@ pub enum Key {
     /// Data: one tile of an entity in a view, oldest first.
     Tile(EntityKey, ViewId, Hop, Timestamp),
     /// Data: counts of a deployment's stored drift records.
-    DriftBook(String),
+    DriftSummary(String),
     /// Data: a drift window with unscored rows.
     DriftOpen(String, Timestamp, VersionId),
     /// Data: predictions by age, the order in which they are deleted: deployment, event time, id.
@@ -112,7 +112,7 @@ pub enum Key {
     /// Raw bytes as key and value, for a plain key-value store on the same Raft host. Covey itself stores none.
     Plain(Vec<u8>),
     /// A cached response: start of its time bucket, request.
-    Answer(Timestamp, RequestId),
+    Response(Timestamp, RequestId),
     /// A scheduled deletion: due time, target.
     Due(Timestamp, Expiry),
     /// Data: a row of an entity in a view that a later version of its event has replaced, newest first.
@@ -136,7 +136,7 @@ pub enum Key {
     /// An audit record, by number.
     Audit(u64),
     /// The bounds of the audit log.
-    AuditBook,
+    AuditBounds,
     /// Requests being aggregated into an audit record: start of the time bucket, aggregation key.
     AuditCount(Timestamp, Digest),
     /// Control: an experiment, by its number.
@@ -226,13 +226,13 @@ impl Key {
             | Self::SchemaHead(_) | Self::Retired(_) | Self::DeadLetter(..) | Self::Model(_)
             | Self::ModelVersion(..) | Self::Alias(..) | Self::AliasMove(..) | Self::Dataset(..) | Self::Job(_)
             | Self::DriftWindow(..) | Self::DriftFlush(..) | Self::DriftReport(..) | Self::Alert(..)
-            | Self::Prediction(..) | Self::Outcome(..) | Self::PipelineRun(..) | Self::DriftBook(_)
+            | Self::Prediction(..) | Self::Outcome(..) | Self::PipelineRun(..) | Self::DriftSummary(_)
             | Self::DriftSegment(..)
             | Self::DriftOpen(..) | Self::PredictionAge(..) | Self::OpenJob(_) | Self::OpenRun(..)
-            | Self::Plain(_) | Self::Answer(..) | Self::Due(..) | Self::Served(..) | Self::EarlyLabel(..)
+            | Self::Plain(_) | Self::Response(..) | Self::Due(..) | Self::Served(..) | Self::EarlyLabel(..)
             | Self::LogChanges(_)
             | Self::Role(_) | Self::RoleBinding(_) | Self::Token(_) | Self::AccessSettings | Self::Audit(_)
-            | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_) | Self::ExperimentName(_)
+            | Self::AuditBounds | Self::AuditCount(..) | Self::Experiment(_) | Self::ExperimentName(_)
             | Self::NextExperiment | Self::Run(..) | Self::RunFile(..) | Self::RunPoint(..) | Self::RunIndex(..)
             | Self::Notes(..) | Self::AlertRule(_) | Self::Derived(..) | Self::Source(_) | Self::SourceMark(..)
             | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
@@ -275,7 +275,7 @@ impl Key {
             | Self::Prediction(name, _)
             | Self::Outcome(name, ..)
             | Self::PipelineRun(name, _)
-            | Self::DriftBook(name)
+            | Self::DriftSummary(name)
             | Self::DriftOpen(name, ..)
             | Self::PredictionAge(name, ..)
             | Self::OpenJob(name)
@@ -302,9 +302,9 @@ impl Key {
             Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::Cluster
             | Self::Node(_) | Self::Placement(_) | Self::Schema(..) | Self::SchemaHead(_)
             | Self::Retired(_) | Self::DeadLetter(..) | Self::Latest(..) | Self::History(..)
-            | Self::Tile(..) | Self::Plain(_) | Self::Answer(..) | Self::Due(..)
+            | Self::Tile(..) | Self::Plain(_) | Self::Response(..) | Self::Due(..)
             | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) | Self::AccessSettings
-            | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
+            | Self::Audit(_) | Self::AuditBounds | Self::AuditCount(..) | Self::Experiment(_)
             | Self::NextExperiment | Self::RunIndex(..) | Self::Shard | Self::SlotTable
             | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
             | Self::SuppressionList | Self::Suppression(_)

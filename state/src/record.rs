@@ -14,7 +14,7 @@ use crate::access::{AccessSettings, ApiToken, Role, RoleBinding};
 use crate::catalog::backfill::BackfillCursor;
 use crate::catalog::revision::ServiceRevision;
 use crate::catalog::{Entity, FeatureService, InstalledView};
-use crate::governance::audit::{AuditBook, AuditRecord, SealedRecord};
+use crate::governance::audit::{AuditBounds, AuditRecord, SealedRecord};
 use crate::governance::lineage::Provenance;
 use crate::id::Timestamp;
 use crate::jobs::dataset::DatasetManifest;
@@ -26,7 +26,7 @@ use crate::machine::rejection::Rejection;
 use crate::machine::request::{LegacyResponse, Producer};
 use crate::monitoring::alerting::AlertRuleState;
 use crate::monitoring::monitor::{
-    Alert, DriftBook, DriftReport, DriftWindow, FlushMark, Monitor, Outcome, PredictionRecord,
+    Alert, DriftReport, DriftSummary, DriftWindow, FlushMark, Monitor, Outcome, PredictionRecord,
 };
 use crate::monitoring::prediction_log::{EarlyLabel, LogChanges, ServedRows};
 use crate::registry::notes::Notes;
@@ -63,9 +63,9 @@ pub struct DeadLetter {
     pub detail: Option<Box<LetterDetail>>,
 }
 
-/// A cached response; see [`crate::Key::Answer`].
+/// A cached response; see [`crate::Key::Response`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
-pub struct Answered {
+pub struct CachedResponse {
     /// The response or rejection.
     #[n(0)]
     pub outcome: Result<CommandOutput, Rejection>,
@@ -158,9 +158,9 @@ pub enum Record {
     /// See [`crate::Key::Tile`].
     #[n(27)]
     Tile(#[cbor(n(0), with = "crate::machine::packed")] Tile),
-    /// See [`crate::Key::DriftBook`].
+    /// See [`crate::Key::DriftSummary`].
     #[n(28)]
-    DriftBook(#[n(0)] DriftBook),
+    DriftSummary(#[n(0)] DriftSummary),
     /// See [`crate::Key::DriftFlush`].
     #[n(29)]
     DriftFlush(#[n(0)] FlushMark),
@@ -170,9 +170,9 @@ pub enum Record {
     /// See [`crate::Key::Clock`].
     #[n(31)]
     Clock(#[n(0)] GroupClock),
-    /// See [`crate::Key::Answer`].
+    /// See [`crate::Key::Response`].
     #[n(32)]
-    Answered(#[n(0)] Answered),
+    CachedResponse(#[n(0)] CachedResponse),
     /// See [`crate::Key::ProducerFloor`].
     #[n(33)]
     Producer(#[n(0)] Producer),
@@ -203,9 +203,9 @@ pub enum Record {
     /// See [`crate::Key::Audit`].
     #[n(42)]
     Audit(#[n(0)] Box<SealedRecord>),
-    /// See [`crate::Key::AuditBook`].
+    /// See [`crate::Key::AuditBounds`].
     #[n(43)]
-    AuditBook(#[n(0)] AuditBook),
+    AuditBounds(#[n(0)] AuditBounds),
     /// See [`crate::Key::AuditCount`].
     #[n(44)]
     AuditCount(#[n(0)] Box<AuditRecord>),
@@ -352,14 +352,14 @@ kinds! {
     DriftReport(DriftReport);
     Alert(Alert);
     Prediction(PredictionRecord);
-    DriftBook(DriftBook);
+    DriftSummary(DriftSummary);
     DriftFlush(FlushMark);
     Outcome(Outcome);
     Row(Row);
     Block(Block);
     Tile(Tile);
     Plain(Vec<u8>);
-    Answered(Answered);
+    CachedResponse(CachedResponse);
     Producer(Producer);
     Event(Event);
     Replacement(Replacement);
@@ -369,7 +369,7 @@ kinds! {
     Role(Role);
     RoleBinding(RoleBinding);
     AccessSettings(AccessSettings);
-    AuditBook(AuditBook);
+    AuditBounds(AuditBounds);
     Text(String);
     Step(i64);
     Experiment(Experiment);

@@ -39,7 +39,7 @@ impl ScriptedCall {
 }
 
 impl LeaderCall for ScriptedCall {
-    type Answer = u64;
+    type Response = u64;
 
     const NAME: &'static str = "a test's call";
 

@@ -29,7 +29,7 @@ pub(super) struct Proposal {
 }
 
 impl LeaderCall for Proposal {
-    type Answer = Committed;
+    type Response = Committed;
 
     const NAME: &'static str = "proposal";
 

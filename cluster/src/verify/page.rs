@@ -133,7 +133,7 @@ pub(super) struct MarkCall {
 }
 
 impl LeaderCall for MarkCall {
-    type Answer = Committed;
+    type Response = Committed;
 
     const NAME: &'static str = "mark";
 

@@ -7,8 +7,8 @@ use super::{Findings, may_have_happened, response_of};
 use crate::checker::{History, Limits, Model, Operation, Verdict, check_each};
 use crate::history::{Call, Event, OpResponse, Outcome};
 use crate::model::{
-    AppendList, CasRegister, Counter, CounterAnswer, CounterCall, ListAnswer, ListCall, RegisterAnswer,
-    RegisterCall,
+    AppendList, CasRegister, Counter, CounterCall, CounterOutput, ListCall, ListOutput, RegisterCall,
+    RegisterOutput,
 };
 
 /// Time limit of the checker for one workload.
@@ -24,9 +24,9 @@ pub(super) fn registers(events: &[&Event], findings: &mut Findings) {
             _ => return None,
         };
         let response = match response_of(event) {
-            Some(OpResponse::Value { value, .. }) => Some(RegisterAnswer::Value(*value)),
-            Some(OpResponse::Done) => Some(RegisterAnswer::Done),
-            Some(OpResponse::Mismatch) => Some(RegisterAnswer::Mismatch),
+            Some(OpResponse::Value { value, .. }) => Some(RegisterOutput::Value(*value)),
+            Some(OpResponse::Done) => Some(RegisterOutput::Done),
+            Some(OpResponse::Mismatch) => Some(RegisterOutput::Mismatch),
             _ => None,
         };
         Some((call, response))
@@ -48,8 +48,8 @@ pub(super) fn lists(events: &[&Event], findings: &mut Findings) {
             _ => return None,
         };
         let response = match response_of(event) {
-            Some(OpResponse::Items { items, .. }) => Some(ListAnswer::Items(items.clone())),
-            Some(OpResponse::Done) => Some(ListAnswer::Done),
+            Some(OpResponse::Items { items, .. }) => Some(ListOutput::Items(items.clone())),
+            Some(OpResponse::Done) => Some(ListOutput::Done),
             _ => None,
         };
         Some((call, response))
@@ -71,11 +71,11 @@ pub(super) fn counters(events: &[&Event], findings: &mut Findings) {
             _ => return None,
         };
         let response = match response_of(event) {
-            Some(OpResponse::Total { count, sum }) => Some(CounterAnswer::Total {
+            Some(OpResponse::Total { count, sum }) => Some(CounterOutput::Total {
                 count: *count,
                 sum: *sum,
             }),
-            Some(OpResponse::Done) => Some(CounterAnswer::Done),
+            Some(OpResponse::Done) => Some(CounterOutput::Done),
             _ => None,
         };
         Some((call, response))
@@ -84,7 +84,7 @@ pub(super) fn counters(events: &[&Event], findings: &mut Findings) {
 }
 
 /// A call and its response, or `None` if the outcome is unknown.
-type Translated<M> = (<M as Model>::Call, Option<<M as Model>::Answer>);
+type Translated<M> = (<M as Model>::Call, Option<<M as Model>::Output>);
 
 fn check<M: Model>(
     model: &M,

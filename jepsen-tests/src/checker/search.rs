@@ -13,7 +13,7 @@ const STEPS_PER_DEADLINE_CHECK: u64 = 1_024;
 /// The state of a search.
 pub(super) struct Search<'a, M: Model> {
     model: &'a M,
-    history: &'a [Operation<M::Call, M::Answer>],
+    history: &'a [Operation<M::Call, M::Output>],
     timeline: Timeline,
     /// The object's state after the operations in the order.
     state: M::State,
@@ -31,7 +31,7 @@ impl<'a, M: Model> Search<'a, M> {
     /// A search that caches at most `visited_max` (set, state) pairs.
     pub(super) fn new(
         model: &'a M,
-        history: &'a [Operation<M::Call, M::Answer>],
+        history: &'a [Operation<M::Call, M::Output>],
         visited_max: usize,
     ) -> Self {
         Self {

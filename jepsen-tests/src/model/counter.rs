@@ -17,7 +17,7 @@ pub enum CounterCall {
 
 /// The responses of a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CounterAnswer {
+pub enum CounterOutput {
     /// The totals.
     Total {
         /// The number of items.
@@ -33,7 +33,7 @@ impl Model for Counter {
     /// The number of items and the sum of their sizes.
     type State = (u64, i64);
     type Call = CounterCall;
-    type Answer = CounterAnswer;
+    type Output = CounterOutput;
 
     fn initial(&self) -> (u64, i64) {
         (0, 0)
@@ -43,16 +43,16 @@ impl Model for Counter {
         &self,
         state: &(u64, i64),
         call: &CounterCall,
-        response: Option<&CounterAnswer>,
+        response: Option<&CounterOutput>,
     ) -> Option<(u64, i64)> {
         match (call, response) {
             (CounterCall::Read, None) => Some(*state),
-            (CounterCall::Read, Some(CounterAnswer::Total { count, sum })) => {
+            (CounterCall::Read, Some(CounterOutput::Total { count, sum })) => {
                 ((*count, *sum) == *state).then_some(*state)
             }
-            (CounterCall::Add(size), None | Some(CounterAnswer::Done)) => Some((state.0 + 1, state.1 + size)),
-            (CounterCall::Read, Some(CounterAnswer::Done))
-            | (CounterCall::Add(_), Some(CounterAnswer::Total { .. })) => None,
+            (CounterCall::Add(size), None | Some(CounterOutput::Done)) => Some((state.0 + 1, state.1 + size)),
+            (CounterCall::Read, Some(CounterOutput::Done))
+            | (CounterCall::Add(_), Some(CounterOutput::Total { .. })) => None,
         }
     }
 }

@@ -19,7 +19,7 @@ pub enum ListCall {
 
 /// The responses of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ListAnswer {
+pub enum ListOutput {
     /// The whole list, oldest item first.
     Items(Vec<u64>),
     /// The number was appended.
@@ -36,19 +36,19 @@ impl AppendList {
     pub fn resolve_unknown(history: History<Self>) -> History<Self> {
         let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
         for (response, ended_at) in history.iter().filter_map(|operation| operation.end.as_ref()) {
-            if let ListAnswer::Items(items) = response {
+            if let ListOutput::Items(items) = response {
                 for item in items.iter().collect::<BTreeSet<_>>() {
                     let first = seen.entry(*item).or_insert(*ended_at);
                     *first = (*first).min(*ended_at);
                 }
             }
         }
-        let resolve = |operation: Operation<ListCall, ListAnswer>| {
+        let resolve = |operation: Operation<ListCall, ListOutput>| {
             let (ListCall::Append(item), None) = (operation.call, &operation.end) else {
                 return operation;
             };
             match seen.get(&item) {
-                Some(at) => Operation::answered(operation.call, operation.called_at, ListAnswer::Done, *at),
+                Some(at) => Operation::answered(operation.call, operation.called_at, ListOutput::Done, *at),
                 None => operation.excluded(),
             }
         };
@@ -59,22 +59,22 @@ impl AppendList {
 impl Model for AppendList {
     type State = Vec<u64>;
     type Call = ListCall;
-    type Answer = ListAnswer;
+    type Output = ListOutput;
 
     fn initial(&self) -> Vec<u64> {
         Vec::new()
     }
 
-    fn step(&self, state: &Vec<u64>, call: &ListCall, response: Option<&ListAnswer>) -> Option<Vec<u64>> {
+    fn step(&self, state: &Vec<u64>, call: &ListCall, response: Option<&ListOutput>) -> Option<Vec<u64>> {
         match (call, response) {
             (ListCall::Read, None) => Some(state.clone()),
-            (ListCall::Read, Some(ListAnswer::Items(seen))) => (seen == state).then(|| state.clone()),
-            (ListCall::Append(item), None | Some(ListAnswer::Done)) => {
+            (ListCall::Read, Some(ListOutput::Items(seen))) => (seen == state).then(|| state.clone()),
+            (ListCall::Append(item), None | Some(ListOutput::Done)) => {
                 let mut appended = state.clone();
                 appended.push(*item);
                 Some(appended)
             }
-            (ListCall::Read, Some(ListAnswer::Done)) | (ListCall::Append(_), Some(ListAnswer::Items(_))) => {
+            (ListCall::Read, Some(ListOutput::Done)) | (ListCall::Append(_), Some(ListOutput::Items(_))) => {
                 None
             }
         }

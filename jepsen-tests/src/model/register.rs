@@ -26,7 +26,7 @@ pub enum RegisterCall {
 
 /// The responses of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RegisterAnswer {
+pub enum RegisterOutput {
     /// The current value.
     Value(u64),
     /// The value was written.
@@ -46,17 +46,17 @@ impl CasRegister {
     #[must_use]
     pub fn resolve_unknown(history: History<Self>) -> History<Self> {
         let mismatch =
-            |operation: &Operation<_, _>| matches!(operation.end, Some((RegisterAnswer::Mismatch, _)));
+            |operation: &Operation<_, _>| matches!(operation.end, Some((RegisterOutput::Mismatch, _)));
         let mismatch = history.iter().any(mismatch);
         let seen = observed_values(&history);
-        let resolve = |operation: Operation<RegisterCall, RegisterAnswer>| {
+        let resolve = |operation: Operation<RegisterCall, RegisterOutput>| {
             let value = match (operation.call, &operation.end) {
                 (_, Some(_)) | (RegisterCall::Read, None) => return operation,
                 (RegisterCall::Write(value) | RegisterCall::CompareAndSet { new: value, .. }, None) => value,
             };
             match seen.get(&value) {
                 Some(at) => {
-                    Operation::answered(operation.call, operation.called_at, RegisterAnswer::Done, *at)
+                    Operation::answered(operation.call, operation.called_at, RegisterOutput::Done, *at)
                 }
                 None if mismatch => operation,
                 None => operation.excluded(),
@@ -79,10 +79,10 @@ fn observed_values(history: &History<CasRegister>) -> BTreeMap<u64, u64> {
     let mut worklist = Vec::new();
     for operation in history {
         match (operation.call, &operation.end) {
-            (RegisterCall::Read, Some((RegisterAnswer::Value(value), at))) => {
+            (RegisterCall::Read, Some((RegisterOutput::Value(value), at))) => {
                 worklist.extend(observe(*value, *at))
             }
-            (RegisterCall::CompareAndSet { expected, .. }, Some((RegisterAnswer::Done, at))) => {
+            (RegisterCall::CompareAndSet { expected, .. }, Some((RegisterOutput::Done, at))) => {
                 worklist.extend(observe(expected, *at));
             }
             (RegisterCall::CompareAndSet { expected, new }, None) => {
@@ -106,14 +106,14 @@ fn observed_values(history: &History<CasRegister>) -> BTreeMap<u64, u64> {
 impl Model for CasRegister {
     type State = u64;
     type Call = RegisterCall;
-    type Answer = RegisterAnswer;
+    type Output = RegisterOutput;
 
     fn initial(&self) -> u64 {
         0
     }
 
-    fn step(&self, state: &u64, call: &RegisterCall, response: Option<&RegisterAnswer>) -> Option<u64> {
-        use RegisterAnswer::{Done, Mismatch, Value};
+    fn step(&self, state: &u64, call: &RegisterCall, response: Option<&RegisterOutput>) -> Option<u64> {
+        use RegisterOutput::{Done, Mismatch, Value};
         match (call, response) {
             (RegisterCall::Read, None) => Some(*state),
             (RegisterCall::Read, Some(Value(seen))) => (seen == state).then_some(*state),

@@ -2,7 +2,7 @@
 //! is.
 
 use covey_jepsen::checker::{Limits, Operation, Verdict, check};
-use covey_jepsen::model::{AppendList, CasRegister, ListAnswer, ListCall, RegisterAnswer, RegisterCall};
+use covey_jepsen::model::{AppendList, CasRegister, ListCall, ListOutput, RegisterCall, RegisterOutput};
 use rand::Rng;
 use rand::seq::SliceRandom;
 
@@ -35,7 +35,7 @@ fn assert_register_corruption_detected(corrupt: impl Fn(&mut RegisterHistory, u6
     assert!(corrupted >= CORRUPTED_MIN, "only {corrupted} were corrupted");
 }
 
-fn ended(operation: &Operation<RegisterCall, RegisterAnswer>) -> u64 {
+fn ended(operation: &Operation<RegisterCall, RegisterOutput>) -> u64 {
     operation.end.as_ref().map_or(u64::MAX, |(_, at)| *at)
 }
 
@@ -49,7 +49,7 @@ fn overwritten(history: &RegisterHistory, seed: u64) -> Option<(usize, usize, u6
         let before = history
             .iter()
             .find_map(|earlier| match (&earlier.call, &earlier.end) {
-                (RegisterCall::Read, Some((RegisterAnswer::Value(value), at)))
+                (RegisterCall::Read, Some((RegisterOutput::Value(value), at)))
                     if *at < overwriting.called_at =>
                 {
                     Some(*value)
@@ -69,7 +69,7 @@ fn overwritten(history: &RegisterHistory, seed: u64) -> Option<(usize, usize, u6
 fn stale_read_is_detected() {
     assert_register_corruption_detected(|history, seed| {
         let (read, _, value) = overwritten(history, seed)?;
-        history[read].end.as_mut()?.0 = RegisterAnswer::Value(value);
+        history[read].end.as_mut()?.0 = RegisterOutput::Value(value);
         Some(())
     });
 }
@@ -82,7 +82,7 @@ fn lost_acknowledged_write_is_detected() {
         let (from, until) = (history[write].called_at, ended(&history[read]));
         for (number, operation) in history.iter_mut().enumerate() {
             let in_between = operation.called_at > from && number != write;
-            if let Some((RegisterAnswer::Value(seen), at)) = &mut operation.end
+            if let Some((RegisterOutput::Value(seen), at)) = &mut operation.end
                 && in_between
                 && *at <= until
             {
@@ -99,7 +99,7 @@ fn compare_and_set_that_succeeds_twice_is_detected() {
         let successful: Vec<(u64, u64)> = history
             .iter()
             .filter_map(|operation| match (&operation.call, &operation.end) {
-                (RegisterCall::CompareAndSet { expected, .. }, Some((RegisterAnswer::Done, at))) => {
+                (RegisterCall::CompareAndSet { expected, .. }, Some((RegisterOutput::Done, at))) => {
                     Some((*expected, *at))
                 }
                 _ => None,
@@ -107,7 +107,7 @@ fn compare_and_set_that_succeeds_twice_is_detected() {
             .collect();
         let (expected, at) = *successful.choose(&mut generated::seeded_rng(seed))?;
         let second = RegisterCall::CompareAndSet { expected, new: 1_000 };
-        history.push(Operation::answered(second, at + 1, RegisterAnswer::Done, at + 2));
+        history.push(Operation::answered(second, at + 1, RegisterOutput::Done, at + 2));
         Some(())
     });
 }
@@ -116,19 +116,19 @@ fn compare_and_set_that_succeeds_twice_is_detected() {
 fn value_that_was_never_written_is_detected() {
     assert_register_corruption_detected(|history, seed| {
         let reads = history.iter_mut().filter_map(|operation| operation.end.as_mut());
-        let mut values: Vec<&mut RegisterAnswer> = reads
+        let mut values: Vec<&mut RegisterOutput> = reads
             .map(|(response, _)| response)
-            .filter(|response| matches!(response, RegisterAnswer::Value(_)))
+            .filter(|response| matches!(response, RegisterOutput::Value(_)))
             .collect();
         let chosen = generated::seeded_rng(seed).gen_range(0..values.len());
-        *values[chosen] = RegisterAnswer::Value(1_000);
+        *values[chosen] = RegisterOutput::Value(1_000);
         Some(())
     });
 }
 
-fn items(operation: &mut Operation<ListCall, ListAnswer>) -> Option<&mut Vec<u64>> {
+fn items(operation: &mut Operation<ListCall, ListOutput>) -> Option<&mut Vec<u64>> {
     match &mut operation.end {
-        Some((ListAnswer::Items(items), _)) => Some(items),
+        Some((ListOutput::Items(items), _)) => Some(items),
         _ => None,
     }
 }

@@ -2,7 +2,7 @@
 //! lists.
 
 use covey_jepsen::checker::{Limits, Operation, Verdict, check};
-use covey_jepsen::model::{AppendList, CasRegister, ListAnswer, ListCall, RegisterAnswer, RegisterCall};
+use covey_jepsen::model::{AppendList, CasRegister, ListCall, ListOutput, RegisterCall, RegisterOutput};
 use serde_json::{Value, json};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
@@ -14,20 +14,20 @@ struct Register(u64);
 
 impl SequentialSpec for Register {
     type Op = RegisterCall;
-    type Ret = RegisterAnswer;
+    type Ret = RegisterOutput;
 
-    fn invoke(&mut self, call: &RegisterCall) -> RegisterAnswer {
+    fn invoke(&mut self, call: &RegisterCall) -> RegisterOutput {
         match call {
-            RegisterCall::Read => RegisterAnswer::Value(self.0),
+            RegisterCall::Read => RegisterOutput::Value(self.0),
             RegisterCall::Write(value) => {
                 self.0 = *value;
-                RegisterAnswer::Done
+                RegisterOutput::Done
             }
             RegisterCall::CompareAndSet { expected, new } if *expected == self.0 => {
                 self.0 = *new;
-                RegisterAnswer::Done
+                RegisterOutput::Done
             }
-            RegisterCall::CompareAndSet { .. } => RegisterAnswer::Mismatch,
+            RegisterCall::CompareAndSet { .. } => RegisterOutput::Mismatch,
         }
     }
 }
@@ -92,7 +92,7 @@ fn adya_passes(history: &ListHistory) -> bool {
     let transaction = |number: usize, is_end: bool| -> Value {
         match (&history[number].call, &history[number].end) {
             (ListCall::Append(item), _) => json!([["append", "list", item]]),
-            (ListCall::Read, Some((ListAnswer::Items(items), _))) if is_end => json!([["r", "list", items]]),
+            (ListCall::Read, Some((ListOutput::Items(items), _))) if is_end => json!([["r", "list", items]]),
             (ListCall::Read, _) => json!([["r", "list", null]]),
         }
     };

@@ -2,14 +2,14 @@
 //! return. Some operations never return, and some of these never take effect.
 
 use covey_jepsen::checker::{Model, Operation};
-use covey_jepsen::model::{AppendList, CasRegister, ListAnswer, ListCall, RegisterAnswer, RegisterCall};
+use covey_jepsen::model::{AppendList, CasRegister, ListCall, ListOutput, RegisterCall, RegisterOutput};
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 /// A history of a register.
-pub(crate) type RegisterHistory = Vec<Operation<RegisterCall, RegisterAnswer>>;
+pub(crate) type RegisterHistory = Vec<Operation<RegisterCall, RegisterOutput>>;
 /// A history of a list.
-pub(crate) type ListHistory = Vec<Operation<ListCall, ListAnswer>>;
+pub(crate) type ListHistory = Vec<Operation<ListCall, ListOutput>>;
 
 /// The size of a history, and the fraction of operations with unknown outcomes.
 #[derive(Debug, Clone, Copy)]
@@ -48,10 +48,10 @@ pub(crate) fn register(seed: u64, shape: Shape) -> RegisterHistory {
         }
     };
     let respond = |state: &u64, call: &RegisterCall| match call {
-        RegisterCall::Read => RegisterAnswer::Value(*state),
-        RegisterCall::Write(_) => RegisterAnswer::Done,
-        RegisterCall::CompareAndSet { expected, .. } if expected == state => RegisterAnswer::Done,
-        RegisterCall::CompareAndSet { .. } => RegisterAnswer::Mismatch,
+        RegisterCall::Read => RegisterOutput::Value(*state),
+        RegisterCall::Write(_) => RegisterOutput::Done,
+        RegisterCall::CompareAndSet { expected, .. } if expected == state => RegisterOutput::Done,
+        RegisterCall::CompareAndSet { .. } => RegisterOutput::Mismatch,
     };
     history(&CasRegister, (seed, shape), next, respond)
 }
@@ -67,8 +67,8 @@ pub(crate) fn list(seed: u64, shape: Shape) -> ListHistory {
         }
     };
     let respond = |state: &Vec<u64>, call: &ListCall| match call {
-        ListCall::Read => ListAnswer::Items(state.clone()),
-        ListCall::Append(_) => ListAnswer::Done,
+        ListCall::Read => ListOutput::Items(state.clone()),
+        ListCall::Append(_) => ListOutput::Done,
     };
     history(&AppendList, (seed, shape), next, respond)
 }
@@ -77,11 +77,11 @@ fn history<M: Model>(
     model: &M,
     (seed, shape): (u64, Shape),
     mut next: impl FnMut(&mut Xoshiro256PlusPlus, &M::State) -> M::Call,
-    respond: impl Fn(&M::State, &M::Call) -> M::Answer,
-) -> Vec<Operation<M::Call, M::Answer>> {
+    respond: impl Fn(&M::State, &M::Call) -> M::Output,
+) -> Vec<Operation<M::Call, M::Output>> {
     let mut rng = seeded_rng(seed);
     let mut state = model.initial();
-    let mut clients: Vec<ClientState<M::Call, M::Answer>> =
+    let mut clients: Vec<ClientState<M::Call, M::Output>> =
         (0..shape.clients).map(|_| ClientState::Idle).collect();
     let mut history = Vec::new();
     let mut started = 0;
@@ -123,7 +123,7 @@ fn history<M: Model>(
 /// Changes the results of some reads to values that may or may not be valid.
 pub(crate) fn mutate_reads(history: &mut RegisterHistory, rng: &mut Xoshiro256PlusPlus) {
     for operation in history {
-        if let Some((RegisterAnswer::Value(value), _)) = &mut operation.end
+        if let Some((RegisterOutput::Value(value), _)) = &mut operation.end
             && rng.gen_bool(0.4)
         {
             *value = rng.gen_range(0..4);
@@ -136,7 +136,7 @@ pub(crate) fn mutate_lists(history: &mut ListHistory, rng: &mut Xoshiro256PlusPl
     let reads = history.iter_mut().filter_map(|operation| operation.end.as_mut());
     let mut seen: Vec<&mut Vec<u64>> = reads
         .filter_map(|(response, _)| match response {
-            ListAnswer::Items(items) if items.len() >= 2 => Some(items),
+            ListOutput::Items(items) if items.len() >= 2 => Some(items),
             _ => None,
         })
         .collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use covey_jepsen::checker::{Exhausted, Limits, Operation, Verdict, check, check_each};
 use covey_jepsen::model::{
-    AppendList, CasRegister, Counter, CounterAnswer, CounterCall, RegisterAnswer, RegisterCall,
+    AppendList, CasRegister, Counter, CounterCall, CounterOutput, RegisterCall, RegisterOutput,
 };
 
 use crate::checker::generated::{self, Shape};
@@ -29,7 +29,7 @@ fn histories_of_correct_objects_are_linearizable() {
 #[test]
 fn an_operation_without_an_outcome_may_take_effect_late_or_never() {
     let pending = Operation::unknown(RegisterCall::Write(7), 0);
-    let read = |value, at| Operation::answered(RegisterCall::Read, at, RegisterAnswer::Value(value), at + 1);
+    let read = |value, at| Operation::answered(RegisterCall::Read, at, RegisterOutput::Value(value), at + 1);
     let limits = Limits::default();
     let never = [pending.clone(), read(0, 10), read(0, 20)];
     assert!(check(&CasRegister, &never, limits).passes());
@@ -50,18 +50,18 @@ fn an_operation_without_an_outcome_may_take_effect_late_or_never() {
 #[test]
 fn violation_reports_the_stuck_operation_and_the_linearized_prefix() {
     let history = [
-        Operation::answered(CounterCall::Add(5), 0, CounterAnswer::Done, 10),
+        Operation::answered(CounterCall::Add(5), 0, CounterOutput::Done, 10),
         Operation::answered(
             CounterCall::Read,
             20,
-            CounterAnswer::Total { count: 1, sum: 5 },
+            CounterOutput::Total { count: 1, sum: 5 },
             30,
         ),
-        Operation::answered(CounterCall::Add(5), 35, CounterAnswer::Done, 40),
+        Operation::answered(CounterCall::Add(5), 35, CounterOutput::Done, 40),
         Operation::answered(
             CounterCall::Read,
             50,
-            CounterAnswer::Total { count: 3, sum: 15 },
+            CounterOutput::Total { count: 3, sum: 15 },
             60,
         ),
     ];
@@ -100,8 +100,8 @@ fn a_check_without_time_or_memory_does_not_pass() {
 
 #[test]
 fn keys_are_checked_independently() {
-    let write = Operation::answered(RegisterCall::Write(1), 0, RegisterAnswer::Done, 10);
-    let read = |value| Operation::answered(RegisterCall::Read, 20, RegisterAnswer::Value(value), 30);
+    let write = Operation::answered(RegisterCall::Write(1), 0, RegisterOutput::Done, 10);
+    let read = |value| Operation::answered(RegisterCall::Read, 20, RegisterOutput::Value(value), 30);
     let histories = BTreeMap::from([
         ("good", vec![write.clone(), read(1)]),
         ("stale", vec![write, read(0)]),

@@ -14,7 +14,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::project::Scope;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::governance::audit::{AuditBook, AuditRecord, AuditVerifier, SealedRecord};
+use covey_state::governance::audit::{AuditBounds, AuditRecord, AuditVerifier, SealedRecord};
 use covey_state::{Digest, GroupId, Key, Record, Timestamp};
 pub use newest::newest;
 pub use readable::AuditAccess;
@@ -186,7 +186,7 @@ async fn verify_group(
     for _ in 1..VERIFY_ATTEMPTS_MAX {
         let found = check(context, caller, group, book.clone()).await?;
         let newer = self::read_head(context, caller, group).await?;
-        let first = |book: &Option<AuditBook>| book.as_ref().map(|book| book.first);
+        let first = |book: &Option<AuditBounds>| book.as_ref().map(|book| book.first);
         if found.broken == 0 || first(&newer) == first(&book) {
             return Ok(found);
         }
@@ -195,14 +195,18 @@ async fn verify_group(
     check(context, caller, group, book).await
 }
 
-async fn read_head(context: &Context, caller: &Caller, group: GroupId) -> Result<Option<AuditBook>, Failure> {
+async fn read_head(
+    context: &Context,
+    caller: &Caller,
+    group: GroupId,
+) -> Result<Option<AuditBounds>, Failure> {
     let consistency = Consistency::Linearizable;
     let found = context
         .groups
-        .get(caller, group, Key::AuditBook, consistency)
+        .get(caller, group, Key::AuditBounds, consistency)
         .await?;
     Ok(match found {
-        Some(Record::AuditBook(book)) => Some(book),
+        Some(Record::AuditBounds(book)) => Some(book),
         _ => None,
     })
 }
@@ -212,7 +216,7 @@ async fn check(
     context: &Context,
     caller: &Caller,
     group: GroupId,
-    book: Option<AuditBook>,
+    book: Option<AuditBounds>,
 ) -> Result<v1::verify_audit_reply::Trail, Failure> {
     let mut check = AuditVerifier::new(book);
     let end = check.bounds().next;

@@ -67,7 +67,7 @@ impl InputColumns {
             Ok(find(&wanted, schema)?.pop())
         };
         let time = match &batch.as_of {
-            Some(RowTime::Moment(at)) => Err(*at),
+            Some(RowTime::Fixed(at)) => Err(*at),
             Some(RowTime::Column(name)) => Ok(time(name)?.ok_or_else(|| {
                 let names = schema.fields().iter().map(|field| field.name().as_str());
                 let names: Vec<&str> = names.collect();
@@ -250,7 +250,7 @@ mod tests {
             version: 0,
             file: Vec::new(),
             rows: 0,
-            piece_rows: 0,
+            partition_rows: 0,
             service: None,
             pinned_deployment: None,
             sources: Vec::new(),
@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn rows_without_a_time_of_their_own_share_one() {
         let at = |micros| vec![Timestamp::from_micros(micros)];
-        let timestamp = RowTime::Moment(Timestamp::from_micros(7));
+        let timestamp = RowTime::Fixed(Timestamp::from_micros(7));
         let parsed = parse_rows(&[("note", DataType::Int64)], false, Some(timestamp)).unwrap();
         assert_eq!((parsed.at.clone(), parsed.valid_rows(1..3).2), (at(7), at(7)));
         let model_inputs = [("event_time", DataType::Timestamp)];

@@ -115,7 +115,7 @@ pub async fn submit(
         sources: sources.into_iter().collect(),
         version: selection.primary.number,
         rows: file.rows(),
-        piece_rows: file.partition_rows(),
+        partition_rows: file.partition_rows(),
         service: selection.service,
         pinned_deployment: selection.deployment,
         ..batch
@@ -317,8 +317,8 @@ fn check_same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
         normalized.dataset_version = 0;
     }
     if let (Some(normalized), Some(requested)) = (&mut normalized.batch, &requested.batch) {
-        (normalized.version, normalized.rows, normalized.piece_rows) =
-            (requested.version, requested.rows, requested.piece_rows);
+        (normalized.version, normalized.rows, normalized.partition_rows) =
+            (requested.version, requested.rows, requested.partition_rows);
         (normalized.service, normalized.pinned_deployment) = (None, None);
         normalized.sources.clone_from(&requested.sources);
         if requested.file.is_empty() {

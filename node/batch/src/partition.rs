@@ -94,8 +94,8 @@ impl LoadedJob {
         number: u64,
         is_wanted: &(impl Fn() -> bool + Sync),
     ) -> Result<FinishedPartition, Failure> {
-        let first = number.saturating_mul(self.batch.piece_rows);
-        let rows = first..(first.saturating_add(self.batch.piece_rows)).min(self.batch.rows);
+        let first = number.saturating_mul(self.batch.partition_rows);
+        let rows = first..(first.saturating_add(self.batch.partition_rows)).min(self.batch.rows);
         if rows.is_empty() {
             return Err(Failure::invalid(
                 "piece",

@@ -143,7 +143,7 @@ impl Run<'_> {
             version: 0,
             file: vec![file],
             rows: 0,
-            piece_rows: 0,
+            partition_rows: 0,
             raw,
             as_of: Some(RowTime::Column(EVENT_TIME.to_owned())),
             service: None,

@@ -87,7 +87,7 @@ impl Task {
             Self::Build(build) => ("joining", build.rows_after(finished), build.rows),
             Self::Prediction(batch) => (
                 "predicting",
-                (finished * batch.piece_rows).min(batch.rows),
+                (finished * batch.partition_rows).min(batch.rows),
                 batch.rows,
             ),
         };

@@ -120,8 +120,11 @@ pub fn recent_verdicts<'a>(
 ) -> BoxFuture<'a, Result<Vec<WindowReport>, Failure>> {
     Box::pin(async move {
         let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
-        let (book, consistency) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);
-        let Some(Record::DriftBook(book)) = groups.get(caller, group, book, consistency).await? else {
+        let (book, consistency) = (
+            Key::DriftSummary(deployment.to_owned()),
+            Consistency::Linearizable,
+        );
+        let Some(Record::DriftSummary(book)) = groups.get(caller, group, book, consistency).await? else {
             return Ok(Vec::new());
         };
         let window_micros = window_micros_of(&context.control.current(), deployment);

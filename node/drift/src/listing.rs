@@ -132,12 +132,15 @@ async fn select(
     if limit == 0 {
         return read(context, caller, (request, kind), oldest).await;
     }
-    let (group, key) = (context.groups.group_of_name(name), Key::DriftBook(name.clone()));
+    let (group, key) = (
+        context.groups.group_of_name(name),
+        Key::DriftSummary(name.clone()),
+    );
     let book = context
         .groups
         .get(caller, group, key, Consistency::Linearizable)
         .await?;
-    let Some(Record::DriftBook(book)) = book else {
+    let Some(Record::DriftSummary(book)) = book else {
         return Ok(Vec::new());
     };
     let newest = book.newest.min(

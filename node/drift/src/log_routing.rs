@@ -79,9 +79,9 @@ async fn spread(context: &Context, caller: &Caller, deployment: &str) -> Result<
         return Ok(*cached);
     }
     let (groups, home) = (&context.groups, context.groups.group_of_name(deployment));
-    let key = Key::DriftBook(deployment.to_owned());
+    let key = Key::DriftSummary(deployment.to_owned());
     let stored = match groups.get(caller, home, key, Consistency::Linearizable).await? {
-        Some(Record::DriftBook(summary)) => summary.spread,
+        Some(Record::DriftSummary(summary)) => summary.spread,
         _ => None,
     };
     let spread = match stored {

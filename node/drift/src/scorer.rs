@@ -15,7 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::pipeline_trigger;
-use covey_state::monitoring::monitor::{Alert, DriftBook, DriftReport, Monitor};
+use covey_state::monitoring::monitor::{Alert, DriftReport, DriftSummary, Monitor};
 use covey_state::registry::VersionId;
 use covey_state::{ClusterFeature, Command, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
@@ -143,13 +143,13 @@ impl ScorerState {
         Ok(())
     }
 
-    async fn flush_state(&self, name: &str) -> Result<DriftBook, Failure> {
+    async fn flush_state(&self, name: &str) -> Result<DriftSummary, Failure> {
         let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
-        let (group, key) = (groups.group_of_name(name), Key::DriftBook(name.to_owned()));
+        let (group, key) = (groups.group_of_name(name), Key::DriftSummary(name.to_owned()));
         // The leader's own state has every verdict that this actor has written.
         match groups.get(&caller, group, key, Consistency::Local).await? {
-            Some(Record::DriftBook(flush_state)) => Ok(flush_state),
-            _ => Ok(DriftBook::default()),
+            Some(Record::DriftSummary(flush_state)) => Ok(flush_state),
+            _ => Ok(DriftSummary::default()),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use covey_state::Timestamp;
-use covey_state::monitoring::monitor::DriftBook;
+use covey_state::monitoring::monitor::DriftSummary;
 use tokio::time::Instant;
 
 /// The minimum delay between a window's end and its close. Nodes flush every two seconds.
@@ -61,7 +61,7 @@ impl FlushTracker {
     }
 
     /// Records what the log has counted. Returns the windows that are due, if it is time to check them.
-    pub(super) fn observe(&mut self, book: &DriftBook, now: Instant) -> Option<Due> {
+    pub(super) fn observe(&mut self, book: &DriftSummary, now: Instant) -> Option<Due> {
         if book.flushes != self.flushes {
             (self.flushes, self.changed) = (book.flushes, now);
             self.next_check = self.next_check.or(Some(now));
@@ -90,11 +90,11 @@ mod tests {
 
     use super::*;
 
-    fn book(flushes: u64, newest: i64) -> DriftBook {
-        DriftBook {
+    fn book(flushes: u64, newest: i64) -> DriftSummary {
+        DriftSummary {
             flushes,
             newest: Timestamp::from_micros(newest),
-            ..DriftBook::default()
+            ..DriftSummary::default()
         }
     }
 

@@ -214,7 +214,7 @@ mod tests {
             version: 1,
             file: vec![file("rows")],
             rows: 1,
-            piece_rows: 1,
+            partition_rows: 1,
             pinned_deployment: None,
             sources: Vec::new(),
             input: None,

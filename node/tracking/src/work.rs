@@ -166,7 +166,7 @@ async fn ended_since(
     since: Timestamp,
 ) -> Result<(Vec<Key>, Timestamp), Failure> {
     let (mut found, mut last) = (Vec::new(), since);
-    let from = Key::Due(since, Expiry::Answers(Timestamp::MIN));
+    let from = Key::Due(since, Expiry::Responses(Timestamp::MIN));
     let mut pages = context
         .groups
         .pages(caller, group, (from, same_kind), Consistency::Local);

@@ -7,7 +7,7 @@ use covey_state::access::{
     AUDIT_RETENTION_MICROS, AccessSettings, ApiToken, Grant, Limits, Principal, Role, RoleBinding, Rules,
     TokenSpec, Verdict, built_in,
 };
-use covey_state::governance::audit::{AuditBook, AuditIntegrity, AuditRecord, DefinitionChange, Outcome};
+use covey_state::governance::audit::{AuditBounds, AuditIntegrity, AuditRecord, DefinitionChange, Outcome};
 use covey_state::{Digest, GroupId, Timestamp};
 
 use super::{InvalidField, digest, non_empty, required, try_convert_all};
@@ -294,7 +294,7 @@ fn field_changes(change: &DefinitionChange) -> (Vec<v1::audit_record::Change>, b
 }
 
 /// Converts the result of verifying a group's audit trail. `book` holds the trail's bounds.
-pub fn trail(group: GroupId, book: &AuditBook, checked: &AuditIntegrity) -> v1::verify_audit_reply::Trail {
+pub fn trail(group: GroupId, book: &AuditBounds, checked: &AuditIntegrity) -> v1::verify_audit_reply::Trail {
     let (broken, reason) = match checked {
         AuditIntegrity::Intact => (0, ""),
         AuditIntegrity::Broken { number, reason } => (*number, *reason),

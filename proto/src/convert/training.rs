@@ -19,7 +19,7 @@ impl TryFrom<v1::BatchPrediction> for BatchPrediction {
             version: batch.version,
             file: file.collect::<Result<_, _>>()?,
             rows: batch.rows,
-            piece_rows: batch.piece_rows,
+            piece_rows: batch.partition_rows,
             service: None,
             pinned_deployment: None,
             sources: Vec::new(),
@@ -27,7 +27,7 @@ impl TryFrom<v1::BatchPrediction> for BatchPrediction {
             raw: batch.raw,
             as_of: batch.as_of.map(|as_of| match as_of {
                 AsOf::AsOfColumn(column) => RowTime::Column(column),
-                AsOf::AsOfMicros(micros) => RowTime::Moment(Timestamp::from_micros(micros)),
+                AsOf::AsOfMicros(micros) => RowTime::Fixed(Timestamp::from_micros(micros)),
             }),
         })
     }
@@ -41,11 +41,11 @@ impl From<BatchPrediction> for v1::BatchPrediction {
             raw: batch.raw,
             as_of: batch.as_of.map(|as_of| match as_of {
                 RowTime::Column(column) => AsOf::AsOfColumn(column),
-                RowTime::Moment(at) => AsOf::AsOfMicros(at.micros()),
+                RowTime::Fixed(at) => AsOf::AsOfMicros(at.micros()),
             }),
             version: batch.version,
             rows: batch.rows,
-            piece_rows: batch.piece_rows,
+            partition_rows: batch.piece_rows,
             to_view: String::new(),
         }
     }
@@ -223,7 +223,7 @@ mod tests {
         let times = [
             None,
             Some(RowTime::Column("paid_at".to_owned())),
-            Some(RowTime::Moment(Timestamp::from_micros(7))),
+            Some(RowTime::Fixed(Timestamp::from_micros(7))),
         ];
         for as_of in times {
             let batch = BatchPrediction {

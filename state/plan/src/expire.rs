@@ -31,7 +31,7 @@ pub(crate) fn run_due_deletions(
 ) -> Result<GroupClock, Fault> {
     let mut due = Vec::new();
     clock.next_due = Timestamp::MAX;
-    let first = Key::Due(Timestamp::MIN, Expiry::Answers(Timestamp::MIN));
+    let first = Key::Due(Timestamp::MIN, Expiry::Responses(Timestamp::MIN));
     draft.scan(&first, &mut |key, _| {
         let Key::Due(at, target) = key else {
             return ControlFlow::Break(());
@@ -46,15 +46,15 @@ pub(crate) fn run_due_deletions(
     for (at, target) in due {
         draft.delete(Key::Due(at, target.clone()));
         match target {
-            Expiry::Answers(span) => {
-                let first = |span| Key::Answer(span, RequestId::Unique(0, 0));
+            Expiry::Responses(span) => {
+                let first = |span| Key::Response(span, RequestId::Unique(0, 0));
                 draft.delete_range(first(span), first(span.plus_micros(1)));
             }
-            Expiry::EarlyAnswers => {
-                clock.early_answers = forget_early(draft, producers, LEGACY_RESPONSES_PER_REQUEST)?;
-                if clock.early_answers {
+            Expiry::EarlyResponses => {
+                clock.has_early_responses = forget_early(draft, producers, LEGACY_RESPONSES_PER_REQUEST)?;
+                if clock.has_early_responses {
                     // Continue with the next entry.
-                    draft.schedule_deletion(1, Expiry::EarlyAnswers);
+                    draft.schedule_deletion(1, Expiry::EarlyResponses);
                 }
             }
             Expiry::Producer(name) => producers.expire_if_idle(draft, &name)?,

@@ -18,7 +18,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::request::{RETENTION_MICROS, Request, RequestId};
 use covey_state::machine::state_reader::{Fault, StateReader};
 use covey_state::machine::version::{ClusterFeature, ClusterVersion, TooNew};
-use covey_state::record::{Answered, Record, WrongKind};
+use covey_state::record::{CachedResponse, Record, WrongKind};
 
 use crate::draft::{Draft, read};
 use crate::expire;
@@ -76,9 +76,9 @@ fn cached_outcome(
     let buckets = RETENTION_MICROS / RESPONSE_BUCKET_MICROS;
     let newest = response_bucket(clock.now);
     let mut keys: Vec<Key> = (0..=buckets)
-        .map(|back| Key::Answer(newest.plus_micros(-back * RESPONSE_BUCKET_MICROS), id.clone()))
+        .map(|back| Key::Response(newest.plus_micros(-back * RESPONSE_BUCKET_MICROS), id.clone()))
         .collect();
-    if clock.early_answers {
+    if clock.has_early_responses {
         keys.push(legacy_key);
     }
     let found = view.get_many(&keys)?.into_iter().flatten().next();
@@ -87,7 +87,7 @@ fn cached_outcome(
 
 fn outcome(record: Record) -> Result<Outcome, Fault> {
     match record {
-        Record::Answered(cached) => Ok(cached.outcome),
+        Record::CachedResponse(cached) => Ok(cached.outcome),
         Record::Request(legacy_cached) => Ok(legacy_cached.outcome),
         _ => Err(Fault(Box::new(WrongKind { expected: "Answered" }))),
     }
@@ -115,19 +115,22 @@ pub(crate) fn record_outcome(
         clock.raised_at = clock.now;
     }
     if was_upgraded && before.now > Timestamp::MIN {
-        clock.early_answers = true;
-        draft.schedule_deletion(RETENTION_MICROS + 1, Expiry::EarlyAnswers);
+        clock.has_early_responses = true;
+        draft.schedule_deletion(RETENTION_MICROS + 1, Expiry::EarlyResponses);
     }
     let bucket = response_bucket(clock.now);
     if was_upgraded || bucket != response_bucket(before.now) {
         // Keep the bucket until its last possible response, given just before the bucket ends, has expired.
         let expires_at = bucket.plus_micros(RESPONSE_BUCKET_MICROS + RETENTION_MICROS);
-        draft.schedule_deletion(expires_at.micros() - clock.now.micros(), Expiry::Answers(bucket));
+        draft.schedule_deletion(
+            expires_at.micros() - clock.now.micros(),
+            Expiry::Responses(bucket),
+        );
     }
-    let cached = Answered {
+    let cached = CachedResponse {
         outcome: outcome.clone(),
     };
-    draft.put(Key::Answer(bucket, id.clone()), cached);
+    draft.put(Key::Response(bucket, id.clone()), cached);
     let mut producers = Producers::new(clock.now);
     if let RequestId::Producer(producer, sequence, _) = id {
         producers.record_response(draft, producer, *sequence)?;

@@ -270,7 +270,7 @@ pub struct SealedRecord {
 
 /// The bounds of a group's audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-pub struct AuditBook {
+pub struct AuditBounds {
     /// The number of the oldest retained record. Numbers start at 1.
     #[n(0)]
     pub first: u64,
@@ -291,13 +291,13 @@ pub struct AuditBook {
     pub kept_micros: i64,
 }
 
-impl Default for AuditBook {
+impl Default for AuditBounds {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl AuditBook {
+impl AuditBounds {
     /// The bounds of an empty audit log.
     pub fn new() -> Self {
         let seal = Digest::of(&[]);
@@ -336,7 +336,7 @@ pub enum AuditIntegrity {
 /// Verifies a group's audit log record by record, so that the log can be read in pages.
 #[derive(Debug)]
 pub struct AuditVerifier {
-    bounds: AuditBook,
+    bounds: AuditBounds,
     /// The expected number of the next record, and the previous seal.
     next: u64,
     seal: Digest,
@@ -345,7 +345,7 @@ pub struct AuditVerifier {
 
 impl AuditVerifier {
     /// Starts verifying the audit log with these bounds; `None` means an empty log.
-    pub fn new(bounds: Option<AuditBook>) -> Self {
+    pub fn new(bounds: Option<AuditBounds>) -> Self {
         let bounds = bounds.unwrap_or_default();
         Self {
             next: bounds.first,
@@ -356,7 +356,7 @@ impl AuditVerifier {
     }
 
     /// The bounds of the audit log.
-    pub const fn bounds(&self) -> &AuditBook {
+    pub const fn bounds(&self) -> &AuditBounds {
         &self.bounds
     }
 
@@ -376,7 +376,7 @@ impl AuditVerifier {
     }
 
     /// Returns the result after all records have been verified.
-    pub fn finish(self) -> (AuditBook, AuditIntegrity) {
+    pub fn finish(self) -> (AuditBounds, AuditIntegrity) {
         let Self {
             bounds,
             next,
@@ -399,13 +399,13 @@ impl AuditVerifier {
 ///
 /// # Errors
 /// When the map cannot be read.
-pub fn verify(view: &dyn StateReader) -> Result<(AuditBook, AuditIntegrity), Fault> {
-    let bounds = match view.get(&Key::AuditBook)? {
-        Some(Record::AuditBook(bounds)) => Some(bounds),
+pub fn verify(view: &dyn StateReader) -> Result<(AuditBounds, AuditIntegrity), Fault> {
+    let bounds = match view.get(&Key::AuditBounds)? {
+        Some(Record::AuditBounds(bounds)) => Some(bounds),
         _ => None,
     };
     let mut verifier = AuditVerifier::new(bounds);
-    view.glance(&Key::Audit(0), &mut |key, record| match (key, record) {
+    view.scan_borrowed(&Key::Audit(0), &mut |key, record| match (key, record) {
         (Key::Audit(number), Record::Audit(sealed)) => verifier.verify_record(*number, sealed),
         _ => ControlFlow::Break(()),
     })?;

@@ -84,7 +84,7 @@ pub enum Erasure {
     /// version 3.
     #[n(6)]
     Receipts {
-        /// Each receipt's response bucket and unique request id; see [`Key::Answer`].
+        /// Each receipt's response bucket and unique request id; see [`Key::Response`].
         #[n(0)]
         receipts: BTreeSet<(Timestamp, u128)>,
     },

@@ -22,7 +22,7 @@ pub enum RowTime {
     Column(#[n(0)] String),
     /// A fixed timestamp for all rows.
     #[n(1)]
-    Moment(#[n(0)] Timestamp),
+    Fixed(#[n(0)] Timestamp),
 }
 
 /// A batch prediction over a file. One model version scores all rows, even if the deployment changes.
@@ -42,7 +42,7 @@ pub struct BatchPrediction {
     pub rows: u64,
     /// Rows per chunk, a node's unit of work; the last chunk may have fewer.
     #[n(4)]
-    pub piece_rows: u64,
+    pub partition_rows: u64,
     /// Whether the rows hold the inputs of the model.
     #[n(5)]
     pub raw: bool,
@@ -66,7 +66,7 @@ pub struct BatchPrediction {
 impl BatchPrediction {
     /// The number of chunks.
     pub const fn chunk_count(&self) -> u64 {
-        match self.piece_rows {
+        match self.partition_rows {
             0 => 0,
             rows => self.rows.div_ceil(rows),
         }

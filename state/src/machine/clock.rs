@@ -23,7 +23,7 @@ pub struct GroupClock {
     pub next_due: Timestamp,
     /// Whether responses from cluster version 1 remain under [`crate::Key::Request`].
     #[n(3)]
-    pub early_answers: bool,
+    pub has_early_responses: bool,
     /// When the group was upgraded to version 2.
     #[n(4)]
     #[cbor(skip_if = "Timestamp::is_default")]
@@ -82,7 +82,7 @@ impl GroupClock {
             now,
             version: ClusterVersion::V1,
             next_due: Timestamp::MAX,
-            early_answers: false,
+            has_early_responses: false,
             raised_at: Timestamp::MIN,
             erased: 0,
             is_fenced: false,

@@ -25,10 +25,10 @@ pub const INVALID_TOKEN_RETENTION_MICROS: i64 = 30 * DAY;
 pub enum Expiry {
     /// The cached responses in the bucket that starts at this time.
     #[n(0)]
-    Answers(#[n(0)] Timestamp),
+    Responses(#[n(0)] Timestamp),
     /// Responses from cluster version 1, a limited number at a time.
     #[n(1)]
-    EarlyAnswers,
+    EarlyResponses,
     /// A producer's record, if the producer has been idle since.
     #[n(2)]
     Producer(#[n(0)] String),

@@ -100,7 +100,7 @@ pub struct Producer {
     pub recent: Vec<(Timestamp, u64)>,
     /// The time of its last response.
     #[n(2)]
-    pub answered_at: Timestamp,
+    pub responded_at: Timestamp,
 }
 
 /// The first byte of an entry whose fields are encoded by position, the format of cluster version 1.

@@ -45,7 +45,7 @@ pub trait StateReader {
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault>;
 
     /// Like [`Self::scan`], but borrows the records, so an in-memory view need not clone them.
-    fn glance(
+    fn scan_borrowed(
         &self,
         from: &Key,
         visit: &mut dyn FnMut(&Key, &Record) -> ControlFlow<()>,
@@ -87,7 +87,7 @@ pub trait StateReader {
     ) -> Result<(), Fault> {
         let mut outcome = Ok(());
         let from = Key::Tile(entity.clone(), view, hop, begin.start);
-        self.glance(&from, &mut |key, record| {
+        self.scan_borrowed(&from, &mut |key, record| {
             let start = match key {
                 Key::Tile(key_entity, key_view, width, start)
                     if key_entity == entity && *key_view == view && *width == hop && *start < begin.end =>
@@ -157,10 +157,10 @@ impl StateReader for MemoryState {
     }
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
-        self.glance(from, &mut |key, record| visit(key.clone(), record.clone()))
+        self.scan_borrowed(from, &mut |key, record| visit(key.clone(), record.clone()))
     }
 
-    fn glance(
+    fn scan_borrowed(
         &self,
         from: &Key,
         visit: &mut dyn FnMut(&Key, &Record) -> ControlFlow<()>,

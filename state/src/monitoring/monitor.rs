@@ -193,7 +193,7 @@ pub struct FlushMark {
 
 /// Counts of a deployment's stored drift records. Each kind has a limit, beyond which the oldest are deleted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
-pub struct DriftBook {
+pub struct DriftSummary {
     /// Applied flushes.
     #[n(0)]
     pub flushes: u64,

@@ -85,7 +85,7 @@ pub(crate) fn scan(
     visit: VisitEntry<'_>,
 ) -> Result<(), Fault> {
     let mut outcome = Ok(ControlFlow::Continue(()));
-    view.glance(from, &mut |key, record| {
+    view.scan_borrowed(from, &mut |key, record| {
         let Key::History(entity, id, Reverse(oldest)) = key else {
             return ControlFlow::Break(());
         };

@@ -51,13 +51,13 @@ impl Receipt {
     /// The keys under which a group whose clock is at `now` may have the response to this request.
     pub fn keys(id: &RequestId, now: Timestamp) -> Vec<Key> {
         let newest = response_bucket(now);
-        let key = |back: i64| Key::Answer(newest.plus_micros(-back * RESPONSE_BUCKET_MICROS), id.clone());
+        let key = |back: i64| Key::Response(newest.plus_micros(-back * RESPONSE_BUCKET_MICROS), id.clone());
         (0..=RETENTION_MICROS / RESPONSE_BUCKET_MICROS).map(key).collect()
     }
 
     /// The receipt in the record under one of those keys.
     pub fn from_record(record: Record) -> Option<Self> {
-        let Record::Answered(cached) = record else {
+        let Record::CachedResponse(cached) = record else {
             return None;
         };
         match cached.outcome {

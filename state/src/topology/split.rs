@@ -133,11 +133,11 @@ impl Shard {
             Some(entity) => self.owns(entity),
             None => matches!(
                 key,
-                Key::Clock | Key::Request(_) | Key::RequestAge(..) | Key::Answer(..) | Key::ProducerFloor(_)
+                Key::Clock | Key::Request(_) | Key::RequestAge(..) | Key::Response(..) | Key::ProducerFloor(_)
                     | Key::Schema(..) | Key::SchemaHead(_) | Key::Retired(_) | Key::Backfill(_)
                     | Key::Omissions(_) | Key::Columnar(_) | Key::Receipt(..)
                     | Key::SuppressionList | Key::Suppression(_)
-                    | Key::Due(_, Expiry::Answers(_) | Expiry::EarlyAnswers | Expiry::Producer(_) | Expiry::Receipts(_))
+                    | Key::Due(_, Expiry::Responses(_) | Expiry::EarlyResponses | Expiry::Producer(_) | Expiry::Receipts(_))
             ),
         }
     }

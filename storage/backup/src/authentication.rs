@@ -81,7 +81,7 @@ impl Backup {
     /// Whether a backup that claims to be plaintext has its first chunk only among the files of one of these keys.
     fn had_key(&self, keys: &Keys) -> bool {
         let files = self.manifest.groups.values().flat_map(|group| &group.files);
-        let Some(chunk) = files.flat_map(|file| &file.pieces).next() else {
+        let Some(chunk) = files.flat_map(|file| &file.chunks).next() else {
             return false;
         };
         let is_stored = |key: Option<&str>| {
@@ -97,7 +97,7 @@ impl Backup {
             return true;
         }
         let files = self.manifest.groups.values().flat_map(|group| &group.files);
-        let Some(chunk) = files.flat_map(|file| &file.pieces).next() else {
+        let Some(chunk) = files.flat_map(|file| &file.chunks).next() else {
             return false;
         };
         let file = self.store.open(&self.stored_file(&chunk.sha256));
@@ -138,7 +138,7 @@ mod tests {
             keys: 1,
             bytes: ROWS.len() as u64,
             sha256: Digest::of(ROWS).to_string(),
-            pieces: vec![stored.unwrap().0],
+            chunks: vec![stored.unwrap().0],
         };
         let group = Group {
             files: vec![file],

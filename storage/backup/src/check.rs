@@ -90,7 +90,7 @@ mod tests {
             keys: 1,
             bytes: content.len() as u64,
             sha256: Digest::of(content).to_string(),
-            pieces: Vec::new(),
+            chunks: Vec::new(),
         };
         let sha256 = Digest::of(artifact).to_string();
         let directory = root.join(format!("{name}{UNFINISHED}")).join("g0");

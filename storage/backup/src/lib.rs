@@ -154,8 +154,8 @@ pub struct GroupFile {
     /// SHA-256 of its content, hexadecimal.
     pub sha256: String,
     /// Its chunks, in order. Empty in format 1, where the file is stored whole in the group's directory.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pieces: Vec<BackupChunk>,
+    #[serde(rename = "pieces", default, skip_serializing_if = "Vec::is_empty")]
+    pub chunks: Vec<BackupChunk>,
 }
 
 /// A chunk of a file.
@@ -369,10 +369,10 @@ impl Backup {
         group: u64,
         file: &'a GroupFile,
     ) -> std::io::Result<Box<dyn Read + 'a>> {
-        if file.pieces.is_empty() && file.bytes > 0 {
+        if file.chunks.is_empty() && file.bytes > 0 {
             self.read(&self.unchunked_path(group, file))
         } else {
-            Ok(Box::new(self.chunk_reader(&file.pieces)))
+            Ok(Box::new(self.chunk_reader(&file.chunks)))
         }
     }
 
@@ -391,7 +391,7 @@ impl Backup {
     pub(crate) fn shared_paths(&self) -> impl Iterator<Item = PathBuf> {
         let files = self.manifest.groups.values().flat_map(|group| &group.files);
         let chunks = files
-            .flat_map(|file| &file.pieces)
+            .flat_map(|file| &file.chunks)
             .chain(self.manifest.pages())
             .map(|chunk| &chunk.sha256);
         let names = chunks.chain(self.manifest.files.keys());

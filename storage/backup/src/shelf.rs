@@ -253,7 +253,7 @@ mod tests {
             keys: 1,
             bytes: whole.len() as u64,
             sha256: Digest::of(&whole).to_string(),
-            pieces: chunks,
+            chunks,
         };
         let group = Group {
             files: vec![file],

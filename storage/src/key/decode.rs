@@ -57,7 +57,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::OUTCOME => Key::Outcome(reader.text()?, timestamp(reader)?, reader.text()?),
         tag::PIPELINE_RUN => Key::PipelineRun(reader.text()?, reader.u64()?),
         tag::LOG_CHANGES => Key::LogChanges(reader.text()?),
-        tag::DRIFT_BOOK => Key::DriftBook(reader.text()?),
+        tag::DRIFT_BOOK => Key::DriftSummary(reader.text()?),
         tag::DRIFT_OPEN => Key::DriftOpen(reader.text()?, timestamp(reader)?, version(reader)?),
         tag::PREDICTION_AGE => Key::PredictionAge(reader.text()?, timestamp(reader)?, reader.text()?),
         tag::OPEN_JOB => Key::OpenJob(reader.text()?),
@@ -66,7 +66,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::HISTORY => Key::History(entity(reader)?, view(reader)?, newest_first(reader)?),
         tag::TILE => Key::Tile(entity(reader)?, view(reader)?, hop(reader)?, timestamp(reader)?),
         tag::PLAIN => Key::Plain(reader.bytes()?),
-        tag::RESPONSE => Key::Answer(timestamp(reader)?, request(reader)?),
+        tag::RESPONSE => Key::Response(timestamp(reader)?, request(reader)?),
         tag::DUE => Key::Due(timestamp(reader)?, due(reader)?),
         tag::REPLACED => Key::Replaced(entity(reader)?, view(reader)?, newest_first(reader)?),
         tag::EVENT => Key::Event(entity(reader)?, view(reader)?, entity(reader)?),
@@ -76,7 +76,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag @ (tag::ROLE..=tag::TOKEN | tag::PROJECT..=tag::DELETED_PROJECT) => access(tag, reader)?,
         tag::ACCESS_SETTINGS => Key::AccessSettings,
         tag::AUDIT => Key::Audit(reader.u64()?),
-        tag::AUDIT_BOOK => Key::AuditBook,
+        tag::AUDIT_BOOK => Key::AuditBounds,
         tag::AUDIT_COUNT => Key::AuditCount(timestamp(reader)?, digest(reader)?),
         tag @ tag::EXPERIMENT..=tag::RUN_INDEX => tracking(tag, reader)?,
         tag::NOTES => Key::Notes(reader.text()?, reader.u64()?),
@@ -258,8 +258,8 @@ fn request(reader: &mut Reader<'_>) -> Result<RequestId, KeyDecodeError> {
 
 fn due(reader: &mut Reader<'_>) -> Result<Expiry, KeyDecodeError> {
     Ok(match reader.u8()? {
-        tag::DUE_RESPONSES => Expiry::Answers(timestamp(reader)?),
-        tag::DUE_EARLY_RESPONSES => Expiry::EarlyAnswers,
+        tag::DUE_RESPONSES => Expiry::Responses(timestamp(reader)?),
+        tag::DUE_EARLY_RESPONSES => Expiry::EarlyResponses,
         tag::DUE_PRODUCER => Expiry::Producer(reader.text()?),
         tag::DUE_DEAD_LETTERS => Expiry::DeadLetters(view(reader)?, reader.u64()?),
         tag::DUE_RECEIPTS => Expiry::Receipts(timestamp(reader)?),

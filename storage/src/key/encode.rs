@@ -30,7 +30,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
     match key {
         Key::Clock => out.u8(tag::CLOCK),                       Key::AccessSettings => out.u8(tag::ACCESS_SETTINGS),
         Key::Cluster => out.u8(tag::CLUSTER),                   Key::NextExperiment => out.u8(tag::NEXT_EXPERIMENT),
-        Key::AuditBook => out.u8(tag::AUDIT_BOOK),              Key::Role(name) => out.u8(tag::ROLE).text(name),
+        Key::AuditBounds => out.u8(tag::AUDIT_BOOK),              Key::Role(name) => out.u8(tag::ROLE).text(name),
         Key::Token(name) => out.u8(tag::TOKEN).text(name),      Key::View(name) => out.u8(tag::VIEW).text(name),
         Key::Job(name) => out.u8(tag::JOB).text(name),          Key::Model(name) => out.u8(tag::MODEL).text(name),
         Key::Entity(name) => out.u8(tag::ENTITY).text(name),    Key::Source(name) => out.u8(tag::SOURCE).text(name),
@@ -57,7 +57,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Outcome(name, start, id) => name_and_time(out.u8(tag::OUTCOME), name, *start).text(id),
         Key::PipelineRun(name, number) => out.u8(tag::PIPELINE_RUN).text(name).u64(*number),
         Key::LogChanges(name) => out.u8(tag::LOG_CHANGES).text(name),
-        Key::DriftBook(name) => out.u8(tag::DRIFT_BOOK).text(name),
+        Key::DriftSummary(name) => out.u8(tag::DRIFT_BOOK).text(name),
         Key::DriftOpen(name, start, of) => window(out.u8(tag::DRIFT_OPEN), name, *start, of),
         Key::PredictionAge(name, at, id) => name_and_time(out.u8(tag::PREDICTION_AGE), name, *at).text(id),
         Key::OpenJob(name) => out.u8(tag::OPEN_JOB).text(name),
@@ -66,7 +66,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::History(of, view, version) => row(out.u8(tag::HISTORY), of, *view, &version.0),
         Key::Tile(of, view, hop, start) => tile(out.u8(tag::TILE), of, *view, (*hop, *start)),
         Key::Plain(bytes) => out.u8(tag::PLAIN).bytes(bytes),
-        Key::Answer(span, id) => request(out.u8(tag::RESPONSE).i64(span.micros()), id),
+        Key::Response(span, id) => request(out.u8(tag::RESPONSE).i64(span.micros()), id),
         Key::Due(at, what) => due(out.u8(tag::DUE).i64(at.micros()), what),
         Key::Replaced(of, view, version) => row(out.u8(tag::REPLACED), of, *view, &version.0),
         Key::Event(of, view, event) => entity(entity(out.u8(tag::EVENT), of).u32(view.get()), event),
@@ -168,8 +168,8 @@ fn request<'w>(out: &'w mut Writer, id: &RequestId) -> &'w mut Writer {
 
 fn due<'w>(out: &'w mut Writer, task: &Expiry) -> &'w mut Writer {
     match task {
-        Expiry::Answers(span) => out.u8(tag::DUE_RESPONSES).i64(span.micros()),
-        Expiry::EarlyAnswers => out.u8(tag::DUE_EARLY_RESPONSES),
+        Expiry::Responses(span) => out.u8(tag::DUE_RESPONSES).i64(span.micros()),
+        Expiry::EarlyResponses => out.u8(tag::DUE_EARLY_RESPONSES),
         Expiry::Producer(name) => out.u8(tag::DUE_PRODUCER).text(name),
         Expiry::DeadLetters(view, index) => out.u8(tag::DUE_DEAD_LETTERS).u32(view.get()).u64(*index),
         Expiry::Receipts(bucket) => out.u8(tag::DUE_RECEIPTS).i64(bucket.micros()),

@@ -184,6 +184,6 @@ fn is_dedup_key(view: &GroupView, table: Table, key: &[u8]) -> Result<bool, Erro
     let key = layout::parse_key(view.group(), table, key)?;
     Ok(matches!(
         key,
-        Key::Answer(..) | Key::Request(_) | Key::RequestAge(..)
+        Key::Response(..) | Key::Request(_) | Key::RequestAge(..)
     ))
 }

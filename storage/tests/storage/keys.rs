@@ -52,8 +52,8 @@ fn request() -> impl Strategy<Value = RequestId> {
 
 fn due() -> impl Strategy<Value = Expiry> {
     prop_oneof![
-        time().prop_map(Expiry::Answers),
-        Just(Expiry::EarlyAnswers),
+        time().prop_map(Expiry::Responses),
+        Just(Expiry::EarlyResponses),
         text().prop_map(Expiry::Producer),
         (view(), number()).prop_map(|(view, index)| Expiry::DeadLetters(view, index)),
         text().prop_map(Expiry::Job),
@@ -111,7 +111,7 @@ fn control_key() -> impl Strategy<Value = Key> {
         text().prop_map(Key::Monitor),
         text().prop_map(Key::Pipeline),
         text().prop_map(Key::Namespace),
-        (time(), request()).prop_map(|(span, id)| Key::Answer(span, id)),
+        (time(), request()).prop_map(|(span, id)| Key::Response(span, id)),
         (time(), due()).prop_map(|(at, what)| Key::Due(at, what)),
         text().prop_map(Key::Role),
         text().prop_map(Key::RoleBinding),
@@ -122,7 +122,7 @@ fn control_key() -> impl Strategy<Value = Key> {
         text().prop_map(Key::Usage),
         Just(Key::AccessSettings),
         number().prop_map(Key::Audit),
-        Just(Key::AuditBook),
+        Just(Key::AuditBounds),
         (text(), time()).prop_map(|(account, until)| Key::StoredRows(account, until)),
         (time(), any::<[u8; 32]>()).prop_map(|(span, common)| Key::AuditCount(span, Digest::new(common))),
     ]
@@ -148,7 +148,7 @@ fn data_key() -> impl Strategy<Value = Key> {
         (text(), text()).prop_map(|(name, id)| Key::Prediction(name, id)),
         (text(), time(), text()).prop_map(|(name, start, id)| Key::Outcome(name, start, id)),
         (text(), number()).prop_map(|(name, number)| Key::PipelineRun(name, number)),
-        text().prop_map(Key::DriftBook),
+        text().prop_map(Key::DriftSummary),
         text().prop_map(Key::LogChanges),
         (text(), time(), version()).prop_map(|(name, start, version)| Key::DriftOpen(name, start, version)),
         (text(), time(), text()).prop_map(|(name, at, id)| Key::PredictionAge(name, at, id)),

@@ -37,7 +37,7 @@ const JOBS: &[RecordKind] = &[("job", Key::Job)];
 /// The other records that outlive a project.
 const HISTORY: &[RecordKind] = &[
     ("the runs of pipeline", |name| Key::PipelineRun(name, 0)),
-    ("the monitoring data of deployment", Key::DriftBook),
+    ("the monitoring data of deployment", Key::DriftSummary),
     ("the prediction log of deployment", Key::LogChanges),
     ("the rollout data of deployment", Key::PairSet),
     ("the labels of deployment", |name| {

@@ -37,7 +37,7 @@ pub(super) fn summarize(group: &dyn StateReader, view: ViewId) -> Result<Current
     };
     let mut remaining = SCANNED_ROWS_MAX;
     let from = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
-    group.glance(&from, &mut |key, record| {
+    group.scan_borrowed(&from, &mut |key, record| {
         let (Key::Latest(_, row_view), Record::Row(row)) = (key, record) else {
             return ControlFlow::Break(());
         };

@@ -170,7 +170,7 @@ impl NearestQuery {
     ) -> Result<Neighbours, Fault> {
         let (mut nearest, mut scanned) = (TopK::new(self), 0);
         let from = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
-        group.glance(&from, &mut |key, record| {
+        group.scan_borrowed(&from, &mut |key, record| {
             let (Key::Latest(entity, row_view), Record::Row(row)) = (key, record) else {
                 return ControlFlow::Break(());
             };

@@ -32,7 +32,7 @@ pub struct NewRows {
 
 pub(super) fn count(group: &dyn StateReader, query: &NewRowsQuery) -> Result<NewRows, Fault> {
     let (mut page, mut scanned, mut outcome) = (NewRows::default(), 0, Ok(()));
-    group.glance(&query.from, &mut |key, record| {
+    group.scan_borrowed(&query.from, &mut |key, record| {
         if scanned >= PAGE_RECORDS_MAX {
             page.next = Some(key.clone());
             return ControlFlow::Break(());

@@ -182,7 +182,7 @@ pub(super) fn completed_rows(
 pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<SpineRows, Fault> {
     let start = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
     let (mut result, mut bytes, mut scanned) = (SpineRows::default(), 0, 0);
-    group.glance(page.after.as_ref().unwrap_or(&start), &mut |key, record| {
+    group.scan_borrowed(page.after.as_ref().unwrap_or(&start), &mut |key, record| {
         let (Key::Latest(entity, view), Record::Row(row)) = (key, record) else {
             return ControlFlow::Break(());
         };

@@ -207,7 +207,7 @@ fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Resu
         ControlFlow::Continue(())
     })?;
     let newest = Reverse(RowVersion::newest_at(Timestamp::MAX));
-    group.glance(
+    group.scan_borrowed(
         &Key::Replaced(entity.clone(), view, newest),
         &mut |key, _| match key {
             Key::Replaced(owner, in_view, _) if owner == entity && *in_view == view => {
@@ -226,7 +226,7 @@ fn dead_letters(
     is_match: impl Fn(&DeadLetter) -> bool,
 ) -> Result<TraceMatches, Fault> {
     let mut found = BTreeSet::new();
-    group.glance(
+    group.scan_borrowed(
         &Key::DeadLetter(view, 0, 0),
         &mut |key, record| match (key, record) {
             (Key::DeadLetter(owner, index, ordinal), Record::DeadLetter(letter))
@@ -249,7 +249,7 @@ fn predictions(
     matching: impl Fn(&ServedRows) -> BTreeSet<String>,
 ) -> Result<TraceMatches, Fault> {
     let (mut found, mut next, mut scanned) = (Vec::new(), None, 0);
-    group.glance(&after.key(), &mut |key, record| {
+    group.scan_borrowed(&after.key(), &mut |key, record| {
         let (Key::Served(deployment, day, index, ordinal), Record::Served(rows)) = (key, record) else {
             return ControlFlow::Break(());
         };
@@ -322,8 +322,8 @@ fn receipts(
 ) -> Result<TraceMatches, Fault> {
     let mut found: BTreeMap<String, BTreeSet<(Timestamp, u128)>> = BTreeMap::new();
     let (mut next, mut scanned, mut matched) = (None, 0, 0);
-    group.glance(&Key::Answer(from.0, from.1.clone()), &mut |key, record| {
-        let (Key::Answer(bucket, id), Record::Answered(cached)) = (key, record) else {
+    group.scan_borrowed(&Key::Response(from.0, from.1.clone()), &mut |key, record| {
+        let (Key::Response(bucket, id), Record::CachedResponse(cached)) = (key, record) else {
             return ControlFlow::Break(());
         };
         if scanned == RESPONSES_PER_PAGE || matched == ERASURE_BATCH_MAX {
@@ -350,7 +350,7 @@ fn outcomes(
 ) -> Result<BTreeSet<(Timestamp, String)>, Fault> {
     let mut found = BTreeSet::new();
     let first = Key::Outcome(deployment.to_owned(), Timestamp::MIN, String::new());
-    group.glance(&first, &mut |key, _| match key {
+    group.scan_borrowed(&first, &mut |key, _| match key {
         Key::Outcome(owner, start, id) if owner == deployment && found.len() < limit => {
             if ids.contains(id) {
                 found.insert((*start, id.clone()));

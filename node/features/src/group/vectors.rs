@@ -121,7 +121,7 @@ impl<'a> Reader<'a> {
 
     /// Whether a bulk read of each entity's newest row is likely to suffice. Window reads find that row anyway.
     fn reads_current(&self) -> bool {
-        let is_now = |(_, moment): &(usize, ReadTime)| !matches!(moment, ReadTime::AsOf(_));
+        let is_now = |(_, read_time): &(usize, ReadTime)| !matches!(read_time, ReadTime::AsOf(_));
         self.aggregates.is_empty() && self.through.is_none() && self.request.rows.iter().all(is_now)
     }
 
@@ -192,17 +192,21 @@ impl<'a> Reader<'a> {
         builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<bool, Fault> {
         let rows = &self.request.rows;
-        let moments: Vec<ReadTime> = indexes.iter().map(|index| rows[*index].1).collect();
-        if moments.first() == moments.last() {
+        let read_times: Vec<ReadTime> = indexes.iter().map(|index| rows[*index].1).collect();
+        if read_times.first() == read_times.last() {
             return Ok(false);
         }
         let entity = self.request.entity(indexes[0]);
-        let Some(sweep) = Sweep::read(group, (entity, plan), &moments, self.through)? else {
+        let Some(sweep) = Sweep::read(group, (entity, plan), &read_times, self.through)? else {
             return Ok(false);
         };
-        sweep.visit(&mut |moment, newest, aggregates| {
-            let row = newest.map(|row| kept.complete(entity, row, moments[moment]));
-            builder.fill(indexes[moment], row.transpose()?.as_deref(), aggregates.drain(..))
+        sweep.visit(&mut |read_time, newest, aggregates| {
+            let row = newest.map(|row| kept.complete(entity, row, read_times[read_time]));
+            builder.fill(
+                indexes[read_time],
+                row.transpose()?.as_deref(),
+                aggregates.drain(..),
+            )
         })?;
         Ok(true)
     }
@@ -216,29 +220,29 @@ impl<'a> Reader<'a> {
         builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<(), Fault> {
         let (rows, view) = (&self.request.rows, &*self.request.view);
-        let moments = indexes.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
+        let read_times = indexes.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
         let entity = self.request.entity(indexes[0]);
         let windows = Windows::new(group, entity, plan, self.through).with_row_scan();
-        let mut windows = if self.shares_sums && moments.clone().count() == 1 {
+        let mut windows = if self.shares_sums && read_times.clone().count() == 1 {
             windows
         } else {
             windows.without_shared_cache()
         };
-        for same in moments.rev() {
-            let (index, moment) = (same[0], rows[same[0]].1);
-            if cover.read_time() != moment {
-                *cover = plan.cover(moment);
+        for same in read_times.rev() {
+            let (index, read_time) = (same[0], rows[same[0]].1);
+            if cover.read_time() != read_time {
+                *cover = plan.cover(read_time);
             }
             let aggregates = windows.at(cover)?;
             let latest;
-            let newest = if let ReadTime::Now(_) = moment {
+            let newest = if let ReadTime::Now(_) = read_time {
                 // The current row may have an event time in the future, outside every window.
                 latest = read::latest_row(group, entity, view, self.as_of(index))?;
                 latest.as_ref()
             } else {
                 windows.newest()
             };
-            let row = newest.map(|row| kept.complete(entity, row, moment));
+            let row = newest.map(|row| kept.complete(entity, row, read_time));
             builder.fill(index, row.transpose()?.as_deref(), aggregates)?;
             same[1..]
                 .iter()
@@ -279,7 +283,7 @@ mod tests {
     fn read(
         replay: &TestGroup,
         entity: &str,
-        moment: ReadTime,
+        read_time: ReadTime,
         through: Option<u64>,
     ) -> Vec<(Value, FeatureStatus)> {
         let sources = [
@@ -287,7 +291,7 @@ mod tests {
             FeatureSource::Column(1),
             FeatureSource::Aggregate(0),
         ];
-        let rows = vec![(EntityKey::text(entity), moment)];
+        let rows = vec![(EntityKey::text(entity), read_time)];
         let request = ViewRead::from_rows(Arc::new(sample::weather()), sources.into(), rows);
         let values = read_values(&replay.group, &request, through, &|_| Ok(())).unwrap();
         let columns = values.columns.into_iter().zip(values.statuses);

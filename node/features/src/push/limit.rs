@@ -109,5 +109,5 @@ fn response_keys(id: RequestId, now: Timestamp) -> Vec<Key> {
         now.plus_micros(-back * RESPONSE_BUCKET_MICROS)
             .floor_to(RESPONSE_BUCKET_MICROS)
     });
-    spans.map(|span| Key::Answer(span, id.clone())).collect()
+    spans.map(|span| Key::Response(span, id.clone())).collect()
 }

@@ -72,7 +72,7 @@ async fn report_deployments(run: &Run<'_>, report: &mut Report) -> Result<(), Fa
     for (key, _) in run
         .ctx
         .groups
-        .list(run.caller, Key::DriftBook(String::new()))
+        .list(run.caller, Key::DriftSummary(String::new()))
         .await?
     {
         deployments.extend(key.name().cloned());

@@ -137,9 +137,9 @@ impl ControlState {
 const fn is_outside_copy(key: &Key) -> bool {
     matches!(
         key,
-        Key::Request(_) | Key::RequestAge(..) | Key::ProducerFloor(_) | Key::Answer(..) | Key::Due(..)
+        Key::Request(_) | Key::RequestAge(..) | Key::ProducerFloor(_) | Key::Response(..) | Key::Due(..)
             | Key::Schema(..) | Key::SchemaHead(_) | Key::Retired(_) | Key::LastNumber(_) | Key::Plain(_)
-            | Key::Audit(_) | Key::AuditBook | Key::AuditCount(..) | Key::AlertRule(_) | Key::Source(_)
+            | Key::Audit(_) | Key::AuditBounds | Key::AuditCount(..) | Key::AlertRule(_) | Key::Source(_)
             | Key::Experiment(_) | Key::ExperimentName(_) | Key::NextExperiment | Key::ProtectedAlias(..)
             | Key::SuppressionList | Key::Suppression(_) | Key::Usage(_)
     )

@@ -8,8 +8,8 @@ use std::ops::ControlFlow;
 use covey_state::access::{AccessCommand, AccessSettings};
 use covey_state::command::Command;
 use covey_state::governance::audit::{
-    AGGREGATION_WINDOW_MICROS, AuditBook, AuditRecord, Definition, DefinitionChange, Observation, Operation,
-    Origin, Outcome, SealedRecord, target_key,
+    AGGREGATION_WINDOW_MICROS, AuditBounds, AuditRecord, Definition, DefinitionChange, Observation,
+    Operation, Origin, Outcome, SealedRecord, target_key,
 };
 use covey_state::governance::erasure::Erasure;
 use covey_state::governance::lifecycle::LifecycleCommand;
@@ -62,7 +62,7 @@ fn check_origin(field: &str, origin: &Origin) -> Result<(), Rejection> {
 /// Buffers a decision's audit log changes, so that each is written once at the end.
 #[derive(Default)]
 pub(crate) struct AuditWriter {
-    bounds: Option<AuditBook>,
+    bounds: Option<AuditBounds>,
     counts: BTreeMap<(Timestamp, Digest), AuditRecord>,
 }
 
@@ -173,14 +173,14 @@ impl AuditWriter {
             draft.put(Key::AuditCount(bucket, digest), record);
         }
         if let Some(bounds) = self.bounds {
-            draft.put(Key::AuditBook, bounds);
+            draft.put(Key::AuditBounds, bounds);
         }
     }
 
-    fn bounds_mut(&mut self, draft: &Draft<'_>) -> Result<&mut AuditBook, Fault> {
+    fn bounds_mut(&mut self, draft: &Draft<'_>) -> Result<&mut AuditBounds, Fault> {
         let bounds = match self.bounds.take() {
             Some(bounds) => bounds,
-            None => draft.get(&Key::AuditBook)?.unwrap_or_else(AuditBook::new),
+            None => draft.get(&Key::AuditBounds)?.unwrap_or_else(AuditBounds::new),
         };
         Ok(self.bounds.insert(bounds))
     }
@@ -191,7 +191,7 @@ impl AuditWriter {
         let existing = match &self.bounds {
             Some(bounds) => Some(bounds.kept_micros),
             None => draft
-                .get::<AuditBook>(&Key::AuditBook)?
+                .get::<AuditBounds>(&Key::AuditBounds)?
                 .map(|bounds| bounds.kept_micros),
         };
         // Avoid rewriting the bounds for every aggregated request.

@@ -14,9 +14,9 @@ use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::request::RequestId;
 use covey_state::machine::validation::{check_limit, ensure, wrong_state};
-use covey_state::monitoring::monitor::{DriftBook, Outcome};
+use covey_state::monitoring::monitor::{DriftSummary, Outcome};
 use covey_state::monitoring::prediction_log::ServedRows;
-use covey_state::record::{Answered, Record};
+use covey_state::record::{CachedResponse, Record};
 use covey_state::serving::receipt::Receipt;
 
 use crate::draft::{Draft, PlanError, PlanResult};
@@ -46,14 +46,14 @@ fn receipts(draft: &mut Draft<'_>, receipts: &BTreeSet<(Timestamp, u128)>) -> Re
     check_limit(receipts.len(), ERASURE_BATCH_MAX, "receipts in an erasure")?;
     let mut erased = 0;
     for (bucket, id) in receipts {
-        let key = Key::Answer(*bucket, RequestId::Unique(*id, 0));
+        let key = Key::Response(*bucket, RequestId::Unique(*id, 0));
         let receipt = draft.view().get(&key)?.and_then(Receipt::from_record);
         if receipt.is_some_and(|receipt| !receipt.is_erased) {
             let outcome = Ok(CommandOutput::Receipt(Receipt {
                 is_erased: true,
                 ..Receipt::default()
             }));
-            draft.put(key, Answered { outcome });
+            draft.put(key, CachedResponse { outcome });
             erased += 1;
         }
     }
@@ -132,10 +132,10 @@ fn outcomes(
         .iter()
         .map(|(start, id)| Key::Outcome(deployment.to_owned(), *start, id.clone()));
     let erased = delete_existing::<Outcome>(draft, keys.collect())?;
-    let key = Key::DriftBook(deployment.to_owned());
-    if let Some(summary) = draft.get::<DriftBook>(&key)?.filter(|_| erased > 0) {
+    let key = Key::DriftSummary(deployment.to_owned());
+    if let Some(summary) = draft.get::<DriftSummary>(&key)?.filter(|_| erased > 0) {
         let outcomes = summary.outcomes - erased as u64;
-        draft.put(key, DriftBook { outcomes, ..summary });
+        draft.put(key, DriftSummary { outcomes, ..summary });
     }
     Ok(erased)
 }

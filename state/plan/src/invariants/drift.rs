@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_state::key::Key;
 use covey_state::machine::expiry::Expiry;
 use covey_state::machine::state_reader::MemoryState;
-use covey_state::monitoring::monitor::{DriftBook, PredictionRecord};
+use covey_state::monitoring::monitor::{DriftSummary, PredictionRecord};
 use covey_state::record::Record;
 
 use crate::invariants::ensure;
@@ -67,16 +67,16 @@ pub(super) fn open_windows_are_indexed(view: &MemoryState) -> Result<(), String>
     })
 }
 
-/// A deployment's [`DriftBook`] counts the stored records correctly, and no window is newer than its `newest`.
+/// A deployment's [`DriftSummary`] counts the stored records correctly, and no window is newer than its `newest`.
 pub(super) fn drift_counts_match_stored_records(view: &MemoryState) -> Result<(), String> {
-    let mut summaries: BTreeMap<&String, DriftBook> = BTreeMap::new();
-    let mut counted: BTreeMap<&String, DriftBook> = BTreeMap::new();
+    let mut summaries: BTreeMap<&String, DriftSummary> = BTreeMap::new();
+    let mut counted: BTreeMap<&String, DriftSummary> = BTreeMap::new();
     let mut windows = Vec::new();
     for (key, record) in view.entries() {
         let Some(deployment) = key.name() else { continue };
-        let mut count = |change: fn(&mut DriftBook)| change(counted.entry(deployment).or_default());
+        let mut count = |change: fn(&mut DriftSummary)| change(counted.entry(deployment).or_default());
         match (key, record) {
-            (Key::DriftBook(_), Record::DriftBook(summary)) => {
+            (Key::DriftSummary(_), Record::DriftSummary(summary)) => {
                 summaries.insert(deployment, *summary);
             }
             (Key::DriftWindow(_, start, _), _) => {

@@ -25,11 +25,11 @@ pub(super) fn one_response_per_request(view: &MemoryState) -> Result<(), String>
                     format!("request {id} is scheduled to expire twice")
                 })?;
             }
-            (Key::Answer(span, id), _) => {
+            (Key::Response(span, id), _) => {
                 ensure(seen.insert(id), || format!("request {id} has two responses"))?;
                 spans.insert(*span);
             }
-            (Key::Due(_, Expiry::Answers(span)), _) => {
+            (Key::Due(_, Expiry::Responses(span)), _) => {
                 due_spans.insert(*span);
             }
             (_, _) => {}
@@ -49,7 +49,7 @@ pub(super) fn clock_is_not_behind(view: &MemoryState) -> Result<(), String> {
     for (key, record) in view.entries() {
         match key {
             Key::Clock => clock = GroupClock::try_from(record.clone()).map_err(|error| error.to_string())?,
-            Key::RequestAge(at, id) | Key::Answer(at, id) => ensure(clock.now >= *at, || {
+            Key::RequestAge(at, id) | Key::Response(at, id) => ensure(clock.now >= *at, || {
                 format!("request {id} is at {at:?}, the clock is {clock:?}")
             })?,
             Key::Due(at, deletion) => ensure(clock.next_due <= *at, || {

@@ -21,7 +21,7 @@ use covey_state::machine::validation::{
 };
 use covey_state::machine::version::{ClusterFeature, ClusterVersion};
 use covey_state::monitoring::monitor::{
-    Alert, DriftBook, DriftReference, DriftReport, DriftWindow, FlushMark, FlushSource, LoggedPrediction,
+    Alert, DriftReference, DriftReport, DriftSummary, DriftWindow, FlushMark, FlushSource, LoggedPrediction,
     Monitor, SEGMENT_COLUMNS_MAX, STATISTICS, WINDOW_SEGMENTS_MAX, WindowCounts, WindowDetails,
 };
 use covey_state::monitoring::prediction_log::ServedBatch;
@@ -106,24 +106,24 @@ pub(crate) fn flush(
     if let Some(served) = served {
         prediction_log::put(draft, deployment, &mut summary, served)?;
     }
-    draft.put(Key::DriftBook(deployment.to_owned()), summary);
+    draft.put(Key::DriftSummary(deployment.to_owned()), summary);
     draft.put(key, mark);
     Ok(CommandOutput::Number(sequence))
 }
 
 /// Reads a deployment's drift record counts.
-fn read_summary(draft: &Draft<'_>, deployment: &str) -> Result<DriftBook, PlanError> {
-    let summary = draft.get(&Key::DriftBook(deployment.to_owned()))?;
-    Ok(summary.unwrap_or(DriftBook {
+fn read_summary(draft: &Draft<'_>, deployment: &str) -> Result<DriftSummary, PlanError> {
+    let summary = draft.get(&Key::DriftSummary(deployment.to_owned()))?;
+    Ok(summary.unwrap_or(DriftSummary {
         newest: Timestamp::MIN,
-        ..DriftBook::default()
+        ..DriftSummary::default()
     }))
 }
 
 fn put_windows(
     draft: &mut Draft<'_>,
     deployment: &str,
-    summary: &mut DriftBook,
+    summary: &mut DriftSummary,
     (deltas, details): Deltas<'_>,
 ) -> Result<(), PlanError> {
     let mut windows = Touched::new();
@@ -197,7 +197,7 @@ fn put_window(
 fn evict_windows(
     draft: &mut Draft<'_>,
     deployment: &str,
-    summary: &mut DriftBook,
+    summary: &mut DriftSummary,
     touched: &Touched<'_>,
 ) -> Result<(), PlanError> {
     let surplus = summary.windows.saturating_sub(RETAINED_WINDOWS_MAX);

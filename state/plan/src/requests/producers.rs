@@ -30,7 +30,7 @@ fn read(record: Record, now: Timestamp) -> Result<Producer, Fault> {
         Record::Number(floor) => Producer {
             floor: Some(floor),
             recent: Vec::new(),
-            answered_at: now,
+            responded_at: now,
         },
         _ => return Err(Fault(Box::new(WrongKind { expected: "Producer" }))),
     };
@@ -67,7 +67,7 @@ impl Producers {
             let initial = Producer {
                 floor: None,
                 recent: Vec::new(),
-                answered_at: self.now,
+                responded_at: self.now,
             };
             let producer = record.map_or(Ok(initial), |record| read(record, self.now))?;
             self.by_name.insert(name.to_owned(), producer);
@@ -84,7 +84,7 @@ impl Producers {
     ) -> Result<(), Fault> {
         let (now, bucket) = (self.now, response_bucket(self.now));
         let producer = self.get_or_insert(draft, name)?;
-        producer.answered_at = now;
+        producer.responded_at = now;
         match producer.recent.last_mut() {
             Some((newest, largest)) if *newest == bucket => *largest = sequence.max(*largest),
             _ => producer.recent.push((bucket, sequence)),
@@ -109,7 +109,7 @@ impl Producers {
         let now = self.now;
         let expires_at = self
             .get_or_insert(draft, name)?
-            .answered_at
+            .responded_at
             .plus_micros(PRODUCER_RETENTION_MICROS);
         if expires_at <= now {
             self.by_name.remove(name);

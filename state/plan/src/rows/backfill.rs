@@ -152,7 +152,7 @@ impl Step<'_> {
             Key::Latest(first.clone(), id)
         };
         let (mut entities, mut next, mut scanned) = (Vec::new(), None, 0);
-        draft.view().glance(&from, &mut |key, _| {
+        draft.view().scan_borrowed(&from, &mut |key, _| {
             let (Key::Latest(entity, view) | Key::Replacement(entity, view)) = key else {
                 return ControlFlow::Break(());
             };

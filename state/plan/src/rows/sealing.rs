@@ -212,16 +212,16 @@ impl Sealer {
         let mut obsolete: BTreeSet<RowVersion> = entries.iter().map(|(version, _)| *version).collect();
         for span in rows.chunk_by_mut(|one, next| self.shares_span(one.event_time, next.event_time)) {
             let mut rest = span;
-            while let Some(piece) = rest
+            while let Some(chunk) = rest
                 .split_off_mut(..block_length(rest))
                 .filter(|it| !it.is_empty())
             {
-                if piece.len() >= BLOCK_ROWS_MIN {
-                    obsolete.remove(&piece[0].version());
-                    draft.put(key(piece[0].version()), Block::new(piece));
+                if chunk.len() >= BLOCK_ROWS_MIN {
+                    obsolete.remove(&chunk[0].version());
+                    draft.put(key(chunk[0].version()), Block::new(chunk));
                     continue;
                 }
-                for row in piece {
+                for row in chunk {
                     obsolete.remove(&row.version());
                     if !entries.contains(&(row.version(), true)) {
                         draft.put(key(row.version()), std::mem::take(row));

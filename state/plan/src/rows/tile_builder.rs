@@ -104,7 +104,7 @@ impl<'a> TileBuilder<'a> {
         };
         let newest = Reverse(RowVersion::newest_at(times.end.plus_micros(-1)));
         self.view
-            .glance(&Key::Replaced(entity.clone(), self.id, newest), &mut |key, _| {
+            .scan_borrowed(&Key::Replaced(entity.clone(), self.id, newest), &mut |key, _| {
                 if let Key::Replaced(owner, id, Reverse(version)) = key
                     && (owner, *id) == (entity, self.id)
                     && version.event_time >= times.start

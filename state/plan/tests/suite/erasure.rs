@@ -159,7 +159,7 @@ fn erasing_predictions_and_labels_preserves_the_rest_of_the_flush() {
         remaining,
         [
             outcome,
-            Key::DriftBook(deployment()),
+            Key::DriftSummary(deployment()),
             Key::LogChanges(deployment())
         ]
     );

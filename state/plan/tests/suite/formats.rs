@@ -28,7 +28,7 @@ type Lines = BTreeMap<[String; 3], String>;
 fn kind(value: &impl Debug) -> String {
     let text = format!("{value:?}");
     let name = text.split([' ', '(', '{']).next();
-    name.unwrap_or_default().to_owned()
+    crate::suite::golden::with_released_names(name.unwrap_or_default())
 }
 
 /// A command's name, including the subcommand for access and tracking commands.

@@ -27,6 +27,22 @@ use crate::suite::difference::differences;
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup, is_envelope};
 
+/// Identifiers that have been renamed since a release, with the names that the golden files keep.
+const RELEASED_NAMES: [(&str, &str); 6] = [
+    ("AuditBounds", "AuditBook"),
+    ("CachedResponse", "Answered"),
+    ("DriftSummary", "DriftBook"),
+    ("Responses(", "Answers("),
+    ("partition_rows", "piece_rows"),
+    ("responded_at", "answered_at"),
+];
+
+/// `Debug` output as the golden files have it.
+pub(crate) fn with_released_names(text: &str) -> String {
+    let rename = |text: String, (now, released): &(&str, &str)| text.replace(now, released);
+    RELEASED_NAMES.iter().fold(text.to_owned(), rename)
+}
+
 /// A scenario being recorded: its state and the trace so far.
 #[derive(Default)]
 struct Scenario {
@@ -74,14 +90,15 @@ impl Scenario {
     #[track_caller]
     fn assert_golden(self, name: &str) {
         let path = Path::new("tests/golden").join(format!("{name}.txt"));
+        let trace = with_released_names(&self.trace);
         // Tests may use the file system and the environment; the state machine under test does not.
         #[allow(clippy::disallowed_methods)]
         if std::env::var("UPDATE_GOLDEN").is_ok() {
-            std::fs::write(&path, &self.trace).expect("the golden directory can be written");
+            std::fs::write(&path, &trace).expect("the golden directory can be written");
         }
         #[allow(clippy::disallowed_methods)]
         let golden = std::fs::read_to_string(&path).expect("the golden file exists");
-        let differences = differences(&golden, &self.trace);
+        let differences = differences(&golden, &trace);
         assert!(
             differences.is_empty(),
             "{name} differs from its golden file (- expected, + actual):\n{differences}"

@@ -150,11 +150,8 @@ fn as_of() -> impl Strategy<Value = AsOf> {
     let ago = prop_oneof![0i64..3 * HOUR, 0..100 * DAY];
     (ago, any::<bool>(), prop::option::of(0u64..30)).prop_map(|(ago, before, through)| {
         let at = START.plus_micros(-ago);
-        let moment = if before { ReadTime::Before(at) } else { ReadTime::AsOf(at) };
-        AsOf {
-            read_time: moment,
-            through,
-        }
+        let read_time = if before { ReadTime::Before(at) } else { ReadTime::AsOf(at) };
+        AsOf { read_time, through }
     })
 }
 

@@ -114,7 +114,7 @@ pub(crate) fn is_envelope(key: &Key) -> bool {
             | Key::Request(_)
             | Key::RequestAge(..)
             | Key::ProducerFloor(_)
-            | Key::Answer(..)
+            | Key::Response(..)
             | Key::Due(..)
     )
 }

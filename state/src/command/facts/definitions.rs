@@ -201,7 +201,7 @@ pub(super) fn job<'a>(id: &'a str, spec: &'a JobSpec) -> Facts<'a> {
 #[rustfmt::skip]
 fn batch_prediction(batch: &job::BatchPrediction) -> ClusterVersion {
     let job::BatchPrediction {
-        deployment: _, version: _, file: _, rows: _, piece_rows: _, raw: _, as_of: _, service, pinned_deployment, sources: _, input,
+        deployment: _, version: _, file: _, rows: _, partition_rows: _, raw: _, as_of: _, service, pinned_deployment, sources: _, input,
     } = batch;
     needs([
         (BatchPrediction, true),

@@ -1,7 +1,7 @@
 //! The audit record of a restore, a recovery or the promotion of a mirror.
 
 use crate::access::{Action, Method, Object, ObjectKind};
-use crate::governance::audit::{AuditBook, AuditRecord, Operation, Outcome};
+use crate::governance::audit::{AuditBounds, AuditRecord, Operation, Outcome};
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::machine::change::Change;
@@ -36,10 +36,10 @@ pub fn audit_restore(
         return Ok(Vec::new());
     }
     let bounds = control
-        .get(&Key::AuditBook)?
-        .map(AuditBook::try_from)
+        .get(&Key::AuditBounds)?
+        .map(AuditBounds::try_from)
         .transpose()?;
-    let mut bounds = bounds.unwrap_or_else(AuditBook::new);
+    let mut bounds = bounds.unwrap_or_else(AuditBounds::new);
     // Records have no operation before cluster version 3, so the object names it.
     let is_named = version.supports(ClusterFeature::AuditOperations);
     let (number, sealed) = bounds.append(AuditRecord {
@@ -62,6 +62,6 @@ pub fn audit_restore(
     });
     Ok(vec![
         Change::Put(Key::Audit(number), sealed.into()),
-        Change::Put(Key::AuditBook, bounds.into()),
+        Change::Put(Key::AuditBounds, bounds.into()),
     ])
 }

@@ -300,7 +300,7 @@ impl<'a> ReplacedCursor<'a> {
         };
         let (found, next, view_id) = (&mut self.buffer, &mut self.next, self.installed.id);
         let full = found.len() + CHUNK_ROWS;
-        self.view.glance(&from, &mut |key, record| {
+        self.view.scan_borrowed(&from, &mut |key, record| {
             let (Key::Replaced(entity, key_view, _), Record::Row(row)) = (key, record) else {
                 return ControlFlow::Break(());
             };

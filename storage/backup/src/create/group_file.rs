@@ -66,7 +66,7 @@ impl<'a> IncomingGroupFile<'a> {
             keys,
             bytes,
             sha256,
-            pieces: self.chunks,
+            chunks: self.chunks,
         };
         Ok((file, self.added))
     }

@@ -53,7 +53,7 @@ impl BackupWriter<'_> {
         let mut blobs = earlier
             .files
             .iter()
-            .flat_map(|file| &file.pieces)
+            .flat_map(|file| &file.chunks)
             .chain(&increment.pages);
         let is_reusable = increment.since_micros >= base.oldest_micros
             && log_bytes < file_bytes / INCREMENT_FRACTION

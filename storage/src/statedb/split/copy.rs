@@ -71,7 +71,7 @@ pub(in crate::statedb) fn mirror(
 ) -> Result<(), Error> {
     let parsed = layout::parse_key(parent, table, key)?;
     let is_omitted = is_planted(Bug::SplitWithoutDedup)
-        && matches!(parsed, Key::Request(_) | Key::RequestAge(..) | Key::Answer(..));
+        && matches!(parsed, Key::Request(_) | Key::RequestAge(..) | Key::Response(..));
     if is_omitted || !shard.inherits(&parsed) {
         return Ok(());
     }

@@ -61,7 +61,7 @@ impl KeyScan {
 
     pub(super) fn run(&self, group: &dyn StateReader) -> Result<KeyMatches, Fault> {
         let (mut stored, mut next, mut scanned) = (BTreeSet::new(), None, 0);
-        group.glance(&self.from, &mut |key, record| {
+        group.scan_borrowed(&self.from, &mut |key, record| {
             if discriminant(key) != discriminant(&self.from) {
                 return ControlFlow::Break(());
             }

@@ -31,12 +31,12 @@ impl ViewRead {
         rows: Vec<(EntityKey, ReadTime)>,
     ) -> Self {
         let (mut entities, mut indexes) = (Vec::new(), BTreeMap::new());
-        let numbered = rows.into_iter().map(|(entity, moment)| {
+        let numbered = rows.into_iter().map(|(entity, read_time)| {
             let index = indexes.entry(entity).or_insert_with_key(|entity| {
                 entities.push(entity.clone());
                 entities.len() - 1
             });
-            (*index, moment)
+            (*index, read_time)
         });
         let rows = numbered.collect();
         Self {
@@ -74,7 +74,7 @@ impl ViewRead {
 
     /// Whether all timestamps are within `micros` of each other.
     pub(super) fn is_within(&self, micros: i64) -> bool {
-        let times = self.rows.iter().map(|(_, moment)| moment.at());
+        let times = self.rows.iter().map(|(_, read_time)| read_time.at());
         let ends = times.clone().min().zip(times.max());
         ends.is_none_or(|(first, last)| last <= first.plus_micros(micros))
     }
@@ -100,7 +100,7 @@ impl Serialize for ViewRead {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let rows = self.rows.iter();
         let rows: Vec<_> = rows
-            .map(|(entity, moment)| (&self.entities[*entity], moment))
+            .map(|(entity, read_time)| (&self.entities[*entity], read_time))
             .collect();
         (&self.view, &self.sources, rows).serialize(serializer)
     }

@@ -35,7 +35,7 @@ pub(super) fn check(
     }
     let chunks = batch.chunk_count();
     ensure(chunks > 0, "batch.rows", || {
-        format!("{} rows in pieces of {}", batch.rows, batch.piece_rows)
+        format!("{} rows in pieces of {}", batch.rows, batch.partition_rows)
     })?;
     if chunks > BATCH_CHUNKS_MAX {
         return Err(Rejection::Limit {
@@ -45,6 +45,6 @@ pub(super) fn check(
     }
     match &batch.as_of {
         Some(RowTime::Column(name)) => check_text("batch.as_of", name),
-        Some(RowTime::Moment(_)) | None => Ok(()),
+        Some(RowTime::Fixed(_)) | None => Ok(()),
     }
 }

@@ -18,7 +18,7 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{LABELS_MAX, TEXT_BYTES_MAX, check_limit, check_text, ensure};
 use covey_state::machine::version::ClusterFeature;
-use covey_state::monitoring::monitor::{DriftBook, Outcome, PredictionRecord};
+use covey_state::monitoring::monitor::{DriftSummary, Outcome, PredictionRecord};
 use covey_state::monitoring::prediction_log::{EARLY_LABEL_BUCKET_MICROS, EarlyLabel, EarlyLabels};
 use covey_state::serving::labels::{LabelBatch, SubmittedLabel};
 
@@ -98,7 +98,7 @@ pub(crate) fn submit_labels(draft: &mut Draft<'_>, batch: &LabelBatch) -> PlanRe
         }
     };
     if joined > 0 || summary != before {
-        draft.put(Key::DriftBook(deployment.to_owned()), summary);
+        draft.put(Key::DriftSummary(deployment.to_owned()), summary);
     }
     join.changed.store(draft, deployment)?;
     Ok(output)
@@ -119,7 +119,7 @@ fn check(batch: &LabelBatch) -> Result<(), Rejection> {
 /// Applies one label per id: the last one among corrections, and otherwise the first.
 fn join_all<'a>(
     draft: &mut Draft<'_>,
-    summary: &DriftBook,
+    summary: &DriftSummary,
     batch: &'a LabelBatch,
 ) -> Result<Join<'a>, PlanError> {
     let ids = batch.labels.iter().map(|label| &label.id);
@@ -152,7 +152,7 @@ fn is_expired(stored: &PredictionRecord, now: Timestamp) -> bool {
 /// The early labels for these ids.
 pub(super) fn find_early<'a>(
     draft: &Draft<'_>,
-    (deployment, summary): (&str, &DriftBook),
+    (deployment, summary): (&str, &DriftSummary),
     ids: impl Iterator<Item = &'a String> + Clone,
 ) -> Result<EarlyLabelMap, PlanError> {
     // Labels in older buckets have expired; this same entry may delete them.
@@ -180,7 +180,7 @@ pub(super) fn find_early<'a>(
 /// Keeps labels until their predictions arrive, and returns how many it keeps. Labels beyond the limit are dropped.
 fn put_early(
     draft: &mut Draft<'_>,
-    summary: &mut DriftBook,
+    summary: &mut DriftSummary,
     batch: &LabelBatch,
     labels: &[&SubmittedLabel],
 ) -> u64 {
@@ -213,7 +213,7 @@ fn put_early(
 pub(super) fn put_outcomes(
     draft: &mut Draft<'_>,
     deployment: &str,
-    summary: &mut DriftBook,
+    summary: &mut DriftSummary,
     outcomes: Vec<(Key, Outcome)>,
     changed: &mut ChangedDays,
 ) -> Result<u64, PlanError> {

@@ -14,7 +14,7 @@ use covey_state::machine::rejection::Rejection;
 use covey_state::machine::validation::{
     FLUSH_DAYS_MAX, TEXT_BYTES_MAX, check_limit, check_object_name, check_text, ensure, wrong_state,
 };
-use covey_state::monitoring::monitor::{DriftBook, Outcome, PredictionRecord};
+use covey_state::monitoring::monitor::{DriftSummary, Outcome, PredictionRecord};
 use covey_state::monitoring::prediction_log::{
     LogBatch, LogCommand, LogSpread, ServedBatch, ServedPrediction, ServedRows, slot_of_prediction,
 };
@@ -63,7 +63,7 @@ fn check(flush: &Flush<'_>) -> Result<(), Rejection> {
 }
 
 /// Rejects a command from a node that does not know yet that ids are spread over groups.
-pub(super) fn check_not_spread(deployment: &str, summary: &DriftBook) -> Result<(), Rejection> {
+pub(super) fn check_not_spread(deployment: &str, summary: &DriftSummary) -> Result<(), Rejection> {
     summary.spread.map_or(Ok(()), |_| {
         let hint = "retry once this node has learned of the cluster's upgrade";
         Err(wrong_state(
@@ -78,7 +78,7 @@ pub(super) fn check_not_spread(deployment: &str, summary: &DriftBook) -> Result<
 /// Rejects new ids whose slots a split has given to another group. Ids that this group holds already stay here.
 pub(super) fn check_not_moved<'a>(
     draft: &Draft<'_>,
-    (deployment, summary): (&str, &DriftBook),
+    (deployment, summary): (&str, &DriftSummary),
     ids: impl Iterator<Item = &'a String>,
 ) -> Result<(), PlanError> {
     let Some(state) = ShardState::read(draft.view())?.filter(|state| !state.children.is_empty()) else {
@@ -121,7 +121,7 @@ fn spread(draft: &mut Draft<'_>, deployment: &str) -> PlanResult {
         has_earlier_ids |= !oldest_keys(draft, deployment, 1, &first)?.is_empty();
     }
     summary.spread = Some(LogSpread { has_earlier_ids });
-    draft.put(Key::DriftBook(deployment.to_owned()), summary);
+    draft.put(Key::DriftSummary(deployment.to_owned()), summary);
     Ok(CommandOutput::Number(has_earlier_ids.into()))
 }
 
@@ -154,7 +154,7 @@ fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
     let mut summary = before;
     put_flush(draft, deployment, &mut summary, &flush)?;
     if summary != before {
-        draft.put(Key::DriftBook(deployment.to_owned()), summary);
+        draft.put(Key::DriftSummary(deployment.to_owned()), summary);
     }
     Ok(CommandOutput::Done)
 }
@@ -163,7 +163,7 @@ fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
 pub(super) fn put(
     draft: &mut Draft<'_>,
     deployment: &str,
-    summary: &mut DriftBook,
+    summary: &mut DriftSummary,
     batch: &ServedBatch,
 ) -> Result<(), PlanError> {
     let flush = Flush {
@@ -179,7 +179,7 @@ pub(super) fn put(
 fn put_flush(
     draft: &mut Draft<'_>,
     deployment: &str,
-    summary: &mut DriftBook,
+    summary: &mut DriftSummary,
     batch: &Flush<'_>,
 ) -> Result<(), PlanError> {
     check(batch)?;

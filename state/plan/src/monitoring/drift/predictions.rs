@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use covey_state::id::Timestamp;
 use covey_state::key::Key;
 use covey_state::machine::validation::TEXT_BYTES_MAX;
-use covey_state::monitoring::monitor::{DriftBook, LoggedPrediction, PredictionRecord};
+use covey_state::monitoring::monitor::{DriftSummary, LoggedPrediction, PredictionRecord};
 use covey_state::record::Record;
 
 use crate::draft::{Draft, PlanError};
@@ -22,7 +22,7 @@ pub const RETAINED_PREDICTIONS_MAX: u64 = 1_000_000;
 pub(super) fn put(
     draft: &mut Draft<'_>,
     deployment: &str,
-    summary: &mut DriftBook,
+    summary: &mut DriftSummary,
     predictions: &[LoggedPrediction],
 ) -> Result<(), PlanError> {
     let key_for = |id: &String| Key::Prediction(deployment.to_owned(), id.clone());

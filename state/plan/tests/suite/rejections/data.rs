@@ -210,7 +210,7 @@ fn batch_prediction_validates_its_rows_chunks_and_file() {
         "batch.rows is invalid: 0 rows in pieces of 2"
     );
     assert_eq!(
-        rejection(|batch| batch.piece_rows = 0),
+        rejection(|batch| batch.partition_rows = 0),
         "batch.rows is invalid: 5 rows in pieces of 0"
     );
     assert_eq!(

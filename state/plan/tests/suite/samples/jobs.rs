@@ -38,7 +38,7 @@ pub(crate) fn batch_job() -> JobSpec {
             version: 1,
             file: vec![artifact("payments.parquet")],
             rows: 5,
-            piece_rows: 2,
+            partition_rows: 2,
             pinned_deployment: None,
             sources: Vec::new(),
             input: None,

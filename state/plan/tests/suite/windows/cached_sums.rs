@@ -64,17 +64,11 @@ impl CachingReader {
         requested
             .aggregates
             .retain(|window| window.window_micros <= longest);
-        let (moment, through) = (ReadTime::Before(START.plus_micros(after)), None);
-        let (map, as_of) = (
-            &self.world.map,
-            AsOf {
-                read_time: moment,
-                through,
-            },
-        );
+        let (read_time, through) = (ReadTime::Before(START.plus_micros(after)), None);
+        let (map, as_of) = (&self.world.map, AsOf { read_time, through });
         let plan = WindowPlan::new(map, &self.view, &wanted, &[]).expect("in-memory read");
         let mut windows = Windows::new(self, &card, &plan, through).with_row_scan();
-        let from_sums = windows.at(&plan.cover(moment)).expect("in-memory read");
+        let from_sums = windows.at(&plan.cover(read_time)).expect("in-memory read");
         let from_tiles = aggregates(map, &self.view, &card, as_of, &wanted).expect("in-memory read");
         assert_eq!(from_sums.len(), from_tiles.len());
         assert_same_bits(&from_sums, &from_tiles, &requested).expect("results are bit-identical");

@@ -319,13 +319,13 @@ fn high_cardinality_aggregates_merge_across_tiles() {
         world.execute(samples::push(rows)).expect("rows are valid");
     }
     let view = samples::installed(extended_windows(), 1);
-    let moment = ReadTime::Before(START.plus_micros(SECOND));
+    let read_time = ReadTime::Before(START.plus_micros(SECOND));
     let values = read(
         &world,
         &view,
         &EntityKey::text("c0"),
         AsOf {
-            read_time: moment,
+            read_time,
             through: None,
         },
     );

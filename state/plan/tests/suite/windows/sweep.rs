@@ -19,12 +19,12 @@ type SweepResults = Vec<(Option<Row>, Vec<Value>)>;
 fn run_sweep(
     world: &TestGroup,
     view: &InstalledView,
-    moments: &[ReadTime],
+    read_times: &[ReadTime],
     through: Option<u64>,
 ) -> Option<SweepResults> {
     let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
     let plan = WindowPlan::new(&world.map, view, &wanted, &[0, 1]).expect("in-memory read");
-    let sweep = Sweep::read(&world.map, (&EntityKey::text("c0"), &plan), moments, through);
+    let sweep = Sweep::read(&world.map, (&EntityKey::text("c0"), &plan), read_times, through);
     let mut results = Vec::new();
     let visited = sweep.expect("in-memory read")?.visit(&mut |_, row, values| {
         results.push((row.cloned(), values.clone()));
@@ -37,17 +37,14 @@ fn run_sweep(
 fn assert_matches_tiles(
     world: &TestGroup,
     definition: FeatureView,
-    moments: &[ReadTime],
+    read_times: &[ReadTime],
     through: Option<u64>,
 ) -> Result<(), TestCaseError> {
     let (view, card) = (samples::installed(definition, 1), EntityKey::text("c0"));
-    let results = run_sweep(world, &view, moments, through).expect("there are few rows");
-    prop_assert_eq!(results.len(), moments.len());
-    for (&moment, (row, values)) in moments.iter().zip(results) {
-        let as_of = AsOf {
-            read_time: moment,
-            through,
-        };
+    let results = run_sweep(world, &view, read_times, through).expect("there are few rows");
+    prop_assert_eq!(results.len(), read_times.len());
+    for (&read_time, (row, values)) in read_times.iter().zip(results) {
+        let as_of = AsOf { read_time, through };
         prop_assert_eq!(
             row,
             latest_row(&world.map, &card, &view, as_of).expect("in-memory read")
@@ -57,15 +54,15 @@ fn assert_matches_tiles(
     Ok(())
 }
 
-fn moments() -> impl Strategy<Value = Vec<ReadTime>> {
+fn read_times() -> impl Strategy<Value = Vec<ReadTime>> {
     let ages = prop::collection::vec(prop_oneof![-HOUR..3 * HOUR, 0..100 * DAY], 2..12);
     (ages, prop::sample::select(vec![Cutoff::UpTo, Cutoff::Before])).prop_map(|(ages, cutoff)| {
-        let mut moments: Vec<ReadTime> = ages
+        let mut read_times: Vec<ReadTime> = ages
             .iter()
             .map(|ago| cutoff.as_of(START.plus_micros(-ago)))
             .collect();
-        moments.sort_unstable();
-        moments
+        read_times.sort_unstable();
+        read_times
     })
 }
 
@@ -75,12 +72,12 @@ proptest! {
     #[test]
     fn sweep_matches_tiles(
         (facts, order) in facts(),
-        moments in moments(),
+        read_times in read_times(),
         through in prop::option::of(0u64..30),
         definition in prop::sample::select(vec![every_window(), extended_windows(), shifted_windows()]),
     ) {
         let world = ingest(&definition, &facts, &order, (5, 0));
-        assert_matches_tiles(&world, definition, &moments, through)?;
+        assert_matches_tiles(&world, definition, &read_times, through)?;
     }
 }
 
@@ -107,31 +104,31 @@ fn sweep_matches_tiles_with_many_window_starts_and_late_rows() {
     definition
         .aggregates
         .retain(|window| window.conditions.is_empty() && window.window_micros <= 3 * HOUR);
-    let moments = (0..300)
+    let read_times = (0..300)
         .rev()
         .map(|number| ReadTime::Before(START.plus_micros(-number * 23 * SECOND)));
-    let moments: Vec<ReadTime> = moments.collect();
-    assert_matches_tiles(&dense_history(&definition), definition, &moments, None)
+    let read_times: Vec<ReadTime> = read_times.collect();
+    assert_matches_tiles(&dense_history(&definition), definition, &read_times, None)
         .expect("sweep matches tiles");
 }
 
 #[test]
 fn sweep_matches_tiles_for_offsets_with_late_rows() {
     let definition = shifted_windows();
-    let moments = (0..300)
+    let read_times = (0..300)
         .rev()
         .map(|number| ReadTime::Before(START.plus_micros(-number * 47 * SECOND)));
-    let moments: Vec<ReadTime> = moments.collect();
-    assert_matches_tiles(&dense_history(&definition), definition, &moments, None)
+    let read_times: Vec<ReadTime> = read_times.collect();
+    assert_matches_tiles(&dense_history(&definition), definition, &read_times, None)
         .expect("sweep matches tiles");
 }
 
 #[test]
 fn few_timestamps_over_many_rows_fall_back_to_tiles() {
-    let moments = [-HOUR, 0].map(|later| ReadTime::Before(START.plus_micros(later)));
+    let read_times = [-HOUR, 0].map(|later| ReadTime::Before(START.plus_micros(later)));
     let view = samples::installed(every_window(), 1);
     assert_eq!(
-        run_sweep(&dense_history(&view.definition), &view, &moments, None),
+        run_sweep(&dense_history(&view.definition), &view, &read_times, None),
         None
     );
 }
