@@ -5,6 +5,7 @@
 
 #![cfg(test)]
 
+mod areas;
 mod arrows;
 mod boundaries;
 mod deploy;
@@ -56,6 +57,7 @@ fn check_file(file: &SourceFile) -> Vec<Violation> {
         let masked = mask(&file.text);
         violations.extend(length::check_functions(file, &masked));
         violations.extend(header::check(file));
+        violations.extend(areas::check(file, &masked.code));
         violations.extend(names::check(file, &masked));
         violations.extend(unfinished::check(file, &masked));
         violations.extend(skips::check(file, &masked));
