@@ -104,7 +104,7 @@ pub fn apply_missed_cuts(state: &GroupState, cuts: &[(Cut, bool)]) -> Result<Vec
         }
         let mut batch = state.batch();
         batch.stage(Change::Put(Key::Shard, ShardState::after(before, *cut).into()));
-        if keeps_child {
+        if *keeps_child {
             created.push(cut.child);
         } else {
             batch.skip_child();

@@ -64,7 +64,7 @@ impl Pipeline {
                 values.extend(
                     self.outputs
                         .iter()
-                        .map(|output| if is_rejected { f64::NAN } else { columns.numbers(*output)[row] }),
+                        .map(|output| if *is_rejected { f64::NAN } else { columns.numbers(*output)[row] }),
                 );
             }
         }

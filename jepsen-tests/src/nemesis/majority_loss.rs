@@ -151,7 +151,11 @@ impl<'a> Disaster<'a> {
         }
         for number in &self.victims {
             let mut node = self.fleet.node(*number).await;
-            if self.is_paused { node.pause()? } else { drop(node.kill().await) }
+            if self.is_paused {
+                node.pause()?;
+            } else {
+                node.kill().await;
+            }
         }
         if !self.isolation.is_zero() {
             network.heal(PARTITION, &rules).await?;

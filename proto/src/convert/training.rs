@@ -19,7 +19,7 @@ impl TryFrom<v1::BatchPrediction> for BatchPrediction {
             version: batch.version,
             file: file.collect::<Result<_, _>>()?,
             rows: batch.rows,
-            piece_rows: batch.partition_rows,
+            partition_rows: batch.piece_rows,
             service: None,
             pinned_deployment: None,
             sources: Vec::new(),
@@ -45,7 +45,7 @@ impl From<BatchPrediction> for v1::BatchPrediction {
             }),
             version: batch.version,
             rows: batch.rows,
-            partition_rows: batch.piece_rows,
+            piece_rows: batch.partition_rows,
             to_view: String::new(),
         }
     }
@@ -231,7 +231,7 @@ mod tests {
                 version: 3,
                 file: vec![part.clone(); 2],
                 rows: 9,
-                piece_rows: 4,
+                partition_rows: 4,
                 pinned_deployment: None,
                 sources: Vec::new(),
                 input: None,

@@ -89,7 +89,9 @@ fn outcome(record: Record) -> Result<Outcome, Fault> {
     match record {
         Record::CachedResponse(cached) => Ok(cached.outcome),
         Record::Request(legacy_cached) => Ok(legacy_cached.outcome),
-        _ => Err(Fault(Box::new(WrongKind { expected: "Answered" }))),
+        _ => Err(Fault(Box::new(WrongKind {
+            expected: "CachedResponse",
+        }))),
     }
 }
 

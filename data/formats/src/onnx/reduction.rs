@@ -70,7 +70,7 @@ fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> OperatorResult<Compute> 
         meter.work(input.values.len())?;
         let shape = |kept: bool| {
             let sizes = input.shape.iter().zip(&reduced);
-            sizes.filter_map(move |(size, reduced)| if reduced { kept.then_some(1) } else { Some(*size) })
+            sizes.filter_map(move |(size, reduced)| if *reduced { kept.then_some(1) } else { Some(*size) })
         };
         let groups = runs(input, &reduced, meter)?;
         let contiguous = reduced.last() == Some(&true);

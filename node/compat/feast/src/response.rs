@@ -163,7 +163,7 @@ fn build_response<'a>(
         .zip(hidden)
         .skip(plan.stored_count());
     for ((name, column), is_hidden) in others {
-        let vector = if is_hidden {
+        let vector = if *is_hidden {
             Vector::hidden(vec![EPOCH; column.len()])
         } else {
             Vector::from_request(column)

@@ -87,6 +87,7 @@ pub async fn read_local(
                 page.files.extend(
                     request
                         .command
+                        .stores()
                         .files()
                         .into_iter()
                         .cloned()

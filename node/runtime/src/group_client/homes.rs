@@ -9,7 +9,6 @@ use covey_cluster::Consistency;
 use covey_state::access::project::{SEPARATOR, qualify};
 use covey_state::command::Stores;
 use covey_state::governance::residency::{Flow, Rule, Violation};
-use covey_state::rows::source::SourceCommand;
 use covey_state::slot::{Span, slot_of};
 use covey_state::topology::regions::Regions;
 use covey_state::{ClusterFeature, Command, GroupId, Key, Rejection};

@@ -70,9 +70,9 @@ impl Model {
         let mut events: BTreeMap<i64, Snapshot> = BTreeMap::new();
         for write in known {
             if write.is_deletion {
-                drop(events.remove(&write.id))
+                events.remove(&write.id);
             } else {
-                apply(events.entry(write.id).or_default(), write)
+                apply(events.entry(write.id).or_default(), write);
             }
         }
         let events = events.into_values().filter(|row| row.0 < at);
